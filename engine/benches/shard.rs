@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use qiang_engine::batch::{Batch, BatchId, BatchPart};
+use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::command::{CallerLimits, Grab};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{
-    Command, OrderId, Pin, PromotionId, Record, Replica, Shard, ShardIndex, UnixMs,
+    Command, FlowRecord, OrderId, Pin, PromotionId, Replica, Shard, ShardIndex, UnixMs,
 };
 
 /// The allocator of the released binary.
@@ -34,7 +34,7 @@ const ROUND: usize = 500_000;
 
 const ROUNDS: usize = 5;
 
-/// Records per batch, as under heavy load.
+/// Records per change set, as under heavy load.
 const BATCH: usize = 1_000;
 
 const NOW: UnixMs = UnixMs(1_750_000_000_000);
@@ -144,8 +144,8 @@ fn busy() -> Option<Duration> {
 struct Full {
     shard: Shard,
     grabs: Vec<Command>,
-    /// Encoded batches that lead to `shard`.
-    batches: Vec<Bytes>,
+    /// Encoded change sets that lead to `shard`.
+    change_sets: Vec<Bytes>,
 }
 
 fn promotion_id(name: &str) -> PromotionId {
@@ -214,7 +214,7 @@ fn decide(shard: &Shard, command: &Command, context: &DecisionContext) -> Result
 }
 
 /// Decides and applies a command that is accepted.
-fn accept(shard: &mut Shard, command: &Command, context: &DecisionContext) -> Record {
+fn accept(shard: &mut Shard, command: &Command, context: &DecisionContext) -> FlowRecord {
     match decide(shard, command, context) {
         Ok(Decision::Records(mut records)) => {
             let (_, record) = records.pop().expect("one shard");
@@ -235,7 +235,7 @@ impl Full {
             create("gone-limited", 0, limits()),
         ];
         let grabs = grabs(0, ORDERS, &promotion_id("A"));
-        let mut records: Vec<Record> = Vec::new();
+        let mut records: Vec<FlowRecord> = Vec::new();
         records.extend(
             sales
                 .iter()
@@ -246,31 +246,31 @@ impl Full {
                 .iter()
                 .map(|command| accept(&mut shard, command, &context)),
         );
-        let mut last_batch = BatchId::default();
-        let batches = records.chunks(BATCH).map(|records| {
-            let batch_id = BatchId {
-                period: 1,
-                seq: last_batch.seq + 1,
+        let mut last_change_set = ChangeSetId::default();
+        let change_sets = records.chunks(BATCH).map(|records| {
+            let change_set_id = ChangeSetId {
+                write_session: 1,
+                seq: last_change_set.seq + 1,
             };
-            let batch = Batch {
-                batch_id,
-                prev_id: std::mem::replace(&mut last_batch, batch_id),
-                parts: vec![BatchPart {
+            let change_set = ChangeSet {
+                change_set_id,
+                prev_id: std::mem::replace(&mut last_change_set, change_set_id),
+                sections: vec![ShardRecords {
                     shard_index: ShardIndex(0),
                     records: records.to_vec(),
                 }],
             };
-            batch.encode()
+            change_set.encode()
         });
         Full {
-            batches: batches.collect(),
+            change_sets: change_sets.collect(),
             shard,
             grabs,
         }
     }
 
-    /// Times deciding and applying these commands on `shard`, collecting the records in batches as
-    /// an actor does.
+    /// Times deciding and applying these commands on `shard`, collecting the records in change sets
+    /// as an actor does.
     fn clock_accepted(shard: &mut Shard, commands: &[Command]) -> (usize, Duration) {
         let context = DecisionContext::at(NOW);
         let mut records = Vec::with_capacity(BATCH);
@@ -296,7 +296,7 @@ impl Full {
     }
 
     /// The full shard after another round of grabs, and their records.
-    fn fuller(&self) -> (Shard, Vec<Record>) {
+    fn fuller(&self) -> (Shard, Vec<FlowRecord>) {
         let (mut shard, context) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands = grabs(ORDERS, ROUND, &promotion_id("A"));
         let records = commands
@@ -377,14 +377,14 @@ impl Full {
     }
 
     fn encode(&self) -> (usize, Duration) {
-        let batches: Vec<Batch> = self
-            .batches
+        let change_sets: Vec<ChangeSet> = self
+            .change_sets
             .iter()
-            .map(|bytes| Batch::decode(bytes).expect("a batch"))
+            .map(|bytes| ChangeSet::decode(bytes).expect("a batch"))
             .collect();
         let took = clock(|| {
-            for batch in &batches {
-                black_box(batch.encode());
+            for change_set in &change_sets {
+                black_box(change_set.encode());
             }
         });
         (ORDERS, took)
@@ -393,10 +393,10 @@ impl Full {
     fn fold(&self) -> (usize, Duration) {
         let mut replica = Replica::new(1, 1);
         let took = clock(|| {
-            for (index, bytes) in (1..).zip(&self.batches) {
-                let batch = Batch::decode(bytes).expect("a batch");
+            for (index, bytes) in (1..).zip(&self.change_sets) {
+                let change_set = ChangeSet::decode(bytes).expect("a batch");
                 replica
-                    .apply_batch(index, &batch)
+                    .apply_change_set(index, &change_set)
                     .expect("it was applied before");
             }
         });

@@ -1,7 +1,7 @@
 //! How the sequencer and its sixteen shard actors scale with threads, without network or disk.
 //!
 //! ```sh
-//! cargo bench -p engine --bench threads -- [--threads 1,2,4] [--turn 1000] [--rounds 5] [ROW]
+//! cargo bench -p engine --bench threads -- [--threads 1,2,4] [--batch 1000] [--rounds 5] [ROW]
 //! ```
 //!
 //! Each round runs the same commands once for each number of threads, starting from an empty state.
@@ -24,13 +24,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use qiang_engine::command::{CallerLimits, CommandResults, CommandSlice, Grab};
+use qiang_engine::command::{CallerLimits, CommandChunk, CommandResults, Grab};
 use qiang_engine::executor::{Executor, Job};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Replica, UnixMs};
 
@@ -82,7 +82,7 @@ const ROWS: [Row; 7] = [
 
 struct Options {
     threads: Vec<usize>,
-    turn: usize,
+    batch: usize,
     rounds: usize,
     commands: usize,
     row: String,
@@ -92,7 +92,7 @@ fn main() {
     let options = options();
     print!(
         "{:<30}{:>8}",
-        format!("million/s, turns of {}", options.turn),
+        format!("million/s, batches of {}", options.batch),
         "serial"
     );
     for threads in &options.threads {
@@ -130,7 +130,7 @@ fn options() -> Options {
             .into_iter()
             .filter(|threads| *threads <= cores)
             .collect(),
-        turn: 1_000,
+        batch: 1_000,
         rounds: 5,
         commands: 400_000,
         row: String::new(),
@@ -141,7 +141,7 @@ fn options() -> Options {
         let mut value = || arguments.next().expect("the option takes a value");
         match argument.as_str() {
             "--threads" => options.threads = value().split(',').map(number).collect(),
-            "--turn" => options.turn = number(&value()),
+            "--batch" => options.batch = number(&value()),
             "--rounds" => options.rounds = number(&value()),
             "--commands" => options.commands = number(&value()),
             // Cargo passes `--bench`.
@@ -205,23 +205,23 @@ impl Row {
         for number in 0..self.promotions {
             let promotion_id = self.promotion_id(number);
             let shard = shard_of(&promotion_id).shard_index();
-            let slices = CommandSlice::split(Arc::new([create(promotion_id)]), Some(shard));
-            follower.follow(leader.lead(slices.collect()));
+            let chunks = CommandChunk::split(Arc::new([create(promotion_id)]), Some(shard));
+            follower.follow(leader.lead(chunks.collect()));
         }
         // A cart costs about as much as a grab of each of its items.
         let Command::Grab(sample) = (self.command)(self, 1) else {
             unreachable!("the second command of every row is a grab");
         };
-        let turns = (options.commands / sample.items.len()).div_ceil(options.turn);
+        let batches = (options.commands / sample.items.len()).div_ceil(options.batch);
         let mut next = 0..;
-        let mut next_turn = || {
-            let numbers = next.by_ref().take(options.turn);
+        let mut next_batch = || {
+            let numbers = next.by_ref().take(options.batch);
             let commands: Vec<Command> =
                 numbers.map(|number| (self.command)(self, number)).collect();
-            CommandSlice::split(Arc::new(commands), None).collect::<Vec<_>>()
+            CommandChunk::split(Arc::new(commands), None).collect::<Vec<_>>()
         };
-        let turns: Vec<Vec<CommandSlice>> = (0..turns).map(|_| next_turn()).collect();
-        let commands = turns.len() * options.turn;
+        let batches: Vec<Vec<CommandChunk>> = (0..batches).map(|_| next_batch()).collect();
+        let commands = batches.len() * options.batch;
         let node = if self.is_follower { &follower } else { &leader };
         let executor = node.executor.clone();
         let (mut took, mut parallel) = (Duration::ZERO, Duration::ZERO);
@@ -232,12 +232,12 @@ impl Row {
         // Commands and replies are freed outside the stopwatch. In a node, the thread of the
         // client's connection frees them.
         let mut log = Vec::new();
-        for slices in &turns {
-            let mut slices = slices.clone();
+        for chunks in &batches {
+            let mut chunks = chunks.clone();
             if self.is_follower {
-                log.push(leader.lead(slices));
+                log.push(leader.lead(chunks));
             } else {
-                time(&mut || drop(leader.lead(std::mem::take(&mut slices))));
+                time(&mut || drop(leader.lead(std::mem::take(&mut chunks))));
             }
             let mut outcomes = leader.replies.drain(..).flatten();
             assert!(
@@ -279,7 +279,7 @@ fn create(promotion_id: PromotionId) -> Command {
 struct Node {
     sequencer: Sequencer<()>,
     executor: Arc<TimedPool>,
-    effects: Vec<Effect<()>>,
+    actions: Vec<SequencerAction<()>>,
     replies: Vec<CommandResults>,
 }
 
@@ -294,21 +294,23 @@ impl Node {
         Node {
             sequencer: Sequencer::new(replica, 0, known_keys, executor.clone()),
             executor,
-            effects: Vec::new(),
+            actions: Vec::new(),
             replies: Vec::new(),
         }
     }
 
-    /// Decides and commits one turn, and returns its log entry.
-    fn lead(&mut self, slices: Vec<CommandSlice>) -> Bytes {
+    /// Decides and commits one batch, and returns its log entry.
+    fn lead(&mut self, chunks: Vec<CommandChunk>) -> Bytes {
         self.sequencer
-            .begin_turn(DecisionContext::at(UnixMs(1_750_000_000_000)));
-        for slice in slices {
-            self.sequencer.submit(slice, ());
+            .begin_batch(DecisionContext::at(UnixMs(1_750_000_000_000)));
+        for chunk in chunks {
+            self.sequencer.submit(chunk, ());
         }
         self.sequencer.decide().expect("the state is sound");
-        self.sequencer.end_turn(true);
-        let entry = self.perform_effects().expect("the turn accepted something");
+        self.sequencer.end_batch(true);
+        let entry = self
+            .perform_actions()
+            .expect("the batch accepted something");
         self.follow(entry.clone());
         entry
     }
@@ -317,20 +319,20 @@ impl Node {
     fn follow(&mut self, entry: Bytes) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer
-            .handle_batches(&[(index, entry)])
+            .handle_change_sets(&[(index, entry)])
             .expect("the entry is sound");
-        self.perform_effects();
+        self.perform_actions();
     }
 
     /// Publishes changes and keeps replies. Returns the proposal, if there is one.
-    fn perform_effects(&mut self) -> Option<Bytes> {
-        self.sequencer.take_effects(&mut self.effects);
+    fn perform_actions(&mut self) -> Option<Bytes> {
+        self.sequencer.take_actions(&mut self.actions);
         let mut proposal = None;
-        for effect in self.effects.drain(..) {
-            match effect {
-                Effect::Propose { bytes, .. } => proposal = Some(bytes),
-                Effect::Reply { outcomes, .. } => self.replies.push(outcomes),
-                Effect::Publish(changes) => {
+        for action in self.actions.drain(..) {
+            match action {
+                SequencerAction::Propose { bytes, .. } => proposal = Some(bytes),
+                SequencerAction::Reply { outcomes, .. } => self.replies.push(outcomes),
+                SequencerAction::Publish(changes) => {
                     for change in changes {
                         change.publish(|_, _| {});
                     }

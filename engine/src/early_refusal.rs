@@ -23,7 +23,7 @@ pub struct EarlyRefusal {
 /// [`ShardSet::decide`](crate::shard::ShardSet::decide). The shard index identifies that
 /// promotion's shard.
 ///
-/// Returns `None` if the shard actor must decide. That is always so while an uncommitted batch
+/// Returns `None` if the shard actor must decide. That is always so while an uncommitted change set
 /// could change the outcome. This function does not count attempts.
 pub fn refuse(
     published: &PublishedPromotion,

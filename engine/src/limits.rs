@@ -48,13 +48,13 @@ pub const ORDERS_MAX: usize = 1 << 26;
 /// long after its deadline.
 pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
-/// The most orders that expire in a turn that also serves commands, so that mass expiry does not
+/// The most orders that expire in a batch that also serves commands, so that mass expiry does not
 /// delay grabs. If the commands produced more records than this, as many orders may expire as there
 /// are records.
 pub const EXPIRY_BUDGET: usize = 1024;
 
-/// The most expiry records in any turn, reached when there are no commands. Such a turn takes a few
-/// milliseconds, which is the longest that a new command waits for it.
+/// The most expiry records in any batch, reached when there are no commands. Such a batch takes a
+/// few milliseconds, which is the longest that a new command waits for it.
 pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 
 /// Order slots that the purge scans in one tick.
@@ -78,10 +78,10 @@ pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 /// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 
-/// The most promotions of one shard that end in one turn.
+/// The most promotions of one shard that end in one batch.
 pub const PROMOTION_END_BUDGET: usize = 256;
 
-/// The most orders purged in one turn. An order counts once for each of its shards. With the
+/// The most orders purged in one batch. An order counts once for each of its shards. With the
 /// longest ids, the records take about 4 MB, which delays the grabs in the same log entry.
 pub const PURGE_BUDGET: usize = 1024;
 
@@ -117,8 +117,8 @@ pub const PROMOTIONS_PER_THREAD_MIN: usize = 256;
 /// to the Bloom filters.
 pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 
-/// Commands in one slice. A slice is never divided between log entries.
-pub const SLICE_COMMANDS_MAX: usize = 16;
+/// Commands in one chunk. A chunk is never divided between log entries.
+pub const CHUNK_COMMANDS_MAX: usize = 16;
 
 /// The most records that one command can add. The worst case is a change of an order. It may empty
 /// and return the order on every shard, write a record of the former two-phase commit, and withdraw
@@ -128,7 +128,7 @@ pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
 /// The most items in the records of one command.
 pub const COMMAND_ITEMS_MAX: usize = 4 * ITEMS_MAX + 1;
 
-/// The most records that commands may add to one log entry. It bounds the duration of a turn.
+/// The most records that commands may add to one log entry. It bounds the duration of a batch.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
 
 /// The most items that commands may add to one log entry. Item ids make up most of a large record.
@@ -156,23 +156,23 @@ const ITEM_BYTES_MAX: usize = ID_BYTES_MAX + 32;
 const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
-/// shard's list, in the primary shard's list of the whole order, and in the original grant. The
-/// last order may have a part on every shard.
+/// shard's list, in the first shard's list of the whole order, and in the original grant. The last
+/// order may have a sub-order on every shard.
 const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET + SHARDS as usize) * ITEMS_MAX;
 
 /// The largest log entry in bytes. It must fit into one message between nodes. The record on an
-/// order's primary shard lists the order's items twice.
+/// order's first shard lists the order's items twice.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
     + 2 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
-    + 2 * SLICE_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
+    + 2 * CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 
-/// The most records in one log entry. They come from a full turn, the slice that overfilled it,
+/// The most records in one log entry. They come from a full batch, the chunk that overfilled it,
 /// and expiry. Each shard adds ended promotions, purges, the last expired order and a checkpoint.
 pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
-    + SLICE_COMMANDS_MAX * COMMAND_RECORDS_MAX
+    + CHUNK_COMMANDS_MAX * COMMAND_RECORDS_MAX
     + EXPIRY_BUDGET_IDLE
     + SHARDS as usize * (PROMOTION_END_BUDGET + SHARDS as usize + 5);
 

@@ -97,7 +97,7 @@ impl ReturnReason {
 /// The state of an order on one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OrderState {
-    /// Legacy two-phase commit: the units are reserved, but the primary shard has not committed the
+    /// Legacy two-phase commit: the units are reserved, but the first shard has not committed the
     /// order yet.
     Tentative,
     /// Reserved and unpaid.
@@ -135,8 +135,8 @@ impl OrderState {
         }
     }
 
-    /// Legacy two-phase commit: the outcome that the secondary shards must acknowledge for an order
-    /// in this state.
+    /// Legacy two-phase commit: the outcome that the other shards must acknowledge for an order in
+    /// this state.
     pub fn expected_ack(self) -> Told {
         match self {
             OrderState::Tentative => Told::Nothing,
@@ -155,20 +155,20 @@ impl OrderState {
 /// The attempt id of an order that was decided on all its shards at once, without two-phase commit.
 pub const ATOMIC_TRY: TryId = TryId(0);
 
-/// This shard's part of a *cart*: an order that spans several shards.
+/// Links a sub-order to the rest of its order. An order that spans several shards is a *cart*, and
+/// each of them stores a sub-order with its own items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CartPart {
-    /// The id of the attempt to grant the order. All parts of the order have the same id.
+pub struct SubOrderLink {
+    /// The id of the attempt to grant the order. All sub-orders of the order have the same id.
     pub try_id: TryId,
-    /// The time of the grant. Under the former two-phase commit, the deadline for the secondary
-    /// shards.
+    /// The time of the grant. Under the former two-phase commit, the deadline for the other shards.
     pub tentative_until: UnixMs,
-    /// Whether this shard is the primary or a secondary.
+    /// Whether this is the shard of the order's first item.
     pub role: CartRole,
 }
 
-/// Legacy two-phase commit: the latest outcome that all secondary shards of an order have
-/// acknowledged. Other orders have [`Told::Nothing`].
+/// Legacy two-phase commit: the latest outcome that all other shards of an order have acknowledged.
+/// Other orders have [`Told::Nothing`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
     /// None yet.
@@ -185,16 +185,16 @@ pub enum Told {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CartRole {
     /// The shard of the order's first item.
-    Primary {
+    First {
         /// The items of all shards, in request order, with their current quantities.
         items: GrantedItems,
-        /// The outcome that all secondary shards have acknowledged.
+        /// The outcome that all other shards have acknowledged.
         told: Told,
     },
     /// Any other shard.
-    Secondary {
-        /// The order's first promotion, which identifies the primary shard.
-        primary: PromotionId,
+    Other {
+        /// The order's first promotion, which identifies the first shard.
+        first_promotion: PromotionId,
     },
 }
 
@@ -225,9 +225,9 @@ pub struct Order {
     pub pay_by: UnixMs,
     /// The current state.
     pub state: OrderState,
-    /// This shard's part, if the order spans several shards.
-    pub cart: Option<Box<CartPart>>,
-    /// The original grant, if the pin or the quantities have changed since. Only the primary shard
+    /// The link to the other sub-orders, if the order spans several shards.
+    pub cart: Option<Box<SubOrderLink>>,
+    /// The original grant, if the pin or the quantities have changed since. Only the first shard
     /// keeps it.
     pub as_granted: Option<Box<AsGranted>>,
     /// The unit prices of [all items](Order::all_items). A shard knows only those of its own items.
@@ -246,15 +246,15 @@ struct EncodedOrder {
     more: OrderExtras,
 }
 
-/// Fields that few orders have. This enum replaced an `Option<CartPart>` in the stored format. Its
-/// first two variants are encoded like `None` and `Some`, so old data still decodes.
+/// Fields that few orders have. This enum replaced an `Option<SubOrderLink>` in the stored format.
+/// Its first two variants are encoded like `None` and `Some`, so old data still decodes.
 #[derive(Serialize, Deserialize)]
 enum OrderExtras {
     Nothing,
-    Cart(Box<CartPart>),
-    Changed(Option<Box<CartPart>>, Box<AsGranted>),
+    Cart(Box<SubOrderLink>),
+    Changed(Option<Box<SubOrderLink>>, Box<AsGranted>),
     Priced {
-        cart: Option<Box<CartPart>>,
+        cart: Option<Box<SubOrderLink>>,
         as_granted: Option<Box<AsGranted>>,
         prices: Prices,
     },
@@ -321,12 +321,11 @@ pub struct Buyer {
 }
 
 impl Order {
-    /// The items of the whole order on its primary shard. On a secondary shard, only that shard's
-    /// items.
+    /// The items of the whole order on its first shard. On another shard, only that shard's items.
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {
-            Some(CartPart {
-                role: CartRole::Primary { items, .. },
+            Some(SubOrderLink {
+                role: CartRole::First { items, .. },
                 ..
             }) => items,
             _ => &self.items,

@@ -13,12 +13,12 @@ use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::protocol;
 use crate::routing::murmur_hash_64a;
 
-/// One accepted change.
+/// One accepted change: a flow, in its stored form.
 ///
 /// The order of the variants and of their fields is the stored format (see [`crate::codec`]):
 /// append, never reorder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Record {
+pub enum FlowRecord {
     /// A promotion was created.
     PromotionCreated {
         /// The promotion as created.
@@ -40,7 +40,7 @@ pub enum Record {
     /// Units were granted on one shard. If its `cart` field is set, this is a tentative grant of
     /// the legacy two-phase commit.
     Granted(GrantRecord),
-    /// Legacy two-phase commit: a shard committed its tentative part of an order.
+    /// Legacy two-phase commit: a shard committed its tentative sub-order.
     Sealed {
         /// The order.
         order_id: OrderId,
@@ -50,7 +50,7 @@ pub enum Record {
         pay_by: UnixMs,
         /// The previous payment deadline.
         pay_by_before: UnixMs,
-        /// On the primary shard, all items with their remaining stock. Empty on secondary shards.
+        /// On the first shard, all items with their remaining stock. Empty on other shards.
         items: GrantedItems,
         /// The time of the decision.
         at: UnixMs,
@@ -61,7 +61,7 @@ pub enum Record {
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
-        /// The previous state: held, or tentative on a secondary shard.
+        /// The previous state: held, or tentative on another shard.
         from: OrderState,
         /// The time of the decision.
         at: UnixMs,
@@ -89,13 +89,13 @@ pub enum Record {
         /// The time of the decision.
         at: UnixMs,
     },
-    /// Legacy two-phase commit: all secondary shards have acknowledged the order's current state.
+    /// Legacy two-phase commit: all other shards have acknowledged the order's current state.
     Told {
         /// The order.
         order_id: OrderId,
-        /// The outcome that the secondary shards had acknowledged before.
+        /// The outcome that the other shards had acknowledged before.
         before: Told,
-        /// The outcome that the secondary shards have acknowledged now.
+        /// The outcome that the other shards have acknowledged now.
         after: Told,
         /// The time of the decision.
         at: UnixMs,
@@ -145,7 +145,7 @@ pub struct OrderChanged {
     pub order_id: OrderId,
     /// The returned units of each item on this shard, or 0 for an unchanged item.
     pub lines: Items,
-    /// On the primary shard of a multi-shard order, the returned units of all shards. Otherwise
+    /// On the first shard of a multi-shard order, the returned units of all shards. Otherwise
     /// empty.
     pub order_lines: Items,
     /// Whether it is held or paid.
@@ -194,9 +194,9 @@ pub struct GrantRecord {
     pub at: UnixMs,
     /// The payment timeout, in milliseconds.
     pub pay_within_ms: u32,
-    /// This shard's part of a multi-shard order. If it is set in a [`Record::Granted`], the grant
-    /// is tentative (legacy two-phase commit).
-    pub cart: Option<Box<crate::order::CartPart>>,
+    /// The link to the other sub-orders of a multi-shard order. If it is set in a
+    /// [`FlowRecord::Granted`], the grant is tentative (legacy two-phase commit).
+    pub cart: Option<Box<crate::order::SubOrderLink>>,
 }
 
 /// The state of an order before it was returned.
@@ -220,18 +220,18 @@ pub enum ReturnedFrom {
 
 impl GrantRecord {
     /// The two flows that represent a multi-shard grant: `granted`, then `sealed`. Consumers may
-    /// group the parts of an order by attempt id. So all parts get the same id, and other orders
-    /// get different ids.
-    fn granted_and_sealed(mut self) -> [Record; 2] {
+    /// group the sub-orders of an order by attempt id. So all sub-orders get the same id, and other
+    /// orders get different ids.
+    fn granted_and_sealed(mut self) -> [FlowRecord; 2] {
         if let Some(cart) = &mut self.cart {
             cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
         }
         let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
         let items = match self.cart.as_deref().map(|cart| &cart.role) {
-            Some(CartRole::Primary { items, .. }) => items.clone(),
+            Some(CartRole::First { items, .. }) => items.clone(),
             _ => GrantedItems::new(),
         };
-        let sealed = Record::Sealed {
+        let sealed = FlowRecord::Sealed {
             order_id: self.order_id.clone(),
             lines: self.items.clone(),
             pay_by,
@@ -239,58 +239,59 @@ impl GrantRecord {
             items,
             at: self.at,
         };
-        [Record::Granted(self), sealed]
+        [FlowRecord::Granted(self), sealed]
     }
 }
 
-impl Record {
+impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.
-    pub fn into_flows(self) -> SmallVec<[Record; 1]> {
+    pub fn into_flows(self) -> SmallVec<[FlowRecord; 1]> {
         match self {
-            Record::GrantedTogether(granted) => granted.granted_and_sealed().into_iter().collect(),
+            FlowRecord::GrantedTogether(granted) => {
+                granted.granted_and_sealed().into_iter().collect()
+            }
             record => smallvec![record],
         }
     }
 
-    /// The protocol that a cluster must use before this record may be written.
-    pub fn protocol(&self) -> u16 {
+    /// The protocol version that a cluster must use before this record may be written.
+    pub fn min_protocol_version(&self) -> u16 {
         match self {
-            Record::PromotionCreated { .. }
-            | Record::PromotionChanged(_)
-            | Record::PromotionClosed { .. }
-            | Record::Granted(_)
-            | Record::Sealed { .. }
-            | Record::Confirmed { .. }
-            | Record::Returned { .. }
-            | Record::Undone { .. }
-            | Record::Told { .. }
-            | Record::Forgotten { .. }
-            | Record::Checkpoint { .. }
-            | Record::GrantedTogether(_)
-            | Record::OrderChanged(_)
-            | Record::PromotionReopened { .. } => protocol::OLDEST,
-            Record::PromotionForgotten { .. } => 13,
+            FlowRecord::PromotionCreated { .. }
+            | FlowRecord::PromotionChanged(_)
+            | FlowRecord::PromotionClosed { .. }
+            | FlowRecord::Granted(_)
+            | FlowRecord::Sealed { .. }
+            | FlowRecord::Confirmed { .. }
+            | FlowRecord::Returned { .. }
+            | FlowRecord::Undone { .. }
+            | FlowRecord::Told { .. }
+            | FlowRecord::Forgotten { .. }
+            | FlowRecord::Checkpoint { .. }
+            | FlowRecord::GrantedTogether(_)
+            | FlowRecord::OrderChanged(_)
+            | FlowRecord::PromotionReopened { .. } => protocol::OLDEST,
+            FlowRecord::PromotionForgotten { .. } => 13,
         }
     }
 
     /// When it was decided.
     pub fn at(&self) -> UnixMs {
         match self {
-            Record::PromotionCreated { promotion } => promotion.created_at,
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-                changed.at
-            }
-            Record::Granted(granted) | Record::GrantedTogether(granted) => granted.at,
-            Record::OrderChanged(changed) => changed.at,
-            Record::PromotionClosed { at, .. }
-            | Record::Sealed { at, .. }
-            | Record::Confirmed { at, .. }
-            | Record::Returned { at, .. }
-            | Record::Undone { at, .. }
-            | Record::Told { at, .. }
-            | Record::Forgotten { at, .. }
-            | Record::PromotionForgotten { at, .. }
-            | Record::Checkpoint { at, .. } => *at,
+            FlowRecord::PromotionCreated { promotion } => promotion.created_at,
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => changed.at,
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => granted.at,
+            FlowRecord::OrderChanged(changed) => changed.at,
+            FlowRecord::PromotionClosed { at, .. }
+            | FlowRecord::Sealed { at, .. }
+            | FlowRecord::Confirmed { at, .. }
+            | FlowRecord::Returned { at, .. }
+            | FlowRecord::Undone { at, .. }
+            | FlowRecord::Told { at, .. }
+            | FlowRecord::Forgotten { at, .. }
+            | FlowRecord::PromotionForgotten { at, .. }
+            | FlowRecord::Checkpoint { at, .. } => *at,
         }
     }
 
@@ -298,12 +299,14 @@ impl Record {
     /// record without items counts as 1.
     pub(crate) fn item_count(&self) -> usize {
         let items = match self {
-            Record::Granted(granted) | Record::GrantedTogether(granted) => granted.items.len(),
-            Record::Sealed { lines, .. }
-            | Record::Confirmed { lines, .. }
-            | Record::Returned { lines, .. } => lines.len(),
-            Record::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
-            Record::Undone {
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
+                granted.items.len()
+            }
+            FlowRecord::Sealed { lines, .. }
+            | FlowRecord::Confirmed { lines, .. }
+            | FlowRecord::Returned { lines, .. } => lines.len(),
+            FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
+            FlowRecord::Undone {
                 order: Some(order), ..
             } => order.items.len(),
             _ => 1,
@@ -315,11 +318,12 @@ impl Record {
     /// thousand times larger than others.
     pub fn terms_bytes(&self) -> usize {
         match self {
-            Record::PromotionCreated { promotion }
-            | Record::PromotionForgotten { promotion, .. } => {
+            FlowRecord::PromotionCreated { promotion }
+            | FlowRecord::PromotionForgotten { promotion, .. } => {
                 promotion.terms.bytes() + promotion.created_terms.bytes()
             }
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => {
                 let terms = [&changed.terms_before, &changed.terms_after];
                 terms.into_iter().flatten().map(|terms| terms.bytes()).sum()
             }
@@ -330,21 +334,21 @@ impl Record {
     /// The record's type in flows: the variant's name in snake case.
     pub fn type_name(&self) -> &'static str {
         match self {
-            Record::PromotionCreated { .. } => "promotion_created",
-            Record::PromotionChanged(_) => "promotion_changed",
-            Record::PromotionClosed { .. } => "promotion_closed",
-            Record::Granted(_) => "granted",
-            Record::Sealed { .. } => "sealed",
-            Record::Confirmed { .. } => "confirmed",
-            Record::Returned { .. } => "returned",
-            Record::Undone { .. } => "undone",
-            Record::Told { .. } => "told",
-            Record::Forgotten { .. } => "forgotten",
-            Record::Checkpoint { .. } => "checkpoint",
-            Record::GrantedTogether(_) => "granted_together",
-            Record::OrderChanged(_) => "order_changed",
-            Record::PromotionReopened { .. } => "promotion_reopened",
-            Record::PromotionForgotten { .. } => "promotion_forgotten",
+            FlowRecord::PromotionCreated { .. } => "promotion_created",
+            FlowRecord::PromotionChanged(_) => "promotion_changed",
+            FlowRecord::PromotionClosed { .. } => "promotion_closed",
+            FlowRecord::Granted(_) => "granted",
+            FlowRecord::Sealed { .. } => "sealed",
+            FlowRecord::Confirmed { .. } => "confirmed",
+            FlowRecord::Returned { .. } => "returned",
+            FlowRecord::Undone { .. } => "undone",
+            FlowRecord::Told { .. } => "told",
+            FlowRecord::Forgotten { .. } => "forgotten",
+            FlowRecord::Checkpoint { .. } => "checkpoint",
+            FlowRecord::GrantedTogether(_) => "granted_together",
+            FlowRecord::OrderChanged(_) => "order_changed",
+            FlowRecord::PromotionReopened { .. } => "promotion_reopened",
+            FlowRecord::PromotionForgotten { .. } => "promotion_forgotten",
         }
     }
 
@@ -352,45 +356,50 @@ impl Record {
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         let in_order = |order: &Order| order.items.iter().any(|item| item.promotion_id == *id);
         match self {
-            Record::PromotionCreated { promotion }
-            | Record::PromotionForgotten { promotion, .. } => promotion.id == *id,
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-                changed.promotion_id == *id
+            FlowRecord::PromotionCreated { promotion }
+            | FlowRecord::PromotionForgotten { promotion, .. } => promotion.id == *id,
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => changed.promotion_id == *id,
+            FlowRecord::PromotionClosed { promotion_id, .. } => promotion_id == id,
+            FlowRecord::Granted(GrantRecord { items: lines, .. })
+            | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
+            | FlowRecord::Sealed { lines, .. }
+            | FlowRecord::Confirmed { lines, .. }
+            | FlowRecord::Returned { lines, .. } => {
+                lines.iter().any(|line| line.promotion_id == *id)
             }
-            Record::PromotionClosed { promotion_id, .. } => promotion_id == id,
-            Record::Granted(GrantRecord { items: lines, .. })
-            | Record::GrantedTogether(GrantRecord { items: lines, .. })
-            | Record::Sealed { lines, .. }
-            | Record::Confirmed { lines, .. }
-            | Record::Returned { lines, .. } => lines.iter().any(|line| line.promotion_id == *id),
-            Record::OrderChanged(changed) => {
+            FlowRecord::OrderChanged(changed) => {
                 changed.lines.iter().any(|line| line.promotion_id == *id)
             }
-            Record::Undone { order, .. } => order.as_deref().is_some_and(in_order),
-            Record::Forgotten { orders, .. } => orders.iter().any(in_order),
-            Record::Told { .. } | Record::Checkpoint { .. } => false,
+            FlowRecord::Undone { order, .. } => order.as_deref().is_some_and(in_order),
+            FlowRecord::Forgotten { orders, .. } => orders.iter().any(in_order),
+            FlowRecord::Told { .. } | FlowRecord::Checkpoint { .. } => false,
         }
     }
 
     /// Whether it concerns this order.
     pub fn concerns_order(&self, id: &OrderId) -> bool {
         match self {
-            Record::Granted(granted) | Record::GrantedTogether(granted) => granted.order_id == *id,
-            Record::OrderChanged(changed) => changed.order_id == *id,
-            Record::Sealed { order_id, .. }
-            | Record::Confirmed { order_id, .. }
-            | Record::Returned { order_id, .. }
-            | Record::Told { order_id, .. } => order_id == id,
-            Record::Undone { order, .. } => {
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
+                granted.order_id == *id
+            }
+            FlowRecord::OrderChanged(changed) => changed.order_id == *id,
+            FlowRecord::Sealed { order_id, .. }
+            | FlowRecord::Confirmed { order_id, .. }
+            | FlowRecord::Returned { order_id, .. }
+            | FlowRecord::Told { order_id, .. } => order_id == id,
+            FlowRecord::Undone { order, .. } => {
                 order.as_ref().is_some_and(|order| order.order_id == *id)
             }
-            Record::Forgotten { orders, .. } => orders.iter().any(|order| order.order_id == *id),
-            Record::PromotionCreated { .. }
-            | Record::PromotionChanged(_)
-            | Record::PromotionReopened { .. }
-            | Record::PromotionClosed { .. }
-            | Record::PromotionForgotten { .. }
-            | Record::Checkpoint { .. } => false,
+            FlowRecord::Forgotten { orders, .. } => {
+                orders.iter().any(|order| order.order_id == *id)
+            }
+            FlowRecord::PromotionCreated { .. }
+            | FlowRecord::PromotionChanged(_)
+            | FlowRecord::PromotionReopened { .. }
+            | FlowRecord::PromotionClosed { .. }
+            | FlowRecord::PromotionForgotten { .. }
+            | FlowRecord::Checkpoint { .. } => false,
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! No openraft type is visible outside this crate. A grab passes through the crate in four steps:
 //! 1. The router sends it to the leader.
-//! 2. The sequencer decides it and proposes its batch as a log entry.
+//! 2. The sequencer decides it and proposes its change set as a log entry.
 //! 3. `log_store` writes the entry to storage.
 //! 4. `state_machine` delivers the committed entry back to the sequencer.
 
@@ -46,8 +46,8 @@ pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
-pub use mailbox::command_batch::{
-    CommandBatch, CommandResult, PerCommand, only_result, shard_of_grab,
+pub use mailbox::command_list::{
+    CommandList, CommandResult, PerCommand, only_result, shard_of_grab,
 };
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};

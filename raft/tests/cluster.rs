@@ -13,7 +13,7 @@ use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::promotion::{Channel, PromotionState, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Record, Refusal};
+use qiang_engine::{Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Refusal};
 use qiang_raft::offline;
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::{
@@ -495,7 +495,7 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
         cluster.settle().await;
     }
     until("all speak the newer protocol", async || {
-        let active: Vec<u16> = cluster.nodes.values().map(Node::protocol).collect();
+        let active: Vec<u16> = cluster.nodes.values().map(Node::protocol_version).collect();
         let is_newest = active.iter().all(|active| *active == newest);
         is_newest.then_some(()).ok_or_else(|| format!("{active:?}"))
     })
@@ -914,7 +914,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
         order_id,
     };
     let granted = |flow: &Flow| match &flow.record {
-        Record::Granted(granted) => Some(granted.order_id.as_str().to_owned()),
+        FlowRecord::Granted(granted) => Some(granted.order_id.as_str().to_owned()),
         _ => None,
     };
     let mut all = Vec::new();

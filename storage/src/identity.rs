@@ -166,7 +166,7 @@ fn write_file(path: &Path, identity: &Identity, format: u64, is_becoming: bool) 
 /// Reads the identity, and the format version of the directory's content.
 pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     #[derive(Deserialize)]
-    struct Versioned {
+    struct FormatField {
         format: u64,
     }
     let path = root.join(IDENTITY);
@@ -181,7 +181,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
         file: path.clone(),
         detail: error.to_string(),
     };
-    let Versioned { format } = serde_json::from_str(&text).map_err(corrupt)?;
+    let FormatField { format } = serde_json::from_str(&text).map_err(corrupt)?;
     if format > FORMAT_VERSION {
         return Err(OpenError::NewerFormat {
             dir: root.to_path_buf(),

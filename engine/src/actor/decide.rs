@@ -1,10 +1,10 @@
 //! The job in which the actors decide the commands in their queues.
 //!
-//! A command that requires several shards, such as a cart, is in the queue of each. It is a
-//! *rendezvous*: an actor that reaches it parks there. The thread that brings the last actor
-//! decides the command over all of them and makes the others ready again. No thread blocks.
+//! A command that requires several shards, such as a cart, is in the queue of each. It acts as a
+//! barrier: an actor that reaches it parks there. The thread that brings the last actor decides the
+//! command over all of them and makes the others ready again. No thread blocks.
 //!
-//! Invariant: all queues are in the order of the turn. The earliest undecided command is therefore
+//! Invariant: all queues are in the order of the batch. The earliest undecided command is therefore
 //! at the front of all its queues, so the job cannot deadlock, and its results are those of
 //! deciding the commands one after the other.
 
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use smallvec::SmallVec;
 
 use super::{Actors, RunQueue, ShardActor};
-use crate::command::{Command, CommandResult, CommandSlice, Refusal};
+use crate::command::{Command, CommandChunk, CommandResult, Refusal};
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
@@ -25,26 +25,26 @@ use crate::shard::{
 /// One command in an actor's queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Task {
-    /// The position of its slice among the submitted slices.
-    pub(crate) slice: u32,
-    /// The position of the command in that slice.
+    /// The position of its chunk among the submitted chunks.
+    pub(crate) chunk: u32,
+    /// The position of the command in that chunk.
     pub(crate) command: u8,
-    /// The shard that the command was sent to.
-    pub(crate) primary: ShardIndex,
+    /// The shard that the command was sent to. For a grab, that is the shard of its first item.
+    pub(crate) first_shard: ShardIndex,
     /// The shards that are needed to decide the command.
     pub(crate) required: ShardMask,
     /// The required shards that may hold the command's order id.
     pub(crate) order_shards: ShardMask,
-    /// The index of its rendezvous, if it requires several shards.
-    pub(crate) rendezvous: u32,
+    /// The index of its barrier, if it requires several shards.
+    pub(crate) barrier: u32,
 }
 
-/// Runs the actors until their queues are empty. For each rendezvous, `rendezvous` holds the number
-/// of actors that must reach it.
+/// Runs the actors until their queues are empty. For each barrier, `barriers` holds the number of
+/// actors that must reach it.
 pub(crate) fn decide_queued(
     actors: &mut Actors,
-    slices: Arc<Vec<CommandSlice>>,
-    rendezvous: Vec<AtomicU8>,
+    chunks: Arc<Vec<CommandChunk>>,
+    barriers: Vec<AtomicU8>,
     context: DecisionContext,
     executor: &dyn Executor,
     extra_threads: usize,
@@ -54,8 +54,8 @@ pub(crate) fn decide_queued(
     let job = Arc::new(DecideJob {
         shard_count: actors.len(),
         actors: RunQueue::new(actors, busy),
-        slices,
-        rendezvous,
+        chunks,
+        barriers,
         context,
     });
     executor.run(job.clone(), extra_threads);
@@ -67,9 +67,9 @@ pub(crate) fn decide_queued(
 struct DecideJob {
     actors: RunQueue,
     shard_count: usize,
-    slices: Arc<Vec<CommandSlice>>,
-    /// For each rendezvous, how many actors have not reached it yet.
-    rendezvous: Vec<AtomicU8>,
+    chunks: Arc<Vec<CommandChunk>>,
+    /// For each barrier, how many actors have not reached it yet.
+    barriers: Vec<AtomicU8>,
     context: DecisionContext,
 }
 
@@ -80,7 +80,7 @@ impl Job for DecideJob {
 }
 
 impl DecideJob {
-    /// Runs an actor until its queue is empty or it has to wait at a rendezvous.
+    /// Runs an actor until its queue is empty or it has to wait at a barrier.
     fn run(&self, mut actor: Box<ShardActor>) {
         while let Some(task) = self.next_task(&mut actor) {
             if task.required.is_single() {
@@ -90,10 +90,10 @@ impl DecideJob {
             // Park before counting down, so that the last thread to arrive finds every actor.
             let own = actor.index;
             self.actors.park(actor);
-            if self.rendezvous[task.rendezvous as usize].fetch_sub(1, Ordering::AcqRel) > 1 {
+            if self.barriers[task.barrier as usize].fetch_sub(1, Ordering::AcqRel) > 1 {
                 return;
             }
-            self.execute_rendezvous(task);
+            self.execute_at_barrier(task);
             self.actors.wake(task.required.without(own));
             actor = self.actors.take(own);
         }
@@ -118,11 +118,11 @@ impl DecideJob {
 
     // Kept out of line, so that its stack frame does not slow down commands of one shard.
     #[inline(never)]
-    fn execute_rendezvous(&self, task: Task) {
+    fn execute_at_barrier(&self, task: Task) {
         let actors = task.required.iter().map(|index| self.actors.take(index));
         let mut actors: SmallVec<[_; SHARDS as usize]> = actors.collect();
         let shards = self.shard_set(&actors, task);
-        shards.prefetch(task.primary, self.command(task));
+        shards.prefetch(task.first_shard, self.command(task));
         self.execute(&mut actors, task);
         for actor in actors {
             self.actors.park(actor);
@@ -152,9 +152,9 @@ impl DecideJob {
     ) -> Result<CommandResult, ApplyError> {
         let (command, context) = (self.command(task), &self.context);
         let shards = self.shard_set(actors, task);
-        let decision = shards.decide(task.primary, command, context);
+        let decision = shards.decide(task.first_shard, command, context);
         if let Command::Grab(grab) = command {
-            shards.count_attempts(task.primary, grab, &decision, context);
+            shards.count_attempts(task.first_shard, grab, &decision, context);
         }
         let records = match decision {
             Ok(Decision::Records(ref records)) => records,
@@ -172,12 +172,12 @@ impl DecideJob {
         }
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;
-        accepted.first_slice.get_or_insert(task.slice as usize);
+        accepted.first_chunk.get_or_insert(task.chunk as usize);
         Ok(Ok(self.shard_set(actors, task).answer_to(records, context)))
     }
 
     fn command(&self, task: Task) -> &Command {
-        &self.slices[task.slice as usize].commands()[usize::from(task.command)]
+        &self.chunks[task.chunk as usize].commands()[usize::from(task.command)]
     }
 
     fn shard_set<'a>(&self, actors: &'a [Box<ShardActor>], task: Task) -> ShardSet<'a> {

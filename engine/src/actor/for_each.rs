@@ -1,4 +1,4 @@
-//! A job in which no actor depends on another: applying log entries, ending a turn, or loading and
+//! A job in which no actor depends on another: applying log entries, ending a batch, or loading and
 //! saving a snapshot.
 
 use std::sync::{Arc, Mutex, PoisonError};

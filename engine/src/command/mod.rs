@@ -2,8 +2,8 @@
 //! search are in `search`.
 
 mod answer;
+mod chunk;
 mod search;
-mod slice;
 
 use std::net::IpAddr;
 
@@ -14,8 +14,8 @@ use crate::order::{Items, ReturnReason};
 use crate::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
 
 pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection};
+pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
-pub use slice::{CommandResult, CommandResults, CommandSlice, SharedCommands};
 
 /// A request to reserve stock. Either all items are granted or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

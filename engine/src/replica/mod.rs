@@ -13,14 +13,14 @@ use bytes::Bytes;
 pub use snapshot::{Head, LoadError};
 
 use crate::actor::{Actors, ShardActor, for_each};
-use crate::batch::{Batch, BatchId, decode_records, parts_in};
+use crate::change_set::{ChangeSet, ChangeSetId, decode_records, sections_in};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN, SHARDS};
 use crate::shard::{ApplyError, Shard, ViewUpdate};
 
-/// The promotions that a batch has changed, by shard.
+/// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
 
 /// The state of all shards, or of a range of them.
@@ -28,19 +28,19 @@ pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
 pub struct Replica {
     pub(crate) actors: Actors,
     /// The range of shards, if this is not the state of all shards.
-    part: Option<Range<usize>>,
-    /// The id of the last applied batch.
-    pub last_batch: BatchId,
-    /// The log indexes of skipped batches, in ascending order. They have no flows.
+    shard_range: Option<Range<usize>>,
+    /// The id of the last applied change set.
+    pub last_change_set: ChangeSetId,
+    /// The log indexes of skipped change sets, in ascending order. They have no flows.
     pub skipped_entries: Vec<u64>,
 }
 
-/// The result of applying a batch.
+/// The result of applying a change set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {
     /// Its records were applied.
     Effective,
-    /// Its predecessor is not the last applied batch, so it was skipped.
+    /// Its predecessor is not the last applied change set, so it was skipped.
     Skipped,
 }
 
@@ -55,7 +55,7 @@ pub enum Fatal {
         /// The cause.
         source: ApplyError,
     },
-    /// An entry is not a valid batch.
+    /// An entry is not a valid change set.
     #[error("entry {index} cannot be decoded: {source}")]
     Decode {
         /// The log index of the entry, or 0 if it is not in the log yet.
@@ -91,8 +91,8 @@ impl Replica {
             actors: shards
                 .map(|(index, shard)| ShardActor::new(index, shard))
                 .collect(),
-            part: None,
-            last_batch: BatchId::default(),
+            shard_range: None,
+            last_change_set: ChangeSetId::default(),
             skipped_entries: Vec::new(),
         }
     }
@@ -102,10 +102,13 @@ impl Replica {
     /// # Panics
     /// If the range is out of bounds, or this replica is already limited to a range.
     #[must_use]
-    pub fn part(mut self, shards: Range<usize>) -> Self {
-        assert!(self.part.is_none(), "a part cannot be divided again");
+    pub fn shard_range(mut self, shards: Range<usize>) -> Self {
+        assert!(
+            self.shard_range.is_none(),
+            "a range of shards cannot be divided again"
+        );
         self.actors = self.actors.drain(shards.clone()).collect();
-        self.part = Some(shards);
+        self.shard_range = Some(shards);
         self
     }
 
@@ -146,8 +149,8 @@ impl Replica {
         self.shards().map(Shard::order_count).sum()
     }
 
-    /// Applies committed batches, each with its log index. Each actor decodes and applies its own
-    /// parts of them, in parallel with the others.
+    /// Applies committed change sets, each with its log index. Each actor decodes and applies its
+    /// own sections of them, in parallel with the others.
     pub fn apply_entries(
         &mut self,
         entries: &[(u64, Bytes)],
@@ -156,31 +159,31 @@ impl Replica {
         if entries.is_empty() {
             return Ok(());
         }
-        let mut parts: [Vec<(u64, Bytes)>; SHARDS as usize] = Default::default();
+        let mut sections: [Vec<(u64, Bytes)>; SHARDS as usize] = Default::default();
         let mut loads = [0; SHARDS as usize];
         for (index, bytes) in entries {
             let index = *index;
             let undecodable = |source| Fatal::Decode { index, source };
-            let (batch_id, previous) = Batch::peek(bytes).map_err(undecodable)?;
-            if self.advance(index, batch_id, previous) == Applied::Skipped {
+            let (change_set_id, previous) = ChangeSet::peek(bytes).map_err(undecodable)?;
+            if self.advance(index, change_set_id, previous) == Applied::Skipped {
                 continue;
             }
-            for part in parts_in(bytes) {
-                let (shard, part) = part.map_err(undecodable)?;
+            for section in sections_in(bytes) {
+                let (shard, section) = section.map_err(undecodable)?;
                 let actor = self.actor_for(shard);
                 if actor
                     .map_err(|source| Fatal::Apply { index, source })?
                     .is_some()
                 {
-                    loads[shard.index()] += 1 + part.len();
-                    parts[shard.index()].push((index, bytes.slice_ref(part)));
+                    loads[shard.index()] += 1 + section.len();
+                    sections[shard.index()].push((index, bytes.slice_ref(section)));
                 }
             }
         }
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let apply = move |actor: &mut ShardActor| {
-            for &(index, ref part) in &parts[actor.index.index()] {
-                let records = decode_records(part);
+            for &(index, ref section) in &sections[actor.index.index()] {
+                let records = decode_records(section);
                 let records = records.map_err(|source| Fatal::Decode { index, source })?;
                 actor
                     .apply(&records)
@@ -195,43 +198,57 @@ impl Replica {
         errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
     }
 
-    /// Decodes the parts of a batch that concern this replica's shards.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Batch, DecodeError> {
-        Batch::decode_parts(bytes, |shard| !self.skips(shard))
+    /// Decodes the sections of a change set that concern this replica's shards.
+    pub fn decode(&self, bytes: &[u8]) -> Result<ChangeSet, DecodeError> {
+        ChangeSet::decode_sections(bytes, |shard| !self.skips(shard))
     }
 
-    /// Applies one committed batch on the calling thread. This is for tools that have decoded the
-    /// batch because they also inspect its records.
-    pub fn apply_batch(&mut self, index: u64, batch: &Batch) -> Result<Applied, ApplyError> {
-        let applied = self.advance(index, batch.batch_id, batch.prev_id);
-        for part in batch.parts.iter().filter(|_| applied == Applied::Effective) {
-            if let Some(actor) = self.actor_for(part.shard_index)? {
-                actor.apply(&part.records)?;
+    /// Applies one committed change set on the calling thread. This is for tools that have decoded
+    /// the change set because they also inspect its records.
+    pub fn apply_change_set(
+        &mut self,
+        index: u64,
+        change_set: &ChangeSet,
+    ) -> Result<Applied, ApplyError> {
+        let applied = self.advance(index, change_set.change_set_id, change_set.prev_id);
+        for section in change_set
+            .sections
+            .iter()
+            .filter(|_| applied == Applied::Effective)
+        {
+            if let Some(actor) = self.actor_for(section.shard_index)? {
+                actor.apply(&section.records)?;
             }
         }
         Ok(applied)
     }
 
-    /// Reverts the encoded batch that was applied last.
+    /// Reverts the encoded change set that was applied last.
     pub(crate) fn revert(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
-        let batch = Batch::decode(bytes).map_err(|source| Fatal::Decode { index: 0, source })?;
-        for part in &batch.parts {
-            let shard = self.shard_mut(part.shard_index);
-            for record in part.records.iter().rev() {
+        let change_set =
+            ChangeSet::decode(bytes).map_err(|source| Fatal::Decode { index: 0, source })?;
+        for section in &change_set.sections {
+            let shard = self.shard_mut(section.shard_index);
+            for record in section.records.iter().rev() {
                 shard.revert(record).map_err(Fatal::undecided)?;
             }
         }
         Ok(())
     }
 
-    /// Records this batch as the last applied one. If its predecessor is not the last applied
-    /// batch, records it as skipped instead.
-    fn advance(&mut self, index: u64, batch_id: BatchId, previous: BatchId) -> Applied {
-        if previous != self.last_batch {
+    /// Records this change set as the last applied one. If its predecessor is not the last applied
+    /// change set, records it as skipped instead.
+    fn advance(
+        &mut self,
+        index: u64,
+        change_set_id: ChangeSetId,
+        previous: ChangeSetId,
+    ) -> Applied {
+        if previous != self.last_change_set {
             self.skipped_entries.push(index);
             return Applied::Skipped;
         }
-        self.last_batch = batch_id;
+        self.last_change_set = change_set_id;
         Applied::Effective
     }
 
@@ -249,17 +266,17 @@ impl Replica {
     }
 
     fn skips(&self, shard: ShardIndex) -> bool {
-        let part = self.part.as_ref();
-        part.is_some_and(|shards| !shards.contains(&shard.index()))
+        let range = self.shard_range.as_ref();
+        range.is_some_and(|shards| !shards.contains(&shard.index()))
     }
 
     fn first_shard(&self) -> usize {
-        self.part.as_ref().map_or(0, |shards| shards.start)
+        self.shard_range.as_ref().map_or(0, |shards| shards.start)
     }
 
     /// Makes every actor collect the promotions that changed since the last call.
     pub(crate) fn note_updates(&mut self, executor: &dyn Executor) {
-        let load = |actor: &ShardActor| actor.shard.touched_count();
+        let load = |actor: &ShardActor| actor.shard.dirty_count();
         for_each(
             &mut self.actors,
             executor,
@@ -280,7 +297,7 @@ impl Replica {
             .collect()
     }
 
-    /// Drops the newest updates, because their batch was reverted. Readers never see them.
+    /// Drops the newest updates, because their change set was reverted. Readers never see them.
     pub(crate) fn withdraw(&mut self, updates: Updates) {
         for (shard, updates) in updates {
             for update in updates.into_iter().rev() {
@@ -290,9 +307,9 @@ impl Replica {
     }
 
     /// Forgets which promotions have changed. For a replica that publishes nothing to readers.
-    pub fn clear_touched(&mut self) {
+    pub fn clear_dirty(&mut self) {
         for actor in &mut self.actors {
-            actor.shard.clear_touched();
+            actor.shard.clear_dirty();
         }
     }
 }
@@ -303,8 +320,8 @@ impl Clone for Replica {
         let copy = |actor: &ShardActor| ShardActor::new(actor.index, actor.shard.clone());
         Replica {
             actors: self.actors.iter().map(|actor| copy(actor)).collect(),
-            part: self.part.clone(),
-            last_batch: self.last_batch,
+            shard_range: self.shard_range.clone(),
+            last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
         }
     }

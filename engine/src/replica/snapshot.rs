@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Replica;
 use crate::actor::{ShardActor, for_each};
-use crate::batch::BatchId;
+use crate::change_set::ChangeSetId;
 use crate::codec::{self, DecodeError};
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
@@ -34,9 +34,9 @@ const WAVE_BYTES_MAX: usize = 4 * WAVE_BYTES_PER_THREAD;
 pub struct Head {
     /// How many shards follow.
     pub shards: usize,
-    /// The id of the last applied batch.
-    pub last_batch: BatchId,
-    /// The log indexes of skipped batches, in ascending order.
+    /// The id of the last applied change set.
+    pub last_change_set: ChangeSetId,
+    /// The log indexes of skipped change sets, in ascending order.
     pub skipped_entries: Vec<u64>,
 }
 
@@ -60,7 +60,7 @@ impl Replica {
     pub fn head(&self, shards: usize) -> Head {
         Head {
             shards,
-            last_batch: self.last_batch,
+            last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
         }
     }
@@ -110,21 +110,24 @@ impl Replica {
         executor: &dyn Executor,
     ) -> Result<Self, LoadError> {
         let head = Head::read(input)?;
-        let all = Self::load_part(&head, 0..head.shards, input, hash_seed, executor)?;
-        Ok(Replica { part: None, ..all })
+        let all = Self::load_shard_range(&head, 0..head.shards, input, hash_seed, executor)?;
+        Ok(Replica {
+            shard_range: None,
+            ..all
+        })
     }
 
     /// Reads a range of shards. The header and all lower shards must have been read before.
-    pub fn load_part(
+    pub fn load_shard_range(
         head: &Head,
         shards: Range<usize>,
         input: &mut impl Read,
         hash_seed: u64,
         executor: &dyn Executor,
     ) -> Result<Self, LoadError> {
-        let mut replica = Replica::new(shards.end, hash_seed).part(shards.clone());
-        (replica.last_batch, replica.skipped_entries) =
-            (head.last_batch, head.skipped_entries.clone());
+        let mut replica = Replica::new(shards.end, hash_seed).shard_range(shards.clone());
+        (replica.last_change_set, replica.skipped_entries) =
+            (head.last_change_set, head.skipped_entries.clone());
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -183,7 +186,7 @@ impl Head {
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
         codec::put(
-            &(self.shards, self.last_batch, &self.skipped_entries),
+            &(self.shards, self.last_change_set, &self.skipped_entries),
             &mut head,
         );
         write_block(out, &head)
@@ -202,20 +205,20 @@ impl Head {
     fn decode(head: &[u8]) -> Result<Self, DecodeError> {
         let Some((&HEAD_VERSION, mut rest)) = head.split_first() else {
             // Version 1 is from the data format in which every shard had its own log.
-            let (last_batch, skipped_entries) = codec::decode(head)?;
+            let (last_change_set, skipped_entries) = codec::decode(head)?;
             return Ok(Head {
                 shards: 1,
-                last_batch,
+                last_change_set,
                 skipped_entries,
             });
         };
-        let (shards, last_batch, skipped_entries) = codec::take(&mut rest)?;
+        let (shards, last_change_set, skipped_entries) = codec::take(&mut rest)?;
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }
         Ok(Head {
             shards,
-            last_batch,
+            last_change_set,
             skipped_entries,
         })
     }

@@ -1,10 +1,10 @@
-//! Has the shard actors decide the submitted commands in parallel. A turn calls
+//! Has the shard actors decide the submitted commands in parallel. A batch calls
 //! [`Sequencer::decide`] one or more times, and each call has four steps:
 //!
 //! 1. **Find the shards** that each command requires, in parallel.
 //! 2. **Plan**, in order: put each command into the queues of those shards.
 //! 3. **Decide**, in parallel: the actors decide, apply and encode.
-//! 4. **Collect**, in order: gather the outcomes into one reply for each slice.
+//! 4. **Collect**, in order: gather the outcomes into one reply for each chunk.
 //!
 //! Invariant: the log entry, the replies and the state are the same as if the commands had been
 //! decided one after the other.
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
 use super::find_shards::{FindShardsJob, RoutedCommand};
-use super::{Effect, Fatal, HeldReply, Sequencer};
+use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
 use crate::actor::decide_queued;
-use crate::batch::BatchSize;
-use crate::command::{CommandResults, CommandSlice, Refusal};
+use crate::change_set::ChangeSetSize;
+use crate::command::{CommandChunk, CommandResults, Refusal};
 use crate::executor::extra_threads_for;
 use crate::ids::ShardIndex;
 use crate::key_filter::Key;
@@ -26,19 +26,19 @@ use crate::shard::ShardMask;
 /// The commands that were submitted and are not decided yet.
 #[derive(Debug)]
 pub(super) struct Submitted<R> {
-    slices: Vec<CommandSlice>,
-    /// For each slice, where to send its reply and how many commands it has.
+    chunks: Vec<CommandChunk>,
+    /// For each chunk, where to send its reply and how many commands it has.
     callers: Vec<(R, usize)>,
-    /// The maximum size that these commands can add to the turn's batch.
-    pub(super) size_max: BatchSize,
+    /// The maximum size that these commands can add to the batch's change set.
+    pub(super) size_max: ChangeSetSize,
 }
 
 impl<R> Default for Submitted<R> {
     fn default() -> Self {
         Submitted {
-            slices: Vec::new(),
+            chunks: Vec::new(),
             callers: Vec::new(),
-            size_max: BatchSize::default(),
+            size_max: ChangeSetSize::default(),
         }
     }
 }
@@ -47,32 +47,32 @@ impl<R> Default for Submitted<R> {
 struct Plan {
     /// For each command, the actor that will store its outcome.
     outcome_holders: Vec<ShardIndex>,
-    /// For each rendezvous, how many actors it waits for.
-    rendezvous: Vec<AtomicU8>,
+    /// For each barrier, how many actors it waits for.
+    barriers: Vec<AtomicU8>,
 }
 
 impl<R> Sequencer<R> {
-    /// Adds a slice of commands to the next call of [`Sequencer::decide`]. The caller must stop
-    /// submitting when the [turn is full](Sequencer::turn_full).
-    pub fn submit(&mut self, slice: CommandSlice, reply_to: R) {
-        self.submitted.size_max += slice.size_max();
-        let commands = slice.positions().len();
+    /// Adds a chunk of commands to the next call of [`Sequencer::decide`]. The caller must stop
+    /// submitting when the [batch is full](Sequencer::batch_full).
+    pub fn submit(&mut self, chunk: CommandChunk, reply_to: R) {
+        self.submitted.size_max += chunk.size_max();
+        let commands = chunk.positions().len();
         self.submitted.callers.push((reply_to, commands));
-        self.submitted.slices.push(slice);
+        self.submitted.chunks.push(chunk);
     }
 
     /// Runs the shard actors to decide the submitted commands.
     pub fn decide(&mut self) -> Result<(), Fatal> {
-        if self.period.is_none() || self.submitted.slices.is_empty() {
+        if self.write_session.is_none() || self.submitted.chunks.is_empty() {
             self.refuse_submitted();
             return Ok(());
         }
-        let slices = Arc::new(std::mem::take(&mut self.submitted.slices));
+        let chunks = Arc::new(std::mem::take(&mut self.submitted.chunks));
         let order_filter = self.known_keys.filters().orders().clone();
         // The distribution over the shards is not known yet, so use as many threads as last time.
         let routed = FindShardsJob::run(
             &mut self.replica.actors,
-            slices.clone(),
+            chunks.clone(),
             order_filter,
             &*self.executor,
             self.extra_threads,
@@ -86,9 +86,9 @@ impl<R> Sequencer<R> {
         }
         decide_queued(
             actors,
-            slices,
-            plan.rendezvous,
-            self.turn.context,
+            chunks,
+            plan.barriers,
+            self.batch.context,
             &*self.executor,
             self.extra_threads,
         )
@@ -97,27 +97,27 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Replies `unavailable` to the submitted slices.
+    /// Replies `unavailable` to the submitted chunks.
     pub(super) fn refuse_submitted(&mut self) {
         for (to, commands) in std::mem::take(&mut self.submitted).callers {
             let outcomes = CommandResults::from_elem(Err(Refusal::Unavailable), commands);
-            self.effects.push(Effect::Reply { to, outcomes });
+            self.actions.push(SequencerAction::Reply { to, outcomes });
         }
     }
 
     /// Puts each command into the queue of every shard that it requires.
     fn plan(&mut self, routed: &FindShardsJob) -> Plan {
-        let commands = routed.chunks().map(<[RoutedCommand]>::len).sum();
+        let commands = routed.work_units().map(<[RoutedCommand]>::len).sum();
         let mut plan = Plan {
             outcome_holders: Vec::with_capacity(commands),
-            rendezvous: Vec::new(),
+            barriers: Vec::new(),
         };
         let mut earlier = EarlierCommands::with_capacity(commands);
-        for chunk in routed.chunks() {
+        for unit in routed.work_units() {
             for &RoutedCommand {
                 mut task,
                 order_key,
-            } in chunk
+            } in unit
             {
                 if let Some(key) = order_key {
                     // The shards were found before any submitted command was decided. An earlier
@@ -127,14 +127,14 @@ impl<R> Sequencer<R> {
                     task.required |= task.order_shards;
                     if task.required == ShardMask::NONE {
                         // The order does not exist. Any actor can report that.
-                        task.required = ShardMask::of(task.primary);
+                        task.required = ShardMask::of(task.first_shard);
                     }
                     *earlier |= task.required;
                 }
                 plan.outcome_holders.push(task.required.lowest());
                 if !task.required.is_single() {
-                    task.rendezvous = plan.rendezvous.len() as u32;
-                    plan.rendezvous.push(AtomicU8::new(task.required.len()));
+                    task.barrier = plan.barriers.len() as u32;
+                    plan.barriers.push(AtomicU8::new(task.required.len()));
                 }
                 for shard in task.required.iter() {
                     self.replica.actors[shard.index()].queue.push_back(task);
@@ -144,31 +144,33 @@ impl<R> Sequencer<R> {
         plan
     }
 
-    /// Adds what the actors accepted to the turn, and queues a reply for each slice.
+    /// Adds what the actors accepted to the batch, and queues a reply for each chunk.
     fn collect(&mut self, outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
-        // Replies from this slice on wait for the turn's batch to commit. Earlier replies were
-        // decided before the turn had a record, so they wait for the lease.
-        let mut first_awaiting_commit = if self.turn.is_empty() { usize::MAX } else { 0 };
+        // Replies from this chunk on wait for the batch's change set to commit. Earlier replies
+        // were decided before the batch had a record, so they wait for the lease.
+        let mut first_awaiting_commit = if self.batch.is_empty() { usize::MAX } else { 0 };
         for actor in actors.iter_mut() {
             let accepted = std::mem::take(&mut actor.accepted);
-            self.turn.size += accepted.size;
-            self.turn.changes += accepted.changes;
+            self.batch.size += accepted.size;
+            self.batch.changes += accepted.changes;
             first_awaiting_commit =
-                first_awaiting_commit.min(accepted.first_slice.unwrap_or(usize::MAX));
+                first_awaiting_commit.min(accepted.first_chunk.unwrap_or(usize::MAX));
         }
-        self.submitted.size_max = BatchSize::default();
+        self.submitted.size_max = ChangeSetSize::default();
         let mut holders = outcome_holders.iter();
-        for (slice, (to, commands)) in self.submitted.callers.drain(..).enumerate() {
+        for (chunk, (to, commands)) in self.submitted.callers.drain(..).enumerate() {
             let mut outcomes = CommandResults::with_capacity(commands);
             for shard in holders.by_ref().take(commands) {
                 let outcome = actors[shard.index()].outcomes.pop_front();
                 outcomes.push(outcome.expect("every command was decided"));
             }
-            if slice < first_awaiting_commit {
-                self.turn.awaiting_lease.push(HeldReply { to, outcomes });
+            if chunk < first_awaiting_commit {
+                self.batch
+                    .awaiting_lease
+                    .push(DeferredReply { to, outcomes });
             } else {
-                self.turn.replies.push(HeldReply { to, outcomes });
+                self.batch.replies.push(DeferredReply { to, outcomes });
             }
         }
     }

@@ -7,7 +7,7 @@
 
 use super::Sequencer;
 use crate::actor::{ShardActor, for_each};
-use crate::batch::BatchId;
+use crate::change_set::ChangeSetId;
 use crate::key_filter::{FIRST_KEYS, Filters};
 use crate::limits::ORDERS_PER_THREAD_MIN;
 
@@ -18,7 +18,7 @@ const KEYS_PER_ORDER_MAX: u64 = 6;
 /// most slots are empty.
 const SLOTS_PER_KEY_MAX: u64 = 4;
 
-/// Order slots scanned in one step. That takes about as long as a turn of a few hundred grabs.
+/// Order slots scanned in one step. That takes about as long as a batch of a few hundred grabs.
 const STEP_SLOTS: u32 = 1024;
 
 /// A rebuild in progress.
@@ -28,9 +28,9 @@ pub(super) struct Rebuild {
     /// The shard and the order slot to continue at.
     shard: usize,
     slot: u32,
-    /// The newest batch that was pending when the rebuild last scanned orders. The new filters wait
-    /// for it, because the orders that it purges still exist until it is committed.
-    waits_for: Option<BatchId>,
+    /// The newest change set that was pending when the rebuild last scanned orders. The new filters
+    /// wait for it, because the orders that it purges still exist until it is committed.
+    waits_for: Option<ChangeSetId>,
 }
 
 impl<R> Sequencer<R> {
@@ -47,12 +47,12 @@ impl<R> Sequencer<R> {
         );
     }
 
-    /// Does one step of rebuilding the filters, if they need it. Call it between turns.
+    /// Does one step of rebuilding the filters, if they need it. Call it between batches.
     pub fn rebuild_filters(&mut self) {
         let Some(mut rebuild) = self.rebuild.take().or_else(|| self.start_rebuild()) else {
             return;
         };
-        let mut pending = self.pending.iter().map(|pending| pending.batch_id);
+        let mut pending = self.pending.iter().map(|pending| pending.change_set_id);
         if let Some(actor) = self.replica.actors.get(rebuild.shard) {
             let end = actor.shard.order_slots().min(rebuild.slot + STEP_SLOTS);
             actor.shard.fill_next_filters(rebuild.slot..end);
@@ -61,7 +61,7 @@ impl<R> Sequencer<R> {
                 (rebuild.shard, rebuild.slot) = (rebuild.shard + 1, 0);
             }
             rebuild.waits_for = pending.next_back();
-        } else if pending.all(|batch_id| Some(batch_id) != rebuild.waits_for) {
+        } else if pending.all(|change_set_id| Some(change_set_id) != rebuild.waits_for) {
             self.known_keys.replace(rebuild.filters);
             for actor in &mut self.replica.actors {
                 actor.shard.use_next_filters();

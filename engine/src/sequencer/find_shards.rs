@@ -2,21 +2,21 @@
 //! command requires.
 //!
 //! This step only reads, and does not depend on the order of the commands. So any number of threads
-//! share it, each taking a chunk of slices at a time.
+//! share it, each taking a few chunks at a time.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use crate::actor::{Actors, Task};
-use crate::command::CommandSlice;
+use crate::command::CommandChunk;
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::key_filter::{Key, KeyFilter};
 use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 
 /// How many commands a thread takes at a time: enough for their cache misses to overlap.
-const CHUNK_COMMANDS: usize = 64;
+const WORK_UNIT_COMMANDS: usize = 64;
 
 /// A command with the shards that it requires, as found before any submitted command is decided.
 #[derive(Debug, Clone, Copy)]
@@ -28,63 +28,64 @@ pub(super) struct RoutedCommand {
 
 /// The job that finds the shards for the submitted commands.
 pub(super) struct FindShardsJob {
-    slices: Arc<Vec<CommandSlice>>,
+    chunks: Arc<Vec<CommandChunk>>,
     /// The threads read all shards. The sequencer takes the actors back when the job is done.
     actors: RwLock<Actors>,
     order_filter: Arc<KeyFilter>,
-    chunks: Vec<SliceChunk>,
+    work_units: Vec<WorkUnit>,
     started: AtomicUsize,
     finished: AtomicUsize,
 }
 
-struct SliceChunk {
-    slices: Range<usize>,
+struct WorkUnit {
+    chunks: Range<usize>,
     routed: OnceLock<Vec<RoutedCommand>>,
 }
 
 impl FindShardsJob {
-    /// Finds the shards for all commands in the slices. Uses at most `extra_threads` besides the
+    /// Finds the shards for all commands in the chunks. Uses at most `extra_threads` besides the
     /// calling thread.
     pub(super) fn run(
         actors: &mut Actors,
-        slices: Arc<Vec<CommandSlice>>,
+        chunks: Arc<Vec<CommandChunk>>,
         order_filter: Arc<KeyFilter>,
         executor: &dyn Executor,
         extra_threads: usize,
     ) -> Arc<Self> {
         let job = Arc::new(FindShardsJob {
-            chunks: chunks_of(&slices),
-            slices,
+            work_units: work_units_of(&chunks),
+            chunks,
             actors: RwLock::new(std::mem::take(actors)),
             order_filter,
             started: AtomicUsize::new(0),
             finished: AtomicUsize::new(0),
         });
-        executor.run(job.clone(), extra_threads.min(job.chunks.len() / 2));
+        executor.run(job.clone(), extra_threads.min(job.work_units.len() / 2));
         *actors = std::mem::take(&mut job.actors.write().unwrap_or_else(PoisonError::into_inner));
         job
     }
 
-    /// The commands with their shards, chunk by chunk, in the order in which they were submitted.
-    pub(super) fn chunks(&self) -> impl Iterator<Item = &[RoutedCommand]> {
-        let chunks = self.chunks.iter().map(|chunk| chunk.routed.get());
-        chunks.map(|routed| &routed.expect("an executor finishes its job")[..])
+    /// The commands with their shards, one work unit at a time, in the order in which they were
+    /// submitted.
+    pub(super) fn work_units(&self) -> impl Iterator<Item = &[RoutedCommand]> {
+        let work_units = self.work_units.iter().map(|unit| unit.routed.get());
+        work_units.map(|routed| &routed.expect("an executor finishes its job")[..])
     }
 
-    fn find_shards(&self, slices: Range<usize>) -> Vec<RoutedCommand> {
+    fn find_shards(&self, chunks: Range<usize>) -> Vec<RoutedCommand> {
         let actors = self.actors.read().unwrap_or_else(PoisonError::into_inner);
         let shards = ShardSet::new(actors.iter().map(|actor| &actor.shard));
-        let mut routed = Vec::with_capacity(CHUNK_COMMANDS);
-        for (position, slice) in slices.clone().zip(&self.slices[slices]) {
-            for (offset, command) in (0..).zip(slice.commands()) {
-                let (primary, required) = shards.named_shards(slice.shard(), command);
+        let mut routed = Vec::with_capacity(WORK_UNIT_COMMANDS);
+        for (position, chunk) in chunks.clone().zip(&self.chunks[chunks]) {
+            for (offset, command) in (0..).zip(chunk.commands()) {
+                let (first_shard, required) = shards.named_shards(chunk.shard(), command);
                 let task = Task {
-                    slice: u32::try_from(position).expect("a turn is bounded"),
+                    chunk: u32::try_from(position).expect("a batch is bounded"),
                     command: offset,
-                    primary,
+                    first_shard,
                     required,
                     order_shards: ShardMask::NONE,
-                    rendezvous: 0,
+                    barrier: 0,
                 };
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
                 routed.push(RoutedCommand { task, order_key });
@@ -102,8 +103,8 @@ impl FindShardsJob {
         let known = routed.iter_mut().zip(may_be_known);
         let known = known.filter(|(_, may_be_known)| *may_be_known);
         let known = known.filter_map(|(RoutedCommand { task, .. }, _)| {
-            let slice = &self.slices[task.slice as usize];
-            let command = &slice.commands()[usize::from(task.command)];
+            let chunk = &self.chunks[task.chunk as usize];
+            let command = &chunk.commands()[usize::from(task.command)];
             Some((task, command.order_id()?, command.promotion_hint()))
         });
         for known in known.collect::<Vec<_>>().chunks_mut(PREFETCH_MAX) {
@@ -121,33 +122,33 @@ impl FindShardsJob {
 
 impl Job for FindShardsJob {
     fn step(&self, _preferred: ShardIndex) -> Step {
-        let next = |started: usize| (started < self.chunks.len()).then_some(started + 1);
+        let next = |started: usize| (started < self.work_units.len()).then_some(started + 1);
         let Ok(number) = self
             .started
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
         else {
-            let is_done = self.finished.load(Ordering::Acquire) == self.chunks.len();
+            let is_done = self.finished.load(Ordering::Acquire) == self.work_units.len();
             return if is_done { Step::Done } else { Step::Idle };
         };
-        let SliceChunk { slices, routed } = &self.chunks[number];
-        routed.get_or_init(|| self.find_shards(slices.clone()));
+        let WorkUnit { chunks, routed } = &self.work_units[number];
+        routed.get_or_init(|| self.find_shards(chunks.clone()));
         self.finished.fetch_add(1, Ordering::Release);
         Step::Ran(None)
     }
 }
 
-fn chunks_of(slices: &[CommandSlice]) -> Vec<SliceChunk> {
-    let mut chunks = Vec::new();
+fn work_units_of(chunks: &[CommandChunk]) -> Vec<WorkUnit> {
+    let mut work_units = Vec::new();
     let (mut first, mut commands) = (0, 0);
-    for (end, slice) in (1..).zip(slices) {
-        commands += slice.positions().len();
-        if commands >= CHUNK_COMMANDS || end == slices.len() {
-            chunks.push(SliceChunk {
-                slices: first..end,
+    for (end, chunk) in (1..).zip(chunks) {
+        commands += chunk.positions().len();
+        if commands >= WORK_UNIT_COMMANDS || end == chunks.len() {
+            work_units.push(WorkUnit {
+                chunks: first..end,
                 routed: OnceLock::new(),
             });
             (first, commands) = (end, 0);
         }
     }
-    chunks
+    work_units
 }

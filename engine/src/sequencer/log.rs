@@ -1,50 +1,51 @@
 //! Handles the log's events: committed entries, in order, and the results of proposals.
 //!
-//! These events are the sequencer's only information about leadership. A *leader period* starts
-//! when the log delivers the no-op entry that this node proposed as leader. All earlier entries are
-//! applied by then. The period ends when anything from another node takes effect.
+//! These events are the sequencer's only information about leadership. A *write session* is a span
+//! of time in which this node accepts writes. It starts when the log delivers the no-op entry that
+//! this node proposed as leader. All earlier entries are applied by then. The session ends when
+//! anything from another node takes effect.
 
 use bytes::Bytes;
 
-use super::{Effect, Fatal, HeldReply, Sequencer};
-use crate::batch::{Batch, BatchId};
+use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
+use crate::change_set::{ChangeSet, ChangeSetId};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
 use crate::shard::Shard;
 
 impl<R> Sequencer<R> {
-    /// Handles committed batches, each with its log index. The actors apply the batches of other
-    /// nodes in parallel, and readers see only the state after the last one.
-    pub fn handle_batches(&mut self, mut batches: &[(u64, Bytes)]) -> Result<(), Fatal> {
-        let Some(&(last_index, _)) = batches.last() else {
+    /// Handles committed change sets, each with its log index. The actors apply the change sets of
+    /// other nodes in parallel, and readers see only the state after the last one.
+    pub fn handle_change_sets(&mut self, mut change_sets: &[(u64, Bytes)]) -> Result<(), Fatal> {
+        let Some(&(last_index, _)) = change_sets.last() else {
             return Ok(());
         };
         while let Some(oldest) = self.pending.front()
-            && let [(index, bytes), rest @ ..] = batches
+            && let [(index, bytes), rest @ ..] = change_sets
         {
             let index = *index;
-            let batch_ids = Batch::peek(bytes);
-            let (batch_id, previous) =
-                batch_ids.map_err(|source| Fatal::Decode { index, source })?;
-            if batch_id == oldest.batch_id {
+            let change_set_ids = ChangeSet::peek(bytes);
+            let (change_set_id, previous) =
+                change_set_ids.map_err(|source| Fatal::Decode { index, source })?;
+            if change_set_id == oldest.change_set_id {
                 self.commit_oldest(previous);
-            } else if previous == self.replica.last_batch {
-                // Another node's batch took effect, so the pending batches never will.
+            } else if previous == self.replica.last_change_set {
+                // Another node's change set took effect, so the pending change sets never will.
                 self.abort_pending()?;
                 break;
             } else {
-                // A skipped batch: its predecessor was never committed, or comes later. If
+                // A skipped change set: its predecessor was never committed, or comes later. If
                 // this node proposed it, no other event will report that.
                 self.replica.skipped_entries.push(index);
-                self.handle_refused(batch_id)?;
+                self.handle_refused(change_set_id)?;
             }
-            batches = rest;
+            change_sets = rest;
         }
-        let last_batch = self.replica.last_batch;
-        self.replica.apply_entries(batches, &*self.executor)?;
-        if self.replica.last_batch != last_batch {
-            self.period = None;
+        let last_change_set = self.replica.last_change_set;
+        self.replica.apply_entries(change_sets, &*self.executor)?;
+        if self.replica.last_change_set != last_change_set {
+            self.write_session = None;
             self.replica.note_updates(&*self.executor);
             let updates = self.replica.take_updates();
             self.publish(updates);
@@ -53,15 +54,15 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a committed no-op entry. The log is in term order, so no pending batch can follow
-    /// it.
+    /// Handles a committed no-op entry. The log is in term order, so no pending change set can
+    /// follow it.
     ///
-    /// If this node proposed the entry as leader, `period` is a fresh random id, and a leader
-    /// period starts.
-    pub fn handle_blank(&mut self, index: u64, period: Option<u64>) -> Result<(), Fatal> {
+    /// If this node proposed the entry as leader, `write_session` is a fresh random id, and a write
+    /// session starts.
+    pub fn handle_blank(&mut self, index: u64, write_session: Option<u64>) -> Result<(), Fatal> {
         self.applied_index = index;
         self.abort_pending()?;
-        self.period = period;
+        self.write_session = write_session;
         self.legacy_orders_from = Some((ShardIndex(0), 0));
         self.seq = 0;
         Ok(())
@@ -90,60 +91,60 @@ impl<R> Sequencer<R> {
         for (old, new) in old.into_shards().zip(self.replica.shards()) {
             updates.extend(old.unpublish_missing(new));
         }
-        self.effects.push(Effect::Publish(updates));
+        self.actions.push(SequencerAction::Publish(updates));
         Ok(())
     }
 
-    /// Handles a proposal that Raft refused to append, or that is skipped in the log. Each batch
-    /// depends on the one before it, so neither this batch nor any later pending batch can take
-    /// effect.
-    pub fn handle_refused(&mut self, batch_id: BatchId) -> Result<(), Fatal> {
+    /// Handles a proposal that Raft refused to append, or that is skipped in the log. Each change
+    /// set depends on the one before it, so neither this change set nor any later pending change
+    /// set can take effect.
+    pub fn handle_refused(&mut self, change_set_id: ChangeSetId) -> Result<(), Fatal> {
         let Some(position) = self
             .pending
             .iter()
-            .position(|pending| pending.batch_id == batch_id)
+            .position(|pending| pending.change_set_id == change_set_id)
         else {
             return Ok(());
         };
-        self.period = None;
+        self.write_session = None;
         self.revert_from(position, &Refusal::Unavailable)
     }
 
-    /// Handles a proposal whose result is unknown. The leader period ends, and the batch stays
+    /// Handles a proposal whose result is unknown. The write session ends, and the change set stays
     /// pending until the log shows whether it was committed.
-    pub fn handle_unknown(&mut self, batch_id: BatchId) {
+    pub fn handle_unknown(&mut self, change_set_id: ChangeSetId) {
         if self
             .pending
             .iter()
-            .any(|pending| pending.batch_id == batch_id)
+            .any(|pending| pending.change_set_id == change_set_id)
         {
-            self.period = None;
+            self.write_session = None;
         }
     }
 
-    /// The oldest pending batch is committed. The shards have applied it already.
-    fn commit_oldest(&mut self, previous: BatchId) {
+    /// The oldest pending change set is committed. The shards have applied it already.
+    fn commit_oldest(&mut self, previous: ChangeSetId) {
         assert!(
-            previous == self.replica.last_batch,
-            "the oldest pending batch follows the tail"
+            previous == self.replica.last_change_set,
+            "the oldest pending change set follows the tail"
         );
         let committed = self
             .pending
             .pop_front()
-            .expect("the caller checked that a batch is pending");
-        self.replica.last_batch = committed.batch_id;
+            .expect("the caller checked that a change set is pending");
+        self.replica.last_change_set = committed.change_set_id;
         self.publish(committed.updates);
-        self.effects
-            .extend(committed.replies.into_iter().map(HeldReply::send));
+        self.actions
+            .extend(committed.replies.into_iter().map(DeferredReply::send));
     }
 
-    /// Reverts all pending batches and ends the leader period.
+    /// Reverts all pending change sets and ends the write session.
     fn abort_pending(&mut self) -> Result<(), Fatal> {
-        self.period = None;
+        self.write_session = None;
         self.revert_from(0, &Refusal::OutcomeUnknown)
     }
 
-    /// Reverts the pending batches from `position` on, newest first.
+    /// Reverts the pending change sets from `position` on, newest first.
     fn revert_from(&mut self, position: usize, refusal: &Refusal) -> Result<(), Fatal> {
         let mut reverted = self.pending.split_off(position);
         for pending in reverted.iter_mut().rev() {
@@ -154,14 +155,14 @@ impl<R> Sequencer<R> {
             self.refuse_all(pending.replies, refusal);
         }
         // Readers never saw the reverted changes.
-        self.replica.clear_touched();
+        self.replica.clear_dirty();
         Ok(())
     }
 
     fn publish(&mut self, updates: Updates) {
-        let effects = updates
+        let actions = updates
             .into_iter()
-            .map(|(_, updates)| Effect::Publish(updates));
-        self.effects.extend(effects);
+            .map(|(_, updates)| SequencerAction::Publish(updates));
+        self.actions.extend(actions);
     }
 }

@@ -1,21 +1,21 @@
 //! Changes that the leader makes without a command: expiring unpaid orders, ending promotions and
 //! purging what is past its retention. The sequencer's thread decides them.
 //!
-//! Invariant: each turn does a bounded amount of this work, because the grabs in the same log entry
-//! wait for it.
+//! Invariant: each batch does a bounded amount of this work, because the grabs in the same log
+//! entry wait for it.
 
 use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET};
-use crate::record::Record;
+use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ShardSet};
 
-/// A turn with fewer records than this may expire as many orders as a turn without commands.
+/// A batch with fewer records than this may expire as many orders as a batch without commands.
 const FEW_RECORDS: usize = 64;
 
-/// If a turn purges this many orders and promotions, more are likely to be due.
+/// If a batch purges this many orders and promotions, more are likely to be due.
 const MANY_PURGED: usize = PURGE_BUDGET / 8;
 
 impl<R> Sequencer<R> {
@@ -23,10 +23,10 @@ impl<R> Sequencer<R> {
     /// resolved. No command may be decided until they are.
     pub fn resolve_legacy_orders(&mut self) -> Result<bool, Fatal> {
         while let Some(from) = self.legacy_orders_from
-            && self.period.is_some()
-            && !self.turn_full()
+            && self.write_session.is_some()
+            && !self.batch_full()
         {
-            let next = self.shard_set().settle(from, self.turn.context.now);
+            let next = self.shard_set().settle(from, self.batch.context.now);
             self.legacy_orders_from = next.as_ref().map(|(from, _)| *from);
             if let Some((_, records)) = next {
                 self.accept(&records)?;
@@ -38,15 +38,15 @@ impl<R> Sequencer<R> {
     /// Expires unpaid orders, up to a budget. The clock may be up to `clock_error_ms` ahead, so an
     /// order expires only that long after its deadline.
     pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
-        if self.period.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
         // Expiry may write as many records as the commands did, so that it keeps up with sales.
-        let mut budget = match self.turn.size.records {
+        let mut budget = match self.batch.size.records {
             ..FEW_RECORDS => EXPIRY_BUDGET_IDLE,
             records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
         };
-        let now = self.turn.context.now;
+        let now = self.batch.context.now;
         let due_by = UnixMs(now.0.saturating_sub(clock_error_ms));
         for shard in self.shards_round_robin() {
             while budget > 0
@@ -62,14 +62,14 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Ends promotions and purges old data, up to a budget. Call it within a turn, a few times a
+    /// Ends promotions and purges old data, up to a budget. Call it within a batch, a few times a
     /// second. Returns whether there is more to purge, in which case the next call should come
     /// sooner.
     pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
-        if self.period.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(false);
         }
-        let now = self.turn.context.now;
+        let now = self.batch.context.now;
         let (mut orders, mut promotions) = (0, 0);
         for shard in self.shards_round_robin() {
             for record in self.replica.shard(shard).ended(now, PROMOTION_END_BUDGET) {
@@ -81,21 +81,21 @@ impl<R> Sequencer<R> {
         Ok(orders + promotions >= MANY_PURGED)
     }
 
-    /// Reopens promotions that a wrong clock has ended, while the turn's batch has space.
+    /// Reopens promotions that a wrong clock has ended, while the batch's change set has space.
     ///
-    /// `latest` is the turn's time, or a later time that is known to have passed. It prevents a
+    /// `latest` is the batch's time, or a later time that is known to have passed. It prevents a
     /// clock that is far behind from reopening a sale that is over.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
-        if self.period.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
-        let now = self.turn.context.now;
+        let now = self.batch.context.now;
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
-            while !self.turn_full()
+            while !self.batch_full()
                 && let Some(record) = self.replica.shard(shard).ended_early(now, latest.max(now))
             {
                 let records: Records = smallvec![(shard, record)];
-                if !self.turn.context.allows(&records) {
+                if !self.batch.context.allows(&records) {
                     break;
                 }
                 self.accept(&records)?;
@@ -113,7 +113,7 @@ impl<R> Sequencer<R> {
     ) -> Result<usize, Fatal> {
         let (cursor, now) = (
             self.replica.actors[shard.index()].purge_cursor,
-            self.turn.context.now,
+            self.batch.context.now,
         );
         let (records, next) = self
             .shard_set()
@@ -121,29 +121,29 @@ impl<R> Sequencer<R> {
         self.replica.actors[shard.index()].purge_cursor = next;
         self.accept(&records)?;
         let orders = records.iter().map(|(_, record)| match record {
-            Record::Forgotten { orders, .. } => orders.len(),
+            FlowRecord::Forgotten { orders, .. } => orders.len(),
             _ => 0,
         });
         Ok(orders.sum())
     }
 
-    /// Purges promotions of a shard until the turn's batch reaches its size limit for promotion
-    /// terms. Returns how many it purged.
+    /// Purges promotions of a shard until the batch's change set reaches its size limit for
+    /// promotion terms. Returns how many it purged.
     fn purge_promotions(
         &mut self,
         shard: ShardIndex,
         retention: Retention,
     ) -> Result<usize, Fatal> {
-        let now = self.turn.context.now;
+        let now = self.batch.context.now;
         let mut promotions = 0;
-        while !self.turn_full()
+        while !self.batch_full()
             && let Some(record) = self
                 .replica
                 .shard(shard)
                 .promotion_purge_record(now, retention)
         {
             let records: Records = smallvec![(shard, record)];
-            if !self.turn.context.allows(&records) {
+            if !self.batch.context.allows(&records) {
                 break;
             }
             self.accept(&records)?;
@@ -152,7 +152,7 @@ impl<R> Sequencer<R> {
         Ok(promotions)
     }
 
-    /// All shards, starting with a different one in each turn. A shard with much to do then cannot
+    /// All shards, starting with a different one in each batch. A shard with much to do then cannot
     /// use up the budget every time.
     fn shards_round_robin(&self) -> impl Iterator<Item = ShardIndex> + use<R> {
         let (count, first) = (self.replica.actors.len(), self.first_to_expire);

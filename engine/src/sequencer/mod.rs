@@ -3,32 +3,32 @@
 //!
 //! Its caller is the sequencer's task in the `raft` crate, which feeds it two streams. The log
 //! delivers committed entries and the results of proposals (`log`). Clients send commands in small
-//! slices, which are decided a *turn* at a time (`turn`, `dispatch`). Everything that a turn
-//! accepts becomes one batch, which is proposed as one log entry.
+//! chunks, which are decided in batches (`batch`, `dispatch`). Everything that a batch accepts
+//! becomes one *change set*, which is proposed as one log entry.
 //!
-//! The shards are ahead of the log by the *pending* batches, so replies wait:
+//! The shards are ahead of the log by the *pending* change sets, so replies wait:
 //!
-//! - The reply to an accepted command waits until its batch is committed.
-//! - A refusal, an idempotent replay or a read waits until every batch that was pending when it was
-//!   decided is committed. If none was pending, it is sent at once.
+//! - The reply to an accepted command waits until its change set is committed.
+//! - A refusal, an idempotent replay or a read waits until every change set that was pending when
+//!   it was decided is committed. If none was pending, it is sent at once.
 //!
 //! Invariant: no reply shows a state that a failover could undo. To ensure that, the oldest pending
-//! batch always follows the last applied batch, and every other pending batch follows the one
-//! before it.
+//! change set always follows the last applied change set, and every other pending change set
+//! follows the one before it.
 
+mod batch;
 mod dispatch;
 mod filters;
 mod find_shards;
 mod log;
 mod maintenance;
-mod turn;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::batch::{BatchId, BatchSize};
+use crate::change_set::{ChangeSetId, ChangeSetSize};
 use crate::command::{CommandResults, Refusal};
 use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
@@ -36,22 +36,22 @@ use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, Replica, Updates};
 use crate::shard::{DecisionContext, ViewUpdate};
 
-/// An action for the caller, which must perform the effects in order. `R` is the caller's handle
-/// for replying to one slice.
+/// An action that the caller must perform, in the order in which it was queued. `R` is the caller's
+/// handle for replying to one chunk.
 #[derive(Debug)]
-pub enum Effect<R> {
-    /// Reply to a slice.
+pub enum SequencerAction<R> {
+    /// Reply to a chunk.
     Reply {
-        /// The handle that was submitted with the slice.
+        /// The handle that was submitted with the chunk.
         to: R,
         /// The outcomes of its commands.
         outcomes: CommandResults,
     },
-    /// Propose an encoded batch to the log.
+    /// Propose an encoded change set to the log.
     Propose {
         /// The id with which the caller reports the result of the proposal.
-        batch_id: BatchId,
-        /// The encoded batch.
+        change_set_id: ChangeSetId,
+        /// The encoded change set.
         bytes: Bytes,
     },
     /// Publish committed changes of promotions to readers.
@@ -60,53 +60,53 @@ pub enum Effect<R> {
 
 /// A reply that is decided but must not be sent yet.
 #[derive(Debug)]
-struct HeldReply<R> {
+struct DeferredReply<R> {
     to: R,
     outcomes: CommandResults,
 }
 
-impl<R> HeldReply<R> {
-    fn send(self) -> Effect<R> {
-        let HeldReply { to, outcomes } = self;
-        Effect::Reply { to, outcomes }
+impl<R> DeferredReply<R> {
+    fn send(self) -> SequencerAction<R> {
+        let DeferredReply { to, outcomes } = self;
+        SequencerAction::Reply { to, outcomes }
     }
 
     /// Sends a refusal in place of every outcome.
-    fn refuse(mut self, refusal: &Refusal) -> Effect<R> {
+    fn refuse(mut self, refusal: &Refusal) -> SequencerAction<R> {
         self.outcomes.fill(Err(refusal.clone()));
         self.send()
     }
 }
 
-/// A batch that was proposed and is not yet known to be committed.
+/// A change set that was proposed and is not yet known to be committed.
 #[derive(Debug)]
 struct Pending<R> {
-    batch_id: BatchId,
-    /// The encoded batch. It is decoded only if it has to be reverted.
+    change_set_id: ChangeSetId,
+    /// The encoded change set. It is decoded only if it has to be reverted.
     bytes: Bytes,
     /// How many changes it holds.
     changes: usize,
     /// The promotions that it changed, to be published when it is committed.
     updates: Updates,
     /// Replies that wait for its commit.
-    replies: Vec<HeldReply<R>>,
+    replies: Vec<DeferredReply<R>>,
 }
 
-/// The current turn. Its records are with the actors until it ends.
+/// The current batch. Its records are with the actors until it ends.
 #[derive(Debug)]
-struct Turn<R> {
+struct CurrentBatch<R> {
     context: DecisionContext,
-    size: BatchSize,
+    size: ChangeSetSize,
     /// How many changes it has accepted. A change over several shards has a record on each.
     changes: usize,
-    /// Replies that wait for the lease check, because they were decided before the turn had a
+    /// Replies that wait for the lease check, because they were decided before the batch had a
     /// record.
-    awaiting_lease: Vec<HeldReply<R>>,
-    /// Replies that wait for the turn's batch.
-    replies: Vec<HeldReply<R>>,
+    awaiting_lease: Vec<DeferredReply<R>>,
+    /// Replies that wait for the batch's change set.
+    replies: Vec<DeferredReply<R>>,
 }
 
-impl<R> Turn<R> {
+impl<R> CurrentBatch<R> {
     fn is_empty(&self) -> bool {
         self.size.records == 0
     }
@@ -120,27 +120,27 @@ pub struct Sequencer<R> {
     /// How many extra threads the last [`Sequencer::decide`] requested.
     extra_threads: usize,
     applied_index: u64,
-    /// The random id of the current leader period. `None` while this node may not decide.
-    period: Option<u64>,
-    /// The sequence number of the last batch of this leader period.
+    /// The random id of the current write session. `None` while this node may not decide.
+    write_session: Option<u64>,
+    /// The sequence number of the last change set of this write session.
     seq: u64,
     pending: VecDeque<Pending<R>>,
-    turn: Turn<R>,
+    batch: CurrentBatch<R>,
     submitted: dispatch::Submitted<R>,
-    effects: Vec<Effect<R>>,
+    actions: Vec<SequencerAction<R>>,
     known_keys: KnownKeys,
     /// New filters that are being built to replace those in `known_keys`.
     rebuild: Option<filters::Rebuild>,
     /// The shard and order slot at which to continue resolving the orders that the former two-phase
     /// commit left in doubt. `None` once all are resolved.
     legacy_orders_from: Option<(ShardIndex, u32)>,
-    /// The shard whose expired orders come first in the next turn.
+    /// The shard whose expired orders come first in the next batch.
     first_to_expire: usize,
 }
 
 impl<R> Sequencer<R> {
     /// A sequencer for `replica`, which has applied the log up to and including `applied_index`. It
-    /// follows the log until an entry starts a leader period.
+    /// follows the log until an entry starts a write session.
     ///
     /// Every order is added to `known_keys` before any reply about it is sent.
     pub fn new(
@@ -159,18 +159,18 @@ impl<R> Sequencer<R> {
             executor,
             extra_threads: 0,
             applied_index,
-            period: None,
+            write_session: None,
             seq: 0,
             pending: VecDeque::new(),
-            turn: Turn {
+            batch: CurrentBatch {
                 context: DecisionContext::at(UnixMs(0)),
-                size: BatchSize::default(),
+                size: ChangeSetSize::default(),
                 changes: 0,
                 awaiting_lease: Vec::new(),
                 replies: Vec::new(),
             },
             submitted: dispatch::Submitted::default(),
-            effects: Vec::new(),
+            actions: Vec::new(),
             known_keys,
             rebuild: None,
             legacy_orders_from: None,
@@ -180,7 +180,7 @@ impl<R> Sequencer<R> {
         sequencer
     }
 
-    /// The state, including the pending batches.
+    /// The state, including the pending change sets.
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
@@ -190,12 +190,12 @@ impl<R> Sequencer<R> {
         self.applied_index
     }
 
-    /// Whether this node is in a leader period, and so accepts writes.
+    /// Whether this node is in a write session, and so accepts writes.
     pub fn deciding(&self) -> bool {
-        self.period.is_some()
+        self.write_session.is_some()
     }
 
-    /// How many batches are proposed and not yet known to be committed.
+    /// How many change sets are proposed and not yet known to be committed.
     pub fn pending(&self) -> usize {
         self.pending.len()
     }
@@ -207,30 +207,30 @@ impl<R> Sequencer<R> {
         actors.map(|actor| std::mem::take(&mut actor.decisions))
     }
 
-    /// Moves the effects that the caller must perform to `into`.
-    pub fn take_effects(&mut self, into: &mut Vec<Effect<R>>) {
+    /// Moves the actions that the caller must perform to `into`.
+    pub fn take_actions(&mut self, into: &mut Vec<SequencerAction<R>>) {
         if into.is_empty() {
-            std::mem::swap(into, &mut self.effects);
+            std::mem::swap(into, &mut self.actions);
         } else {
-            into.append(&mut self.effects);
+            into.append(&mut self.actions);
         }
     }
 
-    /// Shuts the sequencer down. Slices that wait for a commit get an unknown outcome. Slices
-    /// that were not proposed get `unavailable`.
-    pub fn abandon(mut self) -> Vec<Effect<R>> {
+    /// Shuts the sequencer down. Chunks that wait for a commit get an unknown outcome. Chunks that
+    /// were not proposed get `unavailable`.
+    pub fn abandon(mut self) -> Vec<SequencerAction<R>> {
         for pending in std::mem::take(&mut self.pending) {
             self.refuse_all(pending.replies, &Refusal::OutcomeUnknown);
         }
-        let mut replies = std::mem::take(&mut self.turn.replies);
-        replies.append(&mut self.turn.awaiting_lease);
+        let mut replies = std::mem::take(&mut self.batch.replies);
+        replies.append(&mut self.batch.awaiting_lease);
         self.refuse_all(replies, &Refusal::Unavailable);
         self.refuse_submitted();
-        self.effects
+        self.actions
     }
 
-    fn refuse_all(&mut self, replies: Vec<HeldReply<R>>, refusal: &Refusal) {
+    fn refuse_all(&mut self, replies: Vec<DeferredReply<R>>, refusal: &Refusal) {
         let refused = replies.into_iter().map(|reply| reply.refuse(refusal));
-        self.effects.extend(refused);
+        self.actions.extend(refused);
     }
 }

@@ -6,9 +6,9 @@ use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::order::ReturnReason;
 use crate::promotion::Channel;
-use crate::record::Record;
+use crate::record::FlowRecord;
 
-fn accept(shard: &mut Shard, command: &Command) -> Record {
+fn accept(shard: &mut Shard, command: &Command) -> FlowRecord {
     let all = ShardSet::new(std::slice::from_ref(shard));
     match all
         .decide(ShardIndex(0), command, &DecisionContext::at(UnixMs(1_000)))

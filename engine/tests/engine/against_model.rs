@@ -12,7 +12,7 @@ use qiang_engine::command::Basis;
 use qiang_engine::limits::DEADLINE_BUCKET_MS_LOG2;
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, UnixMs};
+use qiang_engine::{Answer, Command, FlowRecord, OrderId, PromotionId, Rejection, Shard, UnixMs};
 
 use crate::model::Model;
 use crate::scenario::{self, Listener, RETENTION_MS};
@@ -200,7 +200,7 @@ impl Listener for Coverage {
         self.count("Due");
     }
 
-    fn on_record(&mut self, record: &Record, _: &Shard) {
+    fn on_record(&mut self, record: &FlowRecord, _: &Shard) {
         self.count(&format!("record_{}", record.type_name()));
     }
 }

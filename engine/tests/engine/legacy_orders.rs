@@ -8,19 +8,21 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use bytes::Bytes;
-use qiang_engine::batch::Batch;
+use qiang_engine::change_set::ChangeSet;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::{
-    CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, Told,
+    CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, SubOrderLink, Told,
 };
 use qiang_engine::promotion::Channel;
 use qiang_engine::record::{GrantRecord, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
-use qiang_engine::{BatchId, Command, OrderId, Record, Replica, Shard, ShardIndex, TryId, UnixMs};
+use qiang_engine::{
+    ChangeSetId, Command, FlowRecord, OrderId, Replica, Shard, ShardIndex, TryId, UnixMs,
+};
 
 use crate::support::SingleStep;
 use crate::support::{create, ip, order_id, pin, promotion_id};
@@ -32,10 +34,10 @@ const OFFERED: u64 = 100;
 
 const AT: UnixMs = UnixMs(1_750_000_000_000);
 
-/// The promotions of each order. The first is on the primary shard.
+/// The promotions of each order. The first is on the first shard.
 const CARTS: [&[usize]; 5] = [&[0, 1], &[1, 0, 2], &[2, 0], &[0, 2], &[2, 1, 0]];
 
-/// An order's progress on one shard. A secondary is never ahead of the primary.
+/// An order's progress on one shard. Another shard is never ahead of the first shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Absent,
@@ -53,33 +55,34 @@ const STAGES: [Stage; 5] = [
     Stage::Refunded,
 ];
 
-/// The primary's progress on one order, and how far each secondary lags.
+/// The first shard's progress on one order, and how far each other shard lags.
 #[derive(Debug, Clone)]
 struct LegacyOrder {
-    primary: usize,
-    secondaries: [usize; 2],
+    first_shard: usize,
+    other_shards: [usize; 2],
 }
 
 fn left() -> impl Strategy<Value = Vec<LegacyOrder>> {
     let one = (0..STAGES.len(), [0..STAGES.len(), 0..STAGES.len()]);
-    let one = one.prop_map(|(primary, secondaries)| LegacyOrder {
-        primary,
-        secondaries,
+    let one = one.prop_map(|(first_shard, other_shards)| LegacyOrder {
+        first_shard,
+        other_shards,
     });
     proptest::collection::vec(one, CARTS.len())
 }
 
 impl LegacyOrder {
-    fn primary(&self) -> Stage {
-        STAGES[self.primary]
+    fn first_shard(&self) -> Stage {
+        STAGES[self.first_shard]
     }
 
-    /// A secondary's stage. The primary commits only after every secondary has reserved its units.
-    fn secondary(&self, number: usize) -> Stage {
-        let drawn = STAGES[self.secondaries[number]];
-        match self.primary() {
+    /// Another shard's stage. The first shard commits only after every other shard has reserved its
+    /// units.
+    fn other_shard(&self, number: usize) -> Stage {
+        let drawn = STAGES[self.other_shards[number]];
+        match self.first_shard() {
             Stage::Absent | Stage::Tentative => drawn.min(Stage::Tentative),
-            primary => drawn.clamp(Stage::Tentative, primary),
+            first_shard => drawn.clamp(Stage::Tentative, first_shard),
         }
     }
 }
@@ -104,7 +107,7 @@ fn items_of(order: usize) -> GrantedItems {
 
 /// The records that bring the part of `order` for its promotion number `at` to `stage`. Each part's
 /// payment time is when its shard was notified.
-fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
+fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
     let paid_at = AT.plus_ms(at as u64);
     let (order_id, is_home) = (id(order), at == 0);
     let lines = Items::from_iter([Item {
@@ -112,22 +115,22 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
         quantity: 1,
     }]);
     let role = if is_home {
-        CartRole::Primary {
+        CartRole::First {
             items: items_of(order),
             told: Told::Nothing,
         }
     } else {
-        CartRole::Secondary {
-            primary: promotion_id(PROMOTIONS[CARTS[order][0]]),
+        CartRole::Other {
+            first_promotion: promotion_id(PROMOTIONS[CARTS[order][0]]),
         }
     };
-    let cart = CartPart {
+    let cart = SubOrderLink {
         try_id: TryId(1 + order as u64),
         tentative_until: AT.plus_ms(2_000),
         role,
     };
     let all = [
-        Record::Granted(GrantRecord {
+        FlowRecord::Granted(GrantRecord {
             order_id: order_id.clone(),
             pin: pin("alice"),
             ip: ip("1.2.3.4"),
@@ -137,7 +140,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
             pay_within_ms: 60_000,
             cart: Some(Box::new(cart)),
         }),
-        Record::Sealed {
+        FlowRecord::Sealed {
             order_id: order_id.clone(),
             lines: lines.clone(),
             pay_by: AT.plus_ms(50_000),
@@ -149,13 +152,13 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<Record> {
             },
             at: AT,
         },
-        Record::Confirmed {
+        FlowRecord::Confirmed {
             order_id: order_id.clone(),
             lines: lines.clone(),
             from: OrderState::Held,
             at: paid_at,
         },
-        Record::Returned {
+        FlowRecord::Returned {
             order_id,
             lines,
             reason: ReturnReason::Stock,
@@ -181,8 +184,9 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
         }
     }
     for (order, left) in left.iter().enumerate() {
-        let secondaries = (1..CARTS[order].len()).map(|secondary| left.secondary(secondary - 1));
-        let stages = std::iter::once(left.primary()).chain(secondaries);
+        let other_shards =
+            (1..CARTS[order].len()).map(|other_shard| left.other_shard(other_shard - 1));
+        let stages = std::iter::once(left.first_shard()).chain(other_shards);
         for (at, stage) in stages.enumerate() {
             let shard = &mut shards[shard_index_of(CARTS[order][at]).index()];
             for record in records(order, at, stage) {
@@ -193,13 +197,16 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
     shards
 }
 
-/// Ends a turn, and returns the batch that it proposes, if anything was decided.
-fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(BatchId, Bytes)> {
-    sequencer.end_turn(true);
-    let mut effects = Vec::new();
-    sequencer.take_effects(&mut effects);
-    effects.into_iter().find_map(|effect| match effect {
-        Effect::Propose { batch_id, bytes } => Some((batch_id, bytes)),
+/// Ends a batch, and returns the change set that it proposes, if anything was decided.
+fn end_batch(sequencer: &mut Sequencer<()>) -> Option<(ChangeSetId, Bytes)> {
+    sequencer.end_batch(true);
+    let mut actions = Vec::new();
+    sequencer.take_actions(&mut actions);
+    actions.into_iter().find_map(|action| match action {
+        SequencerAction::Propose {
+            change_set_id,
+            bytes,
+        } => Some((change_set_id, bytes)),
         _ => None,
     })
 }
@@ -207,8 +214,8 @@ fn end_turn(sequencer: &mut Sequencer<()>) -> Option<(BatchId, Bytes)> {
 #[test]
 fn later_leaders_do_not_settle_an_order_again() {
     let held = LegacyOrder {
-        primary: Stage::Held as usize,
-        secondaries: [Stage::Tentative as usize; 2],
+        first_shard: Stage::Held as usize,
+        other_shards: [Stage::Tentative as usize; 2],
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(held, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
@@ -221,7 +228,7 @@ fn later_leaders_do_not_settle_an_order_again() {
     for (confirms, decides) in [(false, true), (true, true), (false, false)] {
         index += 1;
         sequencer.handle_blank(index, Some(index)).unwrap();
-        sequencer.begin_turn(DecisionContext::at(AT.plus_ms(index)));
+        sequencer.begin_batch(DecisionContext::at(AT.plus_ms(index)));
         assert!(sequencer.resolve_legacy_orders().unwrap());
         for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, promotion_hint) = (id(order), None);
@@ -233,11 +240,11 @@ fn later_leaders_do_not_settle_an_order_again() {
                 .handle_command(ShardIndex(0), &confirm, ())
                 .unwrap();
         }
-        let proposed = end_turn(&mut sequencer);
+        let proposed = end_batch(&mut sequencer);
         assert_eq!(proposed.is_some(), decides);
         if let Some((_, bytes)) = proposed {
             index += 1;
-            sequencer.handle_batch(index, &bytes).unwrap();
+            sequencer.handle_change_set(index, &bytes).unwrap();
         }
     }
 }
@@ -245,8 +252,8 @@ fn later_leaders_do_not_settle_an_order_again() {
 #[test]
 fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     let paid = LegacyOrder {
-        primary: Stage::Confirmed as usize,
-        secondaries: [Stage::Confirmed as usize; 2],
+        first_shard: Stage::Confirmed as usize,
+        other_shards: [Stage::Confirmed as usize; 2],
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(paid, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
@@ -254,9 +261,11 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
     let mut sequencer: Sequencer<()> =
         Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
-    for period in 1..=2 {
-        sequencer.handle_blank(period, Some(period)).unwrap();
-        sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
+    for write_session in 1..=2 {
+        sequencer
+            .handle_blank(write_session, Some(write_session))
+            .unwrap();
+        sequencer.begin_batch(DecisionContext::at(AT.plus_ms(10)));
         assert!(sequencer.resolve_legacy_orders().unwrap());
         for (order, promotions) in CARTS.iter().enumerate() {
             let nothing = |promotion: &usize| Item {
@@ -280,13 +289,15 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     .unwrap();
             }
         }
-        let (batch_id, bytes) = end_turn(&mut sequencer).unwrap();
-        if period == 1 {
-            sequencer.handle_refused(batch_id).unwrap();
+        let (change_set_id, bytes) = end_batch(&mut sequencer).unwrap();
+        if write_session == 1 {
+            sequencer.handle_refused(change_set_id).unwrap();
             assert!(sequencer.replica().shards().eq(before.shards()));
         } else {
-            let batch = Batch::decode(&bytes).unwrap();
-            follower.apply_batch(period, &batch).unwrap();
+            let change_set = ChangeSet::decode(&bytes).unwrap();
+            follower
+                .apply_change_set(write_session, &change_set)
+                .unwrap();
         }
     }
     assert!(sequencer.replica().shards().eq(follower.shards()));
@@ -308,23 +319,23 @@ proptest! {
         let mut follower = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
         let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
         let mut sequencer: Sequencer<()> = Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
-        for period in 1..=2 {
-            sequencer.handle_blank(period, Some(period)).unwrap();
-            sequencer.begin_turn(DecisionContext::at(AT.plus_ms(10)));
+        for write_session in 1..=2 {
+            sequencer.handle_blank(write_session, Some(write_session)).unwrap();
+            sequencer.begin_batch(DecisionContext::at(AT.plus_ms(10)));
             prop_assert!(sequencer.resolve_legacy_orders().unwrap());
-            let Some((batch_id, bytes)) = end_turn(&mut sequencer) else { continue };
-            if period == 1 {
-                // A refused batch is reverted exactly, and then decided again.
-                sequencer.handle_refused(batch_id).unwrap();
+            let Some((change_set_id, bytes)) = end_batch(&mut sequencer) else { continue };
+            if write_session == 1 {
+                // A refused change set is reverted exactly, and then decided again.
+                sequencer.handle_refused(change_set_id).unwrap();
                 prop_assert!(sequencer.replica().shards().eq(before.shards()));
             } else {
-                follower.apply_batch(period, &Batch::decode(&bytes).unwrap()).unwrap();
+                follower.apply_change_set(write_session, &ChangeSet::decode(&bytes).unwrap()).unwrap();
             }
         }
         prop_assert!(sequencer.replica().shards().eq(follower.shards()));
         let mut live = BTreeMap::new();
         for (order, left) in left.iter().enumerate() {
-            let expected = match left.primary() {
+            let expected = match left.first_shard() {
                 Stage::Absent | Stage::Tentative => None,
                 Stage::Held => Some("held"),
                 Stage::Confirmed => Some("confirmed"),

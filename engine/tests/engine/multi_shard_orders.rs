@@ -1,6 +1,6 @@
 //! Multi-shard orders, compared with a reference model: a map of orders and the remaining units.
-//! Every order is granted, paid, returned and expired atomically, even if the log refuses a batch.
-//! A follower that applies the same log has the same state after every entry.
+//! Every order is granted, paid, returned and expired atomically, even if the log refuses a change
+//! set. A follower that applies the same log has the same state after every entry.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use qiang_engine::batch::Batch;
+use qiang_engine::change_set::ChangeSet;
 use qiang_engine::command::{Code, Grab, OrderChange};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -16,9 +16,9 @@ use qiang_engine::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, ITEMS_MAX};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
-use qiang_engine::{Answer, Command, Record, Refusal, Replica, ShardIndex, UnixMs};
+use qiang_engine::{Answer, Command, FlowRecord, Refusal, Replica, ShardIndex, UnixMs};
 
 use crate::support::SingleStep;
 use crate::support::{self, create, grab, order_id, promotion_id};
@@ -60,7 +60,7 @@ enum Step {
     Change(usize, GeneratedItems, bool, Option<usize>),
     Wait(u64),
     Delete(usize),
-    /// The log refuses the next batch.
+    /// The log refuses the next change set.
     Refuse,
 }
 
@@ -112,7 +112,7 @@ struct Shop {
     sequencer: Sequencer<()>,
     follower: Replica,
     index: u64,
-    period: u64,
+    write_session: u64,
     now: u64,
     refuses: bool,
     orders: BTreeMap<usize, ModelOrder>,
@@ -132,14 +132,14 @@ impl Shop {
             ),
             follower: Replica::new(shards, 2),
             index: 0,
-            period: 0,
+            write_session: 0,
             now: 1_750_000_000_000,
             refuses: false,
             orders: BTreeMap::new(),
             left: [OFFERED; PROMOTIONS.len()],
             deleted: BTreeMap::new(),
         };
-        shop.begin_period();
+        shop.begin_write_session();
         for name in PROMOTIONS {
             let mut terms = Terms {
                 payment_timeout_ms: PAY_MS,
@@ -156,18 +156,21 @@ impl Shop {
         shop
     }
 
-    fn begin_period(&mut self) {
+    fn begin_write_session(&mut self) {
         self.index += 1;
-        self.period += 1;
+        self.write_session += 1;
         self.sequencer
-            .handle_blank(self.index, Some(self.period))
+            .handle_blank(self.index, Some(self.write_session))
             .unwrap();
     }
 
     /// Runs maintenance and decides the command, if there is one.
-    fn turn(&mut self, command: Option<(ShardIndex, &Command)>) -> Option<Result<Answer, Refusal>> {
+    fn batch(
+        &mut self,
+        command: Option<(ShardIndex, &Command)>,
+    ) -> Option<Result<Answer, Refusal>> {
         self.sequencer
-            .begin_turn(DecisionContext::at(UnixMs(self.now)));
+            .begin_batch(DecisionContext::at(UnixMs(self.now)));
         if let Some((shard_index, command)) = command {
             self.sequencer
                 .handle_command(shard_index, command, ())
@@ -178,58 +181,67 @@ impl Shop {
                 .run_maintenance(Retention::of(RETENTION_MS))
                 .unwrap();
         }
-        self.sequencer.end_turn(true);
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        let proposed = effects.iter().find_map(|effect| match effect {
-            Effect::Propose { batch_id, bytes } => Some((*batch_id, bytes.clone())),
+        self.sequencer.end_batch(true);
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        let proposed = actions.iter().find_map(|action| match action {
+            SequencerAction::Propose {
+                change_set_id,
+                bytes,
+            } => Some((*change_set_id, bytes.clone())),
             _ => None,
         });
-        if let Some((batch_id, bytes)) = proposed {
+        if let Some((change_set_id, bytes)) = proposed {
             if std::mem::take(&mut self.refuses) {
-                self.sequencer.handle_refused(batch_id).unwrap();
-                self.begin_period();
+                self.sequencer.handle_refused(change_set_id).unwrap();
+                self.begin_write_session();
             } else {
                 self.index += 1;
-                self.sequencer.handle_batch(self.index, &bytes).unwrap();
-                let batch = Batch::decode(&bytes).unwrap();
-                self.follower.apply_batch(self.index, &batch).unwrap();
+                self.sequencer
+                    .handle_change_set(self.index, &bytes)
+                    .unwrap();
+                let change_set = ChangeSet::decode(&bytes).unwrap();
+                self.follower
+                    .apply_change_set(self.index, &change_set)
+                    .unwrap();
             }
         }
-        self.sequencer.take_effects(&mut effects);
+        self.sequencer.take_actions(&mut actions);
         assert!(self.sequencer.replica().shards().eq(self.follower.shards()));
-        effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply { mut outcomes, .. } => outcomes.pop(),
+        actions.into_iter().find_map(|action| match action {
+            SequencerAction::Reply { mut outcomes, .. } => outcomes.pop(),
             _ => None,
         })
     }
 
-    /// Runs one turn with many grabs and with maintenance.
+    /// Runs one batch with many grabs and with maintenance.
     fn grab_all(&mut self, grabs: impl Iterator<Item = Grab>) {
         self.sequencer
-            .begin_turn(DecisionContext::at(UnixMs(self.now)));
+            .begin_batch(DecisionContext::at(UnixMs(self.now)));
         for grab in grabs {
-            let primary =
+            let first_shard =
                 ShardIndex(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
             let command = Command::Grab(grab);
             self.sequencer
-                .handle_command(primary, &command, ())
+                .handle_command(first_shard, &command, ())
                 .unwrap();
         }
         self.sequencer.expire_orders(0).unwrap();
-        self.sequencer.end_turn(true);
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        for effect in effects {
-            if let Effect::Propose { bytes, .. } = effect {
+        self.sequencer.end_batch(true);
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        for action in actions {
+            if let SequencerAction::Propose { bytes, .. } = action {
                 self.index += 1;
-                self.sequencer.handle_batch(self.index, &bytes).unwrap();
+                self.sequencer
+                    .handle_change_set(self.index, &bytes)
+                    .unwrap();
             }
         }
     }
 
     fn ask(&mut self, shard_index: ShardIndex, command: &Command) -> Result<Answer, Refusal> {
-        self.turn(Some((shard_index, command))).expect("an answer")
+        self.batch(Some((shard_index, command))).expect("an answer")
     }
 
     fn step(&mut self, step: &Step) {
@@ -550,10 +562,10 @@ impl Shop {
         self.now += ms;
         self.refuses = false;
         // The purge scan continues where the last one stopped.
-        self.turn(None);
-        self.turn(None);
-        // A promotion is purged after its last order, whose primary shard may be scanned later.
-        self.turn(None);
+        self.batch(None);
+        self.batch(None);
+        // A promotion is purged after its last order, whose first shard may be scanned later.
+        self.batch(None);
         for known in self.orders.values_mut() {
             let due = (known.pay_by / BUCKET_MS + 1) * BUCKET_MS;
             if known.state == OrderState::Held && due <= self.now {
@@ -739,7 +751,7 @@ fn units_of_an_already_returned_order_cannot_be_withdrawn_from_sale() {
         .unwrap();
     // The last one expires.
     shop.now += 2 * PAY_MS;
-    shop.turn(None);
+    shop.batch(None);
     shop.ask(ShardIndex(0), &broken(0)).unwrap();
     for order in 1..4 {
         match shop.ask(ShardIndex(0), &broken(order)) {
@@ -794,7 +806,7 @@ fn purged_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
     let now = UnixMs(shop.now + ms);
     let (records, _) = all.purge_records(shard_index_of("A"), 0, now, retention, orders_max);
     let orders = records.iter().map(|(_, record)| match record {
-        Record::Forgotten { orders, .. } => orders.len(),
+        FlowRecord::Forgotten { orders, .. } => orders.len(),
         other => panic!("{other:?}"),
     });
     orders.sum()
@@ -888,22 +900,24 @@ fn commands_that_overfill_one_entry_are_split_into_two() {
     };
     shop.ask(shard_index_of("F"), &create).unwrap();
     shop.sequencer
-        .begin_turn(DecisionContext::at(UnixMs(shop.now)));
+        .begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
         let of_f = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &[("F", 1)]));
-        assert_eq!(shop.sequencer.turn_full(), order == BATCH_RECORDS_MAX);
-        if shop.sequencer.turn_full() {
-            shop.sequencer.end_turn(true);
+        assert_eq!(shop.sequencer.batch_full(), order == BATCH_RECORDS_MAX);
+        if shop.sequencer.batch_full() {
+            shop.sequencer.end_batch(true);
         }
         shop.sequencer
             .handle_command(shard_index_of("F"), &of_f, ())
             .unwrap();
     }
-    shop.sequencer.end_turn(true);
-    let mut effects = Vec::new();
-    shop.sequencer.take_effects(&mut effects);
-    let records = effects.iter().map(|effect| match effect {
-        Effect::Propose { bytes, .. } => Batch::decode(bytes).unwrap().records().count(),
+    shop.sequencer.end_batch(true);
+    let mut actions = Vec::new();
+    shop.sequencer.take_actions(&mut actions);
+    let records = actions.iter().map(|action| match action {
+        SequencerAction::Propose { bytes, .. } => {
+            ChangeSet::decode(bytes).unwrap().records().count()
+        }
         other => panic!("nothing is committed yet: {other:?}"),
     });
     assert_eq!(records.collect::<Vec<_>>(), [BATCH_RECORDS_MAX, 1]);
@@ -922,9 +936,9 @@ fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let full = BATCH_ITEMS_MAX / ITEMS_MAX;
     shop.grab_all((0..=full).map(|order| grab(&id(order), "alice", "1.2.3.4", &items)));
     shop.sequencer
-        .begin_turn(DecisionContext::at(UnixMs(shop.now)));
+        .begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=full {
-        assert_eq!(shop.sequencer.turn_full(), order == full);
+        assert_eq!(shop.sequencer.batch_full(), order == full);
         let handed_on = change(order, &[], true, Some("bob"));
         shop.sequencer
             .handle_command(ShardIndex(0), &handed_on, ())
@@ -968,12 +982,12 @@ fn cart_expiry_keeps_up_with_new_grabs() {
     };
     assert_eq!(held(&shop), CARTS as u64);
     shop.now += 2 * PAY_MS;
-    let mut turns = 0;
+    let mut batches = 0;
     while held(&shop) > 0 {
-        turns += 1;
-        let buyers = (0..BUYERS).map(|buyer| format!("buyer-{turns}-{buyer}"));
+        batches += 1;
+        let buyers = (0..BUYERS).map(|buyer| format!("buyer-{batches}-{buyer}"));
         shop.grab_all(buyers.map(|id| grab(&id, "bob", "1.2.3.4", &[("Z", 1)])));
     }
     let records = CARTS * names.len();
-    assert_eq!(turns, records.div_ceil(BUYERS));
+    assert_eq!(batches, records.div_ceil(BUYERS));
 }

@@ -1,5 +1,6 @@
-//! The stored format of records (version 1) and batches (versions 1 and 2). Each kind has one hex
-//! file under `tests/golden/records`. Every later version must decode these bytes to these values.
+//! The stored format of records (version 1) and change sets (versions 1 and 2). Each kind has one
+//! hex file under `tests/golden/records`. Every later version must decode these bytes to these
+//! values.
 //!
 //! A test never changes a file. `QIANG_GOLDEN=write` adds a missing file for a new kind of record.
 
@@ -7,17 +8,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use qiang_engine::batch::{Batch, BatchId, BatchPart};
+use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::order::{
-    ATOMIC_TRY, AsGranted, Buyer, CartPart, CartRole, GrantedItem, Item, Items, Order, OrderState,
-    Prices, ReturnReason, Told, UnitPrice,
+    ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, Order, OrderState, Prices,
+    ReturnReason, SubOrderLink, Told, UnitPrice,
 };
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
 };
 use qiang_engine::record::{GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
-use qiang_engine::{Record, ShardIndex, TryId, UnixMs};
+use qiang_engine::{FlowRecord, ShardIndex, TryId, UnixMs};
 
 use crate::support::{ip, order_id, pin, promotion_id};
 
@@ -68,11 +69,11 @@ fn granted_item(promotion: &str, quantity: u32, remaining: u64) -> GrantedItem {
     }
 }
 
-fn primary() -> CartPart {
-    CartPart {
+fn first_shard() -> SubOrderLink {
+    SubOrderLink {
         try_id: TryId(0x0123_4567_89ab_cdef),
         tentative_until: UnixMs(AT.0 + 3_000),
-        role: CartRole::Primary {
+        role: CartRole::First {
             items: [granted_item("A", 1, 0), granted_item("B", 2, 0)]
                 .into_iter()
                 .collect(),
@@ -81,12 +82,12 @@ fn primary() -> CartPart {
     }
 }
 
-/// The primary part of an order that was decided on all its shards at once.
-fn together() -> CartPart {
-    CartPart {
+/// The first sub-order of an order that was decided on all its shards at once.
+fn together() -> SubOrderLink {
+    SubOrderLink {
         try_id: ATOMIC_TRY,
         tentative_until: AT,
-        role: CartRole::Primary {
+        role: CartRole::First {
             items: [granted_item("A", 1, 99), granted_item("B", 2, 7)]
                 .into_iter()
                 .collect(),
@@ -107,14 +108,14 @@ fn order(state: OrderState) -> Order {
         granted_at: AT,
         pay_by: UnixMs(AT.0 + 1_200_000),
         state,
-        cart: Some(Box::new(primary())),
+        cart: Some(Box::new(first_shard())),
         as_granted: None,
         prices: Prices::new(),
     }
 }
 
 /// An order that has another pin and fewer units than it was granted with.
-fn changed_order(cart: Option<Box<CartPart>>) -> Order {
+fn changed_order(cart: Option<Box<SubOrderLink>>) -> Order {
     let as_granted = AsGranted {
         pin: pin("bob"),
         items: [granted_item("A", 3, 97)].into_iter().collect(),
@@ -131,7 +132,7 @@ fn lines() -> Items {
 }
 
 /// One example of each kind of record, and of each variant of its fields.
-pub fn examples() -> Vec<(&'static str, Record)> {
+pub fn examples() -> Vec<(&'static str, FlowRecord)> {
     let promotion = Promotion {
         id: promotion_id("A"),
         terms: terms().into(),
@@ -152,7 +153,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         at: AT,
     };
     let granted = |ip_text: &str, cart| {
-        Record::Granted(GrantRecord {
+        FlowRecord::Granted(GrantRecord {
             order_id: order_id("order-0000000001"),
             pin: pin("alice"),
             ip: ip(ip_text),
@@ -163,27 +164,27 @@ pub fn examples() -> Vec<(&'static str, Record)> {
             cart,
         })
     };
-    let secondary = CartPart {
-        role: CartRole::Secondary {
-            primary: promotion_id("Z"),
+    let other_shard = SubOrderLink {
+        role: CartRole::Other {
+            first_promotion: promotion_id("Z"),
         },
-        ..primary()
+        ..first_shard()
     };
-    let returned = |reason, from| Record::Returned {
+    let returned = |reason, from| FlowRecord::Returned {
         order_id: order_id("o-1"),
         lines: lines(),
         reason,
         from,
         at: AT,
     };
-    let confirmed = |from| Record::Confirmed {
+    let confirmed = |from| FlowRecord::Confirmed {
         order_id: order_id("o-1"),
         lines: lines(),
         from,
         at: AT,
     };
     let o_1 = || order_id("o-1");
-    let closed = |reason, before| Record::PromotionClosed {
+    let closed = |reason, before| FlowRecord::PromotionClosed {
         promotion_id: promotion_id("A"),
         reason,
         before,
@@ -203,13 +204,13 @@ pub fn examples() -> Vec<(&'static str, Record)> {
     vec![
         (
             "promotion_created",
-            Record::PromotionCreated {
+            FlowRecord::PromotionCreated {
                 promotion: Box::new(promotion),
             },
         ),
         (
             "promotion_changed",
-            Record::PromotionChanged(Box::new(changed)),
+            FlowRecord::PromotionChanged(Box::new(changed)),
         ),
         ("promotion_closed", closed(CloseReason::Ended, None)),
         (
@@ -219,22 +220,22 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ("granted", granted("203.0.113.9", None)),
         (
             "granted_at_home",
-            granted("2001:db8::7", Some(Box::new(primary()))),
+            granted("2001:db8::7", Some(Box::new(first_shard()))),
         ),
         (
             "granted_at_guest",
-            granted("203.0.113.9", Some(Box::new(secondary))),
+            granted("203.0.113.9", Some(Box::new(other_shard))),
         ),
         (
             "granted_together",
             match granted("203.0.113.9", Some(Box::new(together()))) {
-                Record::Granted(granted) => Record::GrantedTogether(granted),
+                FlowRecord::Granted(granted) => FlowRecord::GrantedTogether(granted),
                 other => other,
             },
         ),
         (
             "sealed",
-            Record::Sealed {
+            FlowRecord::Sealed {
                 order_id: o_1(),
                 lines: lines(),
                 pay_by: UnixMs(AT.0 + 60_000),
@@ -267,7 +268,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "undone",
-            Record::Undone {
+            FlowRecord::Undone {
                 try_id: TryId(u64::MAX),
                 order: None,
                 at: AT,
@@ -275,7 +276,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "undone_with_order",
-            Record::Undone {
+            FlowRecord::Undone {
                 try_id: TryId(5),
                 order: Some(Box::new(order(OrderState::Tentative))),
                 at: AT,
@@ -283,7 +284,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "told",
-            Record::Told {
+            FlowRecord::Told {
                 order_id: o_1(),
                 before: Told::Sealed,
                 after: Told::Returned,
@@ -292,7 +293,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "forgotten",
-            Record::Forgotten {
+            FlowRecord::Forgotten {
                 orders: forgotten,
                 tries: vec![(TryId(5), AT)],
                 at: AT,
@@ -300,7 +301,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "checkpoint",
-            Record::Checkpoint {
+            FlowRecord::Checkpoint {
                 digest: 0xfedc_ba98_7654_3210,
                 at: AT,
             },
@@ -309,7 +310,7 @@ pub fn examples() -> Vec<(&'static str, Record)> {
 }
 
 /// Examples of the kinds and variants that were added later.
-fn later_examples() -> Vec<(&'static str, Record)> {
+fn later_examples() -> Vec<(&'static str, FlowRecord)> {
     let mut with_unpaid = terms();
     with_unpaid.limits.unpaid_per_pin = Some(2);
     let mut households = terms();
@@ -326,7 +327,7 @@ fn later_examples() -> Vec<(&'static str, Record)> {
     vec![
         (
             "order_changed",
-            Record::OrderChanged(Box::new(OrderChanged {
+            FlowRecord::OrderChanged(Box::new(OrderChanged {
                 order_id: order_id("o-1"),
                 lines: [item("A", 1)].into_iter().collect(),
                 order_lines: lines(),
@@ -338,17 +339,17 @@ fn later_examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "promotion_changed_unpaid",
-            Record::PromotionChanged(Box::new(PromotionChanged {
+            FlowRecord::PromotionChanged(Box::new(PromotionChanged {
                 terms_after: Some(Arc::new(with_unpaid)),
                 ..plain.clone()
             })),
         ),
         (
             "forgotten_changed",
-            Record::Forgotten {
+            FlowRecord::Forgotten {
                 orders: vec![
                     changed_order(None),
-                    changed_order(Some(Box::new(primary()))),
+                    changed_order(Some(Box::new(first_shard()))),
                 ],
                 tries: Vec::new(),
                 at: AT,
@@ -356,7 +357,7 @@ fn later_examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "promotion_reopened",
-            Record::PromotionReopened {
+            FlowRecord::PromotionReopened {
                 changed: Box::new(PromotionChanged {
                     terms_before: Some(terms().into()),
                     terms_after: Some(Arc::new(households)),
@@ -367,7 +368,7 @@ fn later_examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "promotion_forgotten",
-            Record::PromotionForgotten {
+            FlowRecord::PromotionForgotten {
                 promotion: Box::new(Promotion {
                     id: promotion_id("A"),
                     terms: terms().into(),
@@ -383,7 +384,7 @@ fn later_examples() -> Vec<(&'static str, Record)> {
         ),
         (
             "forgotten_priced",
-            Record::Forgotten {
+            FlowRecord::Forgotten {
                 orders: vec![Order {
                     cart: None,
                     prices: [terms().price.as_ref().and_then(UnitPrice::of)].into(),
@@ -425,7 +426,7 @@ fn records_of_version_1_decode_and_encode_as_they_were_written() {
     for (name, record) in examples().into_iter().chain(later_examples()) {
         let bytes = golden(name, &codec::encode(&record));
         assert_eq!(
-            codec::decode::<Record>(&bytes).unwrap(),
+            codec::decode::<FlowRecord>(&bytes).unwrap(),
             record,
             "{name} decoded"
         );
@@ -445,63 +446,63 @@ fn every_kind_of_record_has_a_golden_file() {
 }
 
 #[test]
-fn a_batch_of_version_1_decodes_as_the_only_shards() {
+fn a_change_set_of_version_1_decodes_as_the_only_shards() {
     let bytes = golden("batch", &[]);
     assert_eq!(bytes[0], 1);
     let records = examples().into_iter().map(|(_, record)| record);
-    let parts = vec![BatchPart {
+    let sections = vec![ShardRecords {
         shard_index: ShardIndex(0),
         records: records.take(6).collect(),
     }];
-    let decoded = Batch::decode(&bytes).unwrap();
-    assert_eq!(decoded.parts, parts);
-    let peeked = Batch::peek(&bytes).unwrap();
-    assert_eq!(peeked, (decoded.batch_id, decoded.prev_id));
-    let records = Batch::records_of(ShardIndex(0), &bytes).unwrap();
-    assert_eq!(records, parts[0].records);
-    assert_eq!(Batch::records_of(ShardIndex(1), &bytes).unwrap(), []);
+    let decoded = ChangeSet::decode(&bytes).unwrap();
+    assert_eq!(decoded.sections, sections);
+    let peeked = ChangeSet::peek(&bytes).unwrap();
+    assert_eq!(peeked, (decoded.change_set_id, decoded.prev_id));
+    let records = ChangeSet::records_of(ShardIndex(0), &bytes).unwrap();
+    assert_eq!(records, sections[0].records);
+    assert_eq!(ChangeSet::records_of(ShardIndex(1), &bytes).unwrap(), []);
 }
 
 #[test]
-fn a_batch_of_version_2_decodes_and_encodes_as_it_was_written() {
-    let records: Vec<Record> = examples().into_iter().map(|(_, record)| record).collect();
-    let part = |shard_index, records: &[Record]| BatchPart {
+fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
+    let records: Vec<FlowRecord> = examples().into_iter().map(|(_, record)| record).collect();
+    let section = |shard_index, records: &[FlowRecord]| ShardRecords {
         shard_index: ShardIndex(shard_index),
         records: records.to_vec(),
     };
-    let batch = Batch {
-        batch_id: BatchId {
-            period: 0x0102_0304_0506_0708,
+    let change_set = ChangeSet {
+        change_set_id: ChangeSetId {
+            write_session: 0x0102_0304_0506_0708,
             seq: 2,
         },
-        prev_id: BatchId {
-            period: 9,
+        prev_id: ChangeSetId {
+            write_session: 9,
             seq: u64::MAX,
         },
-        parts: vec![
-            part(0, &records[..2]),
-            part(1, &records[2..5]),
-            part(3, &records[5..6]),
+        sections: vec![
+            section(0, &records[..2]),
+            section(1, &records[2..5]),
+            section(3, &records[5..6]),
         ],
     };
-    let bytes = golden("batch_of_shards", &batch.encode());
-    assert_eq!(Batch::decode(&bytes).unwrap(), batch);
-    assert_eq!(hex(&batch.encode()), hex(&bytes));
+    let bytes = golden("batch_of_shards", &change_set.encode());
+    assert_eq!(ChangeSet::decode(&bytes).unwrap(), change_set);
+    assert_eq!(hex(&change_set.encode()), hex(&bytes));
     assert_eq!(
-        Batch::peek(&bytes).unwrap(),
-        (batch.batch_id, batch.prev_id)
+        ChangeSet::peek(&bytes).unwrap(),
+        (change_set.change_set_id, change_set.prev_id)
     );
-    for part in &batch.parts {
-        let records = Batch::records_of(part.shard_index, &bytes).unwrap();
-        assert_eq!(records, part.records);
+    for section in &change_set.sections {
+        let records = ChangeSet::records_of(section.shard_index, &bytes).unwrap();
+        assert_eq!(records, section.records);
     }
-    assert_eq!(Batch::records_of(ShardIndex(2), &bytes).unwrap(), []);
-    let decided = batch.parts.iter().flat_map(|part| {
-        let records = part.records.iter();
-        records.map(|record| (part.shard_index, record.clone()))
+    assert_eq!(ChangeSet::records_of(ShardIndex(2), &bytes).unwrap(), []);
+    let decided = change_set.sections.iter().flat_map(|section| {
+        let records = section.records.iter();
+        records.map(|record| (section.shard_index, record.clone()))
     });
     let decided: Vec<_> = decided.collect();
-    let encoded = Batch::of(batch.batch_id, batch.prev_id, &decided).encode();
+    let encoded = ChangeSet::of(change_set.change_set_id, change_set.prev_id, &decided).encode();
     assert_eq!(hex(&encoded), hex(&bytes), "as an actor encodes it");
 }
 
@@ -510,20 +511,20 @@ fn an_invalid_record_gives_a_specific_error() {
     let (_, record) = examples().remove(4);
     let bytes = codec::encode(&record);
     assert!(matches!(
-        codec::decode::<Record>(&[]),
+        codec::decode::<FlowRecord>(&[]),
         Err(DecodeError::Empty)
     ));
     let newer = [&[codec::VERSION + 1], &bytes[1..]].concat();
-    let error = codec::decode::<Record>(&newer).unwrap_err();
+    let error = codec::decode::<FlowRecord>(&newer).unwrap_err();
     assert!(matches!(error, DecodeError::Newer { found: 2 }), "{error}");
     assert!(error.to_string().contains("use a newer binary"));
     let longer = [&bytes[..], &[0, 0, 0]].concat();
     assert!(matches!(
-        codec::decode::<Record>(&longer),
+        codec::decode::<FlowRecord>(&longer),
         Err(DecodeError::Trailing { bytes: 3 })
     ));
     for length in 1..bytes.len() {
-        let cut = codec::decode::<Record>(&bytes[..length]);
+        let cut = codec::decode::<FlowRecord>(&bytes[..length]);
         assert!(
             matches!(cut, Err(DecodeError::Malformed(_))),
             "cut to {length} bytes: {cut:?}"
@@ -531,14 +532,14 @@ fn an_invalid_record_gives_a_specific_error() {
     }
     let no_kind = [codec::VERSION, 200];
     assert!(matches!(
-        codec::decode::<Record>(&no_kind),
+        codec::decode::<FlowRecord>(&no_kind),
         Err(DecodeError::Malformed(_))
     ));
 }
 
 #[test]
 fn an_invalid_id_does_not_decode() {
-    let told = Record::Told {
+    let told = FlowRecord::Told {
         order_id: order_id("o-1"),
         before: Told::Nothing,
         after: Told::Sealed,
@@ -548,54 +549,54 @@ fn an_invalid_id_does_not_decode() {
     let at = bytes.windows(3).position(|found| found == b"o-1").unwrap();
     bytes[at + 1] = b'\n';
     assert!(matches!(
-        codec::decode::<Record>(&bytes),
+        codec::decode::<FlowRecord>(&bytes),
         Err(DecodeError::Malformed(_))
     ));
 }
 
 #[test]
-fn an_invalid_batch_gives_a_specific_error() {
-    let batch = Batch {
-        batch_id: BatchId::default(),
-        prev_id: BatchId::default(),
-        parts: vec![BatchPart {
+fn an_invalid_change_set_gives_a_specific_error() {
+    let change_set = ChangeSet {
+        change_set_id: ChangeSetId::default(),
+        prev_id: ChangeSetId::default(),
+        sections: vec![ShardRecords {
             shard_index: ShardIndex(0),
             records: vec![examples().remove(4).1],
         }],
     };
-    let bytes = batch.encode();
-    assert!(matches!(Batch::decode(&[]), Err(DecodeError::Empty)));
+    let bytes = change_set.encode();
+    assert!(matches!(ChangeSet::decode(&[]), Err(DecodeError::Empty)));
     assert!(matches!(
-        Batch::peek(&[9, 9]),
+        ChangeSet::peek(&[9, 9]),
         Err(DecodeError::Newer { found: 9 })
     ));
     const HEAD_BYTES: usize = 33;
     for length in (1..HEAD_BYTES).chain(HEAD_BYTES + 1..bytes.len()) {
         assert!(
-            Batch::decode(&bytes[..length]).is_err(),
+            ChangeSet::decode(&bytes[..length]).is_err(),
             "cut to {length} bytes"
         );
     }
     let longer = [&bytes[..], &[1]].concat();
     assert!(matches!(
-        Batch::decode(&longer),
+        ChangeSet::decode(&longer),
         Err(DecodeError::Malformed(_))
     ));
-    let mut part_too_long = longer;
-    part_too_long[HEAD_BYTES + 1] += 1;
+    let mut section_too_long = longer;
+    section_too_long[HEAD_BYTES + 1] += 1;
     assert!(matches!(
-        Batch::decode(&part_too_long),
+        ChangeSet::decode(&section_too_long),
         Err(DecodeError::Trailing { bytes: 1 })
     ));
 }
 
 #[test]
-fn flow_consumers_can_group_cart_parts_by_attempt_id() {
-    let try_of = |order: &str, primary: &str| {
-        let role = CartRole::Secondary {
-            primary: promotion_id(primary),
+fn flow_consumers_can_group_sub_orders_by_attempt_id() {
+    let try_of = |order: &str, first: &str| {
+        let role = CartRole::Other {
+            first_promotion: promotion_id(first),
         };
-        let cart = CartPart {
+        let cart = SubOrderLink {
             try_id: ATOMIC_TRY,
             tentative_until: AT,
             role,
@@ -610,12 +611,12 @@ fn flow_consumers_can_group_cart_parts_by_attempt_id() {
             pay_within_ms: 60_000,
             cart: Some(Box::new(cart)),
         };
-        match Record::GrantedTogether(granted)
+        match FlowRecord::GrantedTogether(granted)
             .into_flows()
             .into_iter()
             .next()
         {
-            Some(Record::Granted(granted)) => granted.cart.expect("its part").try_id,
+            Some(FlowRecord::Granted(granted)) => granted.cart.expect("its part").try_id,
             other => panic!("{other:?}"),
         }
     };

@@ -4,11 +4,11 @@
 
 use proptest::prelude::*;
 
-use qiang_engine::batch::{Batch, BatchId, BatchPart};
+use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Applied;
 use qiang_engine::shard::ApplyError;
-use qiang_engine::{Record, Replica, Shard, ShardIndex, UnixMs};
+use qiang_engine::{FlowRecord, Replica, Shard, ShardIndex, UnixMs};
 
 use crate::scenario::{self, Listener};
 use crate::support::{DrivenShard, create, grab};
@@ -19,7 +19,7 @@ struct RevertChecker {
 }
 
 impl Listener for RevertChecker {
-    fn on_record(&mut self, record: &Record, after: &Shard) {
+    fn on_record(&mut self, record: &FlowRecord, after: &Shard) {
         let mut reverted = after.clone();
         reverted
             .revert(record)
@@ -37,18 +37,18 @@ impl Listener for RevertChecker {
     }
 }
 
-/// A follower that receives encoded batches of varying sizes and restarts occasionally.
+/// A follower that receives encoded change sets of varying sizes and restarts occasionally.
 struct Follower {
     replica: Replica,
-    waiting: Vec<Record>,
+    waiting: Vec<FlowRecord>,
     seq: u64,
     restarts: u64,
 }
 
-/// A batch part for the only shard.
-fn of_one(records: Vec<Record>) -> BatchPart {
+/// A change set part for the only shard.
+fn of_one(records: Vec<FlowRecord>) -> ShardRecords {
     let shard_index = ShardIndex(0);
-    BatchPart {
+    ShardRecords {
         shard_index,
         records,
     }
@@ -67,24 +67,24 @@ impl Follower {
 
     fn apply_waiting(&mut self) {
         self.seq += 1;
-        let batch_id = BatchId {
-            period: 5,
+        let change_set_id = ChangeSetId {
+            write_session: 5,
             seq: self.seq,
         };
-        let batch = Batch {
-            batch_id,
-            prev_id: self.replica.last_batch,
-            parts: vec![of_one(std::mem::take(&mut self.waiting))],
+        let change_set = ChangeSet {
+            change_set_id,
+            prev_id: self.replica.last_change_set,
+            sections: vec![of_one(std::mem::take(&mut self.waiting))],
         };
-        let bytes = batch.encode();
+        let bytes = change_set.encode();
         assert_eq!(
-            Batch::peek(&bytes).unwrap(),
-            (batch.batch_id, batch.prev_id)
+            ChangeSet::peek(&bytes).unwrap(),
+            (change_set.change_set_id, change_set.prev_id)
         );
-        let decoded = Batch::decode(&bytes).unwrap();
-        assert_eq!(decoded, batch);
+        let decoded = ChangeSet::decode(&bytes).unwrap();
+        assert_eq!(decoded, change_set);
         assert_eq!(
-            self.replica.apply_batch(self.seq, &decoded).unwrap(),
+            self.replica.apply_change_set(self.seq, &decoded).unwrap(),
             Applied::Effective
         );
     }
@@ -99,17 +99,17 @@ impl Follower {
             "a saved state is loaded as it was"
         );
         assert_eq!(
-            (loaded.last_batch, &loaded.skipped_entries),
-            (self.replica.last_batch, &self.replica.skipped_entries)
+            (loaded.last_change_set, &loaded.skipped_entries),
+            (self.replica.last_change_set, &self.replica.skipped_entries)
         );
         self.replica = loaded;
     }
 }
 
 impl Listener for Follower {
-    fn on_record(&mut self, record: &Record, after: &Shard) {
+    fn on_record(&mut self, record: &FlowRecord, after: &Shard) {
         self.waiting.push(record.clone());
-        // The digest serves as a pseudo-random batch size of one to three records.
+        // The digest serves as a pseudo-random change set size of one to three records.
         if self.waiting.len() as u64 > after.digest() % 3 {
             self.apply_waiting();
             assert_eq!(
@@ -195,12 +195,12 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
     let at = UnixMs(3_000);
     driven
         .shard
-        .apply(&Record::Checkpoint { digest: here, at })
+        .apply(&FlowRecord::Checkpoint { digest: here, at })
         .unwrap();
     let recorded = here ^ 1;
     let error = driven
         .shard
-        .apply(&Record::Checkpoint {
+        .apply(&FlowRecord::Checkpoint {
             digest: recorded,
             at,
         })
@@ -210,26 +210,43 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
 }
 
 #[test]
-fn a_batch_that_does_not_follow_the_last_one_is_skipped() {
+fn a_change_set_that_does_not_follow_the_last_one_is_skipped() {
     let records = two_grabs(0).records;
-    let batch = |period, seq, prev_id, record: &Record| Batch {
-        batch_id: BatchId { period, seq },
+    let change_set = |write_session, seq, prev_id, record: &FlowRecord| ChangeSet {
+        change_set_id: ChangeSetId { write_session, seq },
         prev_id,
-        parts: vec![of_one(vec![record.clone()])],
+        sections: vec![of_one(vec![record.clone()])],
     };
     let mut replica = Replica::new(1, 0);
-    let first = batch(4, 1, BatchId::default(), &records[0]);
-    assert_eq!(replica.apply_batch(1, &first).unwrap(), Applied::Effective);
-    // Its predecessor (4, 2) was refused and never came into the log.
-    let orphan = batch(4, 3, BatchId { period: 4, seq: 2 }, &records[1]);
-    let before = replica.clone();
-    assert_eq!(replica.apply_batch(2, &orphan).unwrap(), Applied::Skipped);
-    assert!(replica.shards().eq(before.shards()));
-    let next = batch(9, 1, first.batch_id, &records[1]);
-    assert_eq!(replica.apply_batch(3, &next).unwrap(), Applied::Effective);
+    let first = change_set(4, 1, ChangeSetId::default(), &records[0]);
     assert_eq!(
-        (replica.last_batch, replica.skipped_entries),
-        (next.batch_id, vec![2])
+        replica.apply_change_set(1, &first).unwrap(),
+        Applied::Effective
+    );
+    // Its predecessor (4, 2) was refused and never came into the log.
+    let orphan = change_set(
+        4,
+        3,
+        ChangeSetId {
+            write_session: 4,
+            seq: 2,
+        },
+        &records[1],
+    );
+    let before = replica.clone();
+    assert_eq!(
+        replica.apply_change_set(2, &orphan).unwrap(),
+        Applied::Skipped
+    );
+    assert!(replica.shards().eq(before.shards()));
+    let next = change_set(9, 1, first.change_set_id, &records[1]);
+    assert_eq!(
+        replica.apply_change_set(3, &next).unwrap(),
+        Applied::Effective
+    );
+    assert_eq!(
+        (replica.last_change_set, replica.skipped_entries),
+        (next.change_set_id, vec![2])
     );
 }
 

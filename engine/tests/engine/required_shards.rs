@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use qiang_engine::command::{CommandResult, CommandSlice, OrderChange, sum_items};
+use qiang_engine::command::{CommandChunk, CommandResult, OrderChange, sum_items};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Command, Refusal, Replica, Shard, ShardIndex, UnixMs};
 
@@ -55,7 +55,7 @@ fn execute(shards: &mut [Shard], shard: ShardIndex, command: &Command) -> Comman
     }
 }
 
-fn primary_shard(command: &Command) -> ShardIndex {
+fn first_shard_of(command: &Command) -> ShardIndex {
     match command {
         Command::Grab(grab) => shard_of(&grab.items[0].promotion_id).shard_index(),
         _ => ShardIndex(0),
@@ -63,7 +63,7 @@ fn primary_shard(command: &Command) -> ShardIndex {
 }
 
 /// Shards with two orders of one id, an order beside a cancel in advance of its id, a complete
-/// cart, and carts that have lost their primary or a secondary part.
+/// cart, and carts that have lost their first or another sub-order.
 fn unusual_shards() -> Vec<Shard> {
     let mut empty = vec![Shard::new(1); usize::from(SHARDS)];
     for name in PROMOTIONS {
@@ -80,7 +80,7 @@ fn unusual_shards() -> Vec<Shard> {
         (grab_of("no-secondary", &["A", "E", "C"]), Some(1)),
     ] {
         // Each is decided on empty shards, so it does not see the other orders of its id.
-        let decision = ShardSet::new(&empty).decide(primary_shard(&command), &command, &context());
+        let decision = ShardSet::new(&empty).decide(first_shard_of(&command), &command, &context());
         let Ok(Decision::Records(records)) = decision else {
             panic!("not accepted: {command:?}");
         };
@@ -161,24 +161,24 @@ proptest! {
         let (replica, known_keys) = (Replica::from_shards(reference.clone()), KnownKeys::new(16, 1));
         let mut sequencer = Sequencer::new(replica, 0, known_keys, Arc::new(SingleThread));
         sequencer.handle_blank(1, Some(1)).unwrap();
-        sequencer.begin_turn(context());
-        for slice in CommandSlice::split(Arc::new(commands.clone()), None) {
-            sequencer.submit(slice, ());
+        sequencer.begin_batch(context());
+        for chunk in CommandChunk::split(Arc::new(commands.clone()), None) {
+            sequencer.submit(chunk, ());
         }
         sequencer.decide().unwrap();
-        sequencer.end_turn(true);
-        let (mut effects, mut results) = (Vec::new(), Vec::new());
-        sequencer.take_effects(&mut effects);
-        if let Some(Effect::Propose { bytes, .. }) = effects.last() {
-            sequencer.handle_batch(2, bytes).unwrap();
+        sequencer.end_batch(true);
+        let (mut actions, mut results) = (Vec::new(), Vec::new());
+        sequencer.take_actions(&mut actions);
+        if let Some(SequencerAction::Propose { bytes, .. }) = actions.last() {
+            sequencer.handle_change_set(2, bytes).unwrap();
         }
-        sequencer.take_effects(&mut effects);
-        for effect in effects {
-            if let Effect::Reply { outcomes, .. } = effect {
+        sequencer.take_actions(&mut actions);
+        for action in actions {
+            if let SequencerAction::Reply { outcomes, .. } = action {
                 results.extend(outcomes);
             }
         }
-        let expected = |command| execute(&mut reference, primary_shard(command), command);
+        let expected = |command| execute(&mut reference, first_shard_of(command), command);
         prop_assert_eq!(results, commands.iter().map(expected).collect::<Vec<_>>());
         prop_assert!(sequencer.replica().shards().eq(&reference));
     }

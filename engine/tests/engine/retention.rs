@@ -7,14 +7,14 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use bytes::Bytes;
-use qiang_engine::batch::Batch;
+use qiang_engine::change_set::ChangeSet;
 use qiang_engine::command::Code;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, Visibility};
 use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
 
@@ -49,12 +49,12 @@ impl Host {
 
     fn leader() -> Self {
         let mut host = Self::follower();
-        host.begin_period();
+        host.begin_write_session();
         host
     }
 
-    /// Starts a new leader period, which reverts all pending batches.
-    fn begin_period(&mut self) {
+    /// Starts a new write session, which reverts all pending change sets.
+    fn begin_write_session(&mut self) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer.handle_blank(index, Some(index)).unwrap();
         self.proposed.clear();
@@ -64,11 +64,11 @@ impl Host {
         self.sequencer.replica().shard(ShardIndex(0))
     }
 
-    /// Runs one turn. Each `None` runs maintenance with a retention of zero. Returns whether there
+    /// Runs one batch. Each `None` runs maintenance with a retention of zero. Returns whether there
     /// is more to purge.
-    fn turn(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
+    fn batch(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
         let mut has_more = false;
-        self.sequencer.begin_turn(self.context);
+        self.sequencer.begin_batch(self.context);
         for step in steps {
             match step {
                 Some(command) => self
@@ -78,14 +78,14 @@ impl Host {
                 None => has_more = self.sequencer.run_maintenance(Retention::of(0)).unwrap(),
             }
         }
-        self.sequencer.end_turn(true);
+        self.sequencer.end_batch(true);
         self.act();
         has_more
     }
 
     fn handle_entry(&mut self, bytes: &[u8]) {
         let index = self.sequencer.applied_index() + 1;
-        self.sequencer.handle_batch(index, bytes).unwrap();
+        self.sequencer.handle_change_set(index, bytes).unwrap();
         self.act();
     }
 
@@ -96,17 +96,17 @@ impl Host {
     }
 
     fn act(&mut self) {
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Propose { bytes, .. } => self.proposed.push_back(bytes),
-                Effect::Publish(changes) => {
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        for action in actions {
+            match action {
+                SequencerAction::Propose { bytes, .. } => self.proposed.push_back(bytes),
+                SequencerAction::Publish(changes) => {
                     for change in changes {
                         change.publish(|published, showing| self.show(published, showing));
                     }
                 }
-                Effect::Reply { .. } => {}
+                SequencerAction::Reply { .. } => {}
             }
         }
     }
@@ -140,8 +140,8 @@ impl Host {
     /// Grants and cancels `count` orders.
     fn close_orders(&mut self, count: usize) {
         let orders = (0..count).map(|number| format!("o-{number}"));
-        self.turn([Some(create("A", 1_000))]);
-        self.turn(
+        self.batch([Some(create("A", 1_000))]);
+        self.batch(
             orders
                 .flat_map(|order| [buy(&order, "A"), cancel(&order)])
                 .map(Some),
@@ -177,7 +177,7 @@ fn delete(promotion: &str) -> Command {
 
 #[derive(Debug, Clone)]
 enum Event {
-    Turn(Vec<Option<Command>>),
+    Batch(Vec<Option<Command>>),
     Commit,
     TakeBack,
     /// A new replica loads a snapshot of the committed state.
@@ -194,7 +194,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     ];
     let steps = prop::collection::vec(prop::option::weighted(0.7, command), 1..6);
     let event = prop_oneof![
-        6 => steps.prop_map(Event::Turn),
+        6 => steps.prop_map(Event::Batch),
         5 => Just(Event::Commit),
         1 => Just(Event::TakeBack),
         1 => Just(Event::Snapshot),
@@ -211,8 +211,8 @@ proptest! {
         let mut late = Host::follower();
         for event in events {
             match event {
-                Event::Turn(steps) => {
-                    leader.turn(steps);
+                Event::Batch(steps) => {
+                    leader.batch(steps);
                 }
                 Event::Commit => {
                     if let Some(bytes) = leader.proposed.pop_front() {
@@ -220,7 +220,7 @@ proptest! {
                         follower.handle_entry(&bytes);
                     }
                 }
-                Event::TakeBack => leader.begin_period(),
+                Event::TakeBack => leader.begin_write_session(),
                 Event::Snapshot => {
                     let mut saved = Vec::new();
                     follower.sequencer.replica().clone().save(&mut saved, &SingleThread).unwrap();
@@ -240,11 +240,11 @@ proptest! {
 #[test]
 fn no_promotion_is_purged_before_all_nodes_support_the_record() {
     let mut host = Host::leader();
-    host.context.protocol = 12;
-    host.turn([Some(create("A", 1)), Some(delete("A")), None]);
+    host.context.protocol_version = 12;
+    host.batch([Some(create("A", 1)), Some(delete("A")), None]);
     assert_eq!(host.shard().promotion_count(), 1);
-    host.context.protocol = 13;
-    host.turn([None]);
+    host.context.protocol_version = 13;
+    host.batch([None]);
     assert_eq!(host.shard().promotion_count(), 0);
 }
 
@@ -293,17 +293,17 @@ fn maintenance_purges_everything_in_bounded_steps() {
     let mut host = Host::leader();
     host.close_orders(5 * PURGE_BUDGET);
     let names = (0..4_000).map(|number| format!("P-{number}"));
-    host.turn(
+    host.batch(
         names
             .flat_map(|name| [create(&name, 1), delete(&name)])
             .map(Some),
     );
     host.commit_all();
-    while host.turn([None]) {}
+    while host.batch([None]) {}
     assert_eq!(host.shard().order_count(), 0);
     assert_eq!(host.shard().promotion_count(), 1);
     for bytes in &host.proposed {
-        assert!(Batch::decode(bytes).unwrap().records().count() <= PURGE_BUDGET);
+        assert!(ChangeSet::decode(bytes).unwrap().records().count() <= PURGE_BUDGET);
     }
 }
 
@@ -311,17 +311,17 @@ fn maintenance_purges_everything_in_bounded_steps() {
 fn filters_drop_only_orders_whose_purge_is_committed() {
     let mut host = Host::leader();
     host.close_orders(20_000);
-    host.turn([Some(buy("held-0", "A"))]);
-    while host.turn([None]) {}
+    host.batch([Some(buy("held-0", "A"))]);
+    while host.batch([None]) {}
     for number in 1..100 {
         host.sequencer.rebuild_filters();
-        host.turn([Some(buy(&format!("held-{number}"), "A"))]);
+        host.batch([Some(buy(&format!("held-{number}"), "A"))]);
     }
     assert!(host.may_know_order("o-7"), "it may be taken back");
     host.commit_all();
     host.sequencer.rebuild_filters();
     assert!(!host.may_know_order("o-7"));
-    host.turn([Some(buy("held-100", "A"))]);
+    host.batch([Some(buy("held-100", "A"))]);
     assert!((0..=100).all(|number| host.may_know_order(&format!("held-{number}"))));
     assert_eq!(host.known_keys.filters().keys(), 2 * 101 + 1);
 }

@@ -14,7 +14,7 @@ use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
-    Answer, Command, OrderId, PromotionId, Record, Rejection, Shard, ShardIndex, UnixMs,
+    Answer, Command, FlowRecord, OrderId, PromotionId, Rejection, Shard, ShardIndex, UnixMs,
 };
 
 use crate::support::{self, DrivenShard};
@@ -140,7 +140,7 @@ pub trait Listener {
     /// These promotions were purged, after the orders.
     fn on_promotions_purged(&mut self, _ids: Vec<PromotionId>, _now: UnixMs) {}
     /// A record was applied.
-    fn on_record(&mut self, _record: &Record, _after: &Shard) {}
+    fn on_record(&mut self, _record: &FlowRecord, _after: &Shard) {}
     /// A step is over.
     fn on_step(&mut self, _shard: &Shard, _context: &DecisionContext) {}
 }
@@ -185,7 +185,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             Step::Purge => self.purge(),
             Step::Checkpoint => {
                 let digest = self.driven.shard.digest();
-                self.apply(Record::Checkpoint {
+                self.apply(FlowRecord::Checkpoint {
                     digest,
                     at: self.context.now,
                 });
@@ -227,7 +227,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         }
     }
 
-    fn apply(&mut self, record: Record) {
+    fn apply(&mut self, record: FlowRecord) {
         self.driven.apply(record);
         let record = self.driven.records.last().unwrap();
         self.listener.on_record(record, &self.driven.shard);
@@ -238,7 +238,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         while let Some(slot) = self.driven.shard.first_due(now) {
             let records = self.driven.alone().expiry_records(ShardIndex(0), slot, now);
             for (_, record) in records {
-                let Record::Returned { order_id, .. } = &record else {
+                let FlowRecord::Returned { order_id, .. } = &record else {
                     panic!("not a time-driven record: {record:?}")
                 };
                 self.listener.on_due(order_id, now);
@@ -246,7 +246,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             }
         }
         for record in self.driven.shard.ended(now, usize::MAX) {
-            if let Record::PromotionClosed { promotion_id, .. } = &record {
+            if let FlowRecord::PromotionClosed { promotion_id, .. } = &record {
                 self.listener.on_end(promotion_id, now);
             }
             self.apply(record);
@@ -261,7 +261,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         let (records, _) = all.purge_records(ShardIndex(0), 0, now, retention, PURGE_BUDGET);
         let mut purged = Vec::new();
         for (_, record) in records {
-            if let Record::Forgotten { orders, .. } = &record {
+            if let FlowRecord::Forgotten { orders, .. } = &record {
                 purged.extend(orders.clone());
             }
             self.apply(record);
@@ -269,7 +269,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         self.listener.on_orders_purged(purged, now);
         let mut ids = Vec::new();
         while let Some(record) = self.driven.shard.promotion_purge_record(now, retention) {
-            if let Record::PromotionForgotten { promotion, .. } = &record {
+            if let FlowRecord::PromotionForgotten { promotion, .. } = &record {
                 ids.push(promotion.id.clone());
             }
             self.apply(record);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use bytes::Bytes;
-use qiang_engine::batch::Batch;
+use qiang_engine::change_set::ChangeSet;
 use qiang_engine::command::Code;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -15,10 +15,10 @@ use qiang_engine::limits::BATCH_TERMS_BYTES;
 use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{LogLayout, SHARDS};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{ApplyError, DecisionContext, PublishedPromotion, Retention, ViewUpdate};
 use qiang_engine::{
-    Command, PromotionId, Record, Replica, ShardId, ShardIndex, UnixMs, early_refusal,
+    Command, FlowRecord, PromotionId, Replica, ShardId, ShardIndex, UnixMs, early_refusal,
 };
 
 use crate::support::SingleStep;
@@ -29,13 +29,13 @@ const SHARED_BY: usize = 4;
 /// The next event for the sequencer.
 #[derive(Debug, Clone)]
 enum Event {
-    /// A turn of grabs, each as shard, buyer and quantity.
-    Turn(Vec<(u8, u8, u32)>),
-    /// A turn that stops or resumes a shard's promotion.
+    /// A batch of grabs, each as shard, buyer and quantity.
+    Batch(Vec<(u8, u8, u32)>),
+    /// A batch that stops or resumes a shard's promotion.
     Stop(u8, bool),
     /// The oldest proposal is committed.
     Commit,
-    /// The newest proposal is refused. Only it is reverted, and a new leader period starts.
+    /// The newest proposal is refused. Only it is reverted, and a new write session starts.
     Refuse,
     /// Time passes, and orders may expire.
     Wait(u64),
@@ -43,10 +43,10 @@ enum Event {
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
     let shard_index = 0..u8::try_from(SHARED_BY).unwrap();
-    let turn = proptest::collection::vec((shard_index.clone(), 0..6u8, 1..4u32), 1..8);
+    let batch = proptest::collection::vec((shard_index.clone(), 0..6u8, 1..4u32), 1..8);
     let stop = (shard_index, any::<bool>());
     let event = prop_oneof![
-        4 => turn.prop_map(Event::Turn),
+        4 => batch.prop_map(Event::Batch),
         1 => stop.prop_map(|(shard_index, stopped)| Event::Stop(shard_index, stopped)),
         4 => Just(Event::Commit),
         1 => Just(Event::Refuse),
@@ -60,7 +60,7 @@ struct Shared {
     sequencer: Sequencer<()>,
     now: u64,
     index: u64,
-    period: u64,
+    write_session: u64,
     orders: u64,
     proposed: Vec<Bytes>,
     committed: Vec<(u64, Bytes)>,
@@ -84,7 +84,7 @@ impl Shared {
             sequencer,
             now: 1_000,
             index: 0,
-            period: 0,
+            write_session: 0,
             orders: 0,
             proposed: Vec::new(),
             committed: Vec::new(),
@@ -93,23 +93,25 @@ impl Shared {
             published: BTreeMap::new(),
             refusal_bases: Vec::new(),
         };
-        shared.begin_period();
+        shared.begin_write_session();
         let sales = (0..SHARED_BY).map(|shard_index| (shard_index, create(&name(shard_index), 20)));
-        shared.turn(sales.collect());
+        shared.batch(sales.collect());
         shared.commit();
         shared
     }
 
-    fn begin_period(&mut self) {
+    fn begin_write_session(&mut self) {
         self.index += 1;
-        self.period += 1;
-        let period = Some(self.period);
-        self.sequencer.handle_blank(self.index, period).unwrap();
+        self.write_session += 1;
+        let write_session = Some(self.write_session);
+        self.sequencer
+            .handle_blank(self.index, write_session)
+            .unwrap();
     }
 
-    fn turn(&mut self, commands: Vec<(usize, Command)>) {
+    fn batch(&mut self, commands: Vec<(usize, Command)>) {
         self.sequencer
-            .begin_turn(DecisionContext::at(UnixMs(self.now)));
+            .begin_batch(DecisionContext::at(UnixMs(self.now)));
         for (shard_index, command) in commands {
             let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
             self.sequencer
@@ -120,8 +122,8 @@ impl Shared {
         self.sequencer
             .run_maintenance(Retention::of(1_000))
             .unwrap();
-        self.sequencer.end_turn(true);
-        self.take_effects();
+        self.sequencer.end_batch(true);
+        self.take_actions();
         if self.refusal_bases.len() < self.proposed.len() {
             let shards = self.sequencer.replica().shards();
             let promotions = shards.flat_map(qiang_engine::Shard::promotions);
@@ -131,18 +133,18 @@ impl Shared {
         }
     }
 
-    fn take_effects(&mut self) {
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Propose { bytes, .. } => self.proposed.push(bytes),
-                Effect::Publish(changes) => {
+    fn take_actions(&mut self) {
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        for action in actions {
+            match action {
+                SequencerAction::Propose { bytes, .. } => self.proposed.push(bytes),
+                SequencerAction::Publish(changes) => {
                     for change in changes {
                         self.show(change);
                     }
                 }
-                Effect::Reply { .. } => {}
+                SequencerAction::Reply { .. } => {}
             }
         }
     }
@@ -154,7 +156,8 @@ impl Shared {
         });
     }
 
-    /// A promotion is settled exactly when no pending batch makes it differ from the read view.
+    /// A promotion is settled exactly when no pending change set makes it differ from the read
+    /// view.
     fn check_settled(&self) {
         for (id, published) in &self.published {
             let mut before = refusal_basis(&published.promotion());
@@ -178,36 +181,40 @@ impl Shared {
         let bytes = self.proposed.remove(0);
         self.refusal_bases.remove(0);
         self.index += 1;
-        self.sequencer.handle_batch(self.index, &bytes).unwrap();
-        let batch = Batch::decode(&bytes).unwrap();
-        self.follower.apply_batch(self.index, &batch).unwrap();
+        self.sequencer
+            .handle_change_set(self.index, &bytes)
+            .unwrap();
+        let change_set = ChangeSet::decode(&bytes).unwrap();
+        self.follower
+            .apply_change_set(self.index, &change_set)
+            .unwrap();
         for (shard_index, apart) in self.apart.iter_mut().enumerate() {
             let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
-            for record in Batch::records_of(shard_index, &bytes).unwrap() {
+            for record in ChangeSet::records_of(shard_index, &bytes).unwrap() {
                 apart.apply(record);
             }
         }
         self.committed.push((self.index, bytes));
-        self.take_effects();
+        self.take_actions();
     }
 
     fn refuse(&mut self) {
         let Some(bytes) = self.proposed.pop() else {
             return;
         };
-        let (batch_id, _) = Batch::peek(&bytes).unwrap();
+        let (change_set_id, _) = ChangeSet::peek(&bytes).unwrap();
         self.refusal_bases.pop();
-        self.sequencer.handle_refused(batch_id).unwrap();
+        self.sequencer.handle_refused(change_set_id).unwrap();
         self.check_settled();
         while !self.proposed.is_empty() {
             self.commit();
         }
-        self.begin_period();
+        self.begin_write_session();
     }
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Turn(grabs) if self.sequencer.ready() => {
+            Event::Batch(grabs) if self.sequencer.ready() => {
                 let commands = grabs.into_iter().map(|(shard_index, buyer, units)| {
                     self.orders += 1;
                     let (order, buyer) = (format!("o-{}", self.orders), format!("b-{buyer}"));
@@ -216,7 +223,7 @@ impl Shared {
                     (usize::from(shard_index), command)
                 });
                 let commands = commands.collect();
-                self.turn(commands);
+                self.batch(commands);
             }
             Event::Stop(shard_index, stopped) if self.sequencer.ready() => {
                 let shard_index = usize::from(shard_index);
@@ -225,14 +232,14 @@ impl Shared {
                     promotion_id,
                     stopped,
                 };
-                self.turn(vec![(shard_index, command)]);
+                self.batch(vec![(shard_index, command)]);
             }
-            Event::Turn(_) | Event::Stop(..) | Event::Commit => self.commit(),
+            Event::Batch(_) | Event::Stop(..) | Event::Commit => self.commit(),
             Event::Refuse => self.refuse(),
             Event::Wait(ms) => {
                 self.now += ms;
                 if self.sequencer.ready() {
-                    self.turn(Vec::new());
+                    self.batch(Vec::new());
                 }
             }
         }
@@ -276,7 +283,7 @@ proptest! {
         shared.follower.save(&mut saved, &SingleThread).unwrap();
         let loaded = Replica::load(&mut saved.as_slice(), 9, &SingleThread).unwrap();
         prop_assert!(loaded.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(loaded.last_batch, shared.follower.last_batch);
+        prop_assert_eq!(loaded.last_change_set, shared.follower.last_change_set);
     }
 }
 
@@ -298,8 +305,8 @@ proptest! {
         let (before, since) = shared.committed.split_at(shared.committed.len() * share / 100);
         let mut last = Replica::new(SHARED_BY, 4);
         for (index, bytes) in before {
-            let batch = last.decode(bytes).unwrap();
-            last.apply_batch(*index, &batch).unwrap();
+            let change_set = last.decode(bytes).unwrap();
+            last.apply_change_set(*index, &change_set).unwrap();
         }
         let mut saved = Vec::new();
         last.save(&mut saved, &SingleThread).unwrap();
@@ -309,10 +316,10 @@ proptest! {
         let mut next = Vec::new();
         for first in (0..SHARED_BY).step_by(at_once) {
             let shard_indexes = first..SHARED_BY.min(first + at_once);
-            let mut part = Replica::load_part(&head, shard_indexes, &mut input, 5, &SingleThread).unwrap();
+            let mut part = Replica::load_shard_range(&head, shard_indexes, &mut input, 5, &SingleThread).unwrap();
             for (index, bytes) in since {
-                let batch = part.decode(bytes).unwrap();
-                part.apply_batch(*index, &batch).unwrap();
+                let change_set = part.decode(bytes).unwrap();
+                part.apply_change_set(*index, &change_set).unwrap();
             }
             if first == 0 {
                 part.head(SHARED_BY).write(&mut next).unwrap();
@@ -322,7 +329,7 @@ proptest! {
         prop_assert!(input.is_empty());
         let next = Replica::load(&mut next.as_slice(), 6, &SingleThread).unwrap();
         prop_assert!(next.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(next.last_batch, shared.follower.last_batch);
+        prop_assert_eq!(next.last_change_set, shared.follower.last_change_set);
         prop_assert_eq!(next.skipped_entries, shared.follower.skipped_entries);
     }
 }
@@ -331,8 +338,8 @@ proptest! {
 fn every_shard_gets_a_checkpoint_of_its_own() {
     let mut shared = Shared::new();
     let checkpoints = |bytes: &[u8], shard_index| {
-        let records = Batch::records_of(ShardIndex(shard_index), bytes).unwrap();
-        let is_checkpoint = |record: &&Record| matches!(record, Record::Checkpoint { .. });
+        let records = ChangeSet::records_of(ShardIndex(shard_index), bytes).unwrap();
+        let is_checkpoint = |record: &&FlowRecord| matches!(record, FlowRecord::Checkpoint { .. });
         records.iter().filter(is_checkpoint).count()
     };
     let grabs = |first: u64| {
@@ -341,12 +348,12 @@ fn every_shard_gets_a_checkpoint_of_its_own() {
             .map(|number| (2, Command::Grab(grab(number))))
             .collect()
     };
-    shared.turn(vec![(2, create("many", 100_000))]);
+    shared.batch(vec![(2, create("many", 100_000))]);
     shared.commit();
-    shared.turn(grabs(0));
+    shared.batch(grabs(0));
     assert_eq!(checkpoints(&shared.proposed[0], 2), 0);
     shared.commit();
-    shared.turn(grabs(8_000));
+    shared.batch(grabs(8_000));
     assert_eq!(checkpoints(&shared.proposed[0], 2), 1);
     assert_eq!(checkpoints(&shared.proposed[0], 1), 0);
     shared.commit();
@@ -359,7 +366,7 @@ fn an_unsettled_promotion_is_not_refused_early() {
         promotion_id: promotion_id(&name(0)),
         stopped,
     };
-    shared.turn(vec![(0, stop(true))]);
+    shared.batch(vec![(0, stop(true))]);
     shared.commit();
     let refuse = |shared: &Shared| {
         let published = &shared.published[&promotion_id(&name(0))];
@@ -374,15 +381,15 @@ fn an_unsettled_promotion_is_not_refused_early() {
     };
     assert_eq!(refuse(&shared), Some(Code::Stopped));
     // Once decided, it may be committed and visible on another node before it is published here.
-    shared.turn(vec![(0, stop(false))]);
+    shared.batch(vec![(0, stop(false))]);
     assert_eq!(refuse(&shared), None);
-    shared.turn(vec![(0, stop(true))]);
+    shared.batch(vec![(0, stop(true))]);
     assert_eq!(refuse(&shared), None);
     shared.commit();
     assert_eq!(refuse(&shared), None, "it is on sale, and is to be stopped");
     shared.commit();
     assert_eq!(refuse(&shared), Some(Code::Stopped));
-    shared.turn(vec![(0, stop(false))]);
+    shared.batch(vec![(0, stop(false))]);
     shared.refuse();
     assert_eq!(refuse(&shared), Some(Code::Stopped), "it was taken back");
 }
@@ -391,14 +398,17 @@ fn an_unsettled_promotion_is_not_refused_early() {
 fn records_for_an_unknown_shard_stop_the_replica() {
     let mut replica = Replica::new(1, 0);
     let decided = [(ShardIndex(1), crate::records::examples().remove(0).1)];
-    let bytes = Batch::of(
-        qiang_engine::BatchId { period: 1, seq: 1 },
-        replica.last_batch,
+    let bytes = ChangeSet::of(
+        qiang_engine::ChangeSetId {
+            write_session: 1,
+            seq: 1,
+        },
+        replica.last_change_set,
         &decided,
     )
     .encode();
-    let batch = Batch::decode(&bytes).unwrap();
-    let error = replica.apply_batch(1, &batch).unwrap_err();
+    let change_set = ChangeSet::decode(&bytes).unwrap();
+    let error = replica.apply_change_set(1, &change_set).unwrap_err();
     assert_eq!(error, ApplyError::NoShard(ShardIndex(1)));
 }
 
@@ -429,7 +439,7 @@ fn every_shard_has_one_index_in_one_log() {
 }
 
 #[test]
-fn a_turn_is_full_early_where_its_records_hold_terms() {
+fn a_batch_is_full_early_where_its_records_hold_terms() {
     let mut sequencer = Sequencer::new(
         Replica::new(1, 1),
         0,
@@ -437,14 +447,14 @@ fn a_turn_is_full_early_where_its_records_hold_terms() {
         Arc::new(SingleThread),
     );
     sequencer.handle_blank(1, Some(1)).unwrap();
-    sequencer.begin_turn(DecisionContext::at(UnixMs(1_000)));
+    sequencer.begin_batch(DecisionContext::at(UnixMs(1_000)));
     let sku_ids: Vec<String> = (0..1_000).map(|sku| format!("{sku:060}")).collect();
     let terms = Terms {
         sku_ids,
         ..Terms::default()
     };
     let mut created = 0;
-    while !sequencer.turn_full() {
+    while !sequencer.batch_full() {
         created += 1;
         let create = Command::CreatePromotion {
             promotion_id: promotion_id(&format!("P-{created}")),
@@ -457,28 +467,28 @@ fn a_turn_is_full_early_where_its_records_hold_terms() {
     }
     // Each record holds the terms twice.
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
-    sequencer.end_turn(true);
-    sequencer.begin_turn(DecisionContext::at(UnixMs(1_001)));
-    assert!(!sequencer.turn_full(), "the next one begins from nothing");
+    sequencer.end_batch(true);
+    sequencer.begin_batch(DecisionContext::at(UnixMs(1_001)));
+    assert!(!sequencer.batch_full(), "the next one begins from nothing");
 }
 
 #[test]
 fn a_replay_reports_the_first_damaged_entry_of_any_shard() {
-    let wrong = Record::Checkpoint {
+    let wrong = FlowRecord::Checkpoint {
         digest: 1,
         at: UnixMs(0),
     };
-    let batch_id = |seq| qiang_engine::BatchId {
-        period: u64::from(seq > 0),
+    let change_set_id = |seq| qiang_engine::ChangeSetId {
+        write_session: u64::from(seq > 0),
         seq,
     };
     let entries = [(1, 3), (2, 0)].map(|(index, shard)| {
-        let batch = Batch::of(
-            batch_id(index),
-            batch_id(index - 1),
+        let change_set = ChangeSet::of(
+            change_set_id(index),
+            change_set_id(index - 1),
             &[(ShardIndex(shard), wrong.clone())],
         );
-        (index, batch.encode())
+        (index, change_set.encode())
     });
     let error = Replica::new(4, 0)
         .apply_entries(&entries, &SingleThread)

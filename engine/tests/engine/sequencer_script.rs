@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use qiang_engine::batch::{Batch, BatchId, BatchPart};
+use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::replica::Applied;
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{Decision, DecisionContext, Retention, ShardSet, Visibility};
-use qiang_engine::{Record, Replica, ShardIndex};
+use qiang_engine::{FlowRecord, Replica, ShardIndex};
 
 use crate::script::{self, BEGINNING, ScriptLine};
 use crate::support::SingleStep;
@@ -53,9 +53,9 @@ impl SequencerScript {
         self.index
     }
 
-    /// `turn a: grab …; b: order …` is one turn with the commands of callers a and b.
-    fn turn(&mut self, commands: &str) {
-        self.sequencer.begin_turn(self.context);
+    /// `turn a: grab …; b: order …` is one batch with the commands of callers a and b.
+    fn batch(&mut self, commands: &str) {
+        self.sequencer.begin_batch(self.context);
         for command in commands
             .split(';')
             .filter(|command| !command.trim().is_empty())
@@ -66,7 +66,7 @@ impl SequencerScript {
                 .handle_command(ShardIndex(0), &command, caller.trim().to_owned())
                 .unwrap();
         }
-        self.sequencer.end_turn(self.lease);
+        self.sequencer.end_batch(self.lease);
     }
 
     /// An entry of the log reaches the follower and the sequencer.
@@ -74,9 +74,9 @@ impl SequencerScript {
         let index = self.next_index();
         let folded = self
             .follower
-            .apply_batch(index, &Batch::decode(bytes).unwrap())
+            .apply_change_set(index, &ChangeSet::decode(bytes).unwrap())
             .unwrap();
-        self.sequencer.handle_batch(index, bytes).unwrap();
+        self.sequencer.handle_change_set(index, bytes).unwrap();
         match folded {
             Applied::Effective => format!("entry {index} is effective"),
             Applied::Skipped => format!("entry {index} is void"),
@@ -84,17 +84,17 @@ impl SequencerScript {
     }
 
     /// Another node decides a command on the committed state.
-    fn foreign(&self, batch_id: BatchId, command: &str) -> Bytes {
+    fn foreign(&self, change_set_id: ChangeSetId, command: &str) -> Bytes {
         let command = ScriptLine::of(command).command();
         let all = ShardSet::new(self.follower.shards());
         let records = match all.decide(ShardIndex(0), &command, &self.context) {
             Ok(Decision::Records(records)) => records,
             other => panic!("the other node accepts only: {other:?}"),
         };
-        Batch {
-            batch_id,
-            prev_id: self.follower.last_batch,
-            parts: vec![BatchPart {
+        ChangeSet {
+            change_set_id,
+            prev_id: self.follower.last_change_set,
+            sections: vec![ShardRecords {
                 shard_index: ShardIndex(0),
                 records: records.into_iter().map(|(_, record)| record).collect(),
             }],
@@ -103,40 +103,47 @@ impl SequencerScript {
     }
 
     fn take_proposal(&mut self, name: &str) -> Bytes {
-        let batch_id = batch_id(name);
+        let change_set_id = change_set_id(name);
         self.proposed
-            .remove(&(batch_id.period, batch_id.seq))
+            .remove(&(change_set_id.write_session, change_set_id.seq))
             .unwrap_or_else(|| panic!("{name} was not proposed"))
     }
 
-    fn effects(&mut self) -> Vec<String> {
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        effects.into_iter().map(|effect| self.say(effect)).collect()
+    fn actions(&mut self) -> Vec<String> {
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        actions.into_iter().map(|action| self.say(action)).collect()
     }
 
-    fn say(&mut self, effect: Effect<String>) -> String {
-        match effect {
-            Effect::Reply { to, mut outcomes } => {
+    fn say(&mut self, action: SequencerAction<String>) -> String {
+        match action {
+            SequencerAction::Reply { to, mut outcomes } => {
                 let said = match outcomes.remove(0) {
                     Ok(answer) => script::answer(&answer, self.context.now),
                     Err(refusal) => script::refusal(&refusal),
                 };
                 format!("reply to {to}: {said}")
             }
-            Effect::Propose { batch_id, bytes } => {
-                let batch = Batch::decode(&bytes).unwrap();
-                self.proposed.insert((batch_id.period, batch_id.seq), bytes);
-                let records = batch.parts.iter().flat_map(|part| &part.records);
-                let records: Vec<_> = records.map(Record::type_name).collect();
+            SequencerAction::Propose {
+                change_set_id,
+                bytes,
+            } => {
+                let change_set = ChangeSet::decode(&bytes).unwrap();
+                self.proposed
+                    .insert((change_set_id.write_session, change_set_id.seq), bytes);
+                let records = change_set
+                    .sections
+                    .iter()
+                    .flat_map(|section| &section.records);
+                let records: Vec<_> = records.map(FlowRecord::type_name).collect();
                 format!(
                     "propose {} after {}: {}",
-                    format_tag(batch.batch_id),
-                    format_tag(batch.prev_id),
+                    format_tag(change_set.change_set_id),
+                    format_tag(change_set.prev_id),
                     records.join(", ")
                 )
             }
-            Effect::Publish(changes) => {
+            SequencerAction::Publish(changes) => {
                 let changes = changes.into_iter().map(|change| {
                     let (published, counters) = change.promotion();
                     let mut said = format!("{} {} remaining", published.id(), counters.remaining);
@@ -156,7 +163,7 @@ impl SequencerScript {
         assert_eq!(self.sequencer.applied_index(), self.index);
         if self.sequencer.pending() == 0 {
             let replica = self.sequencer.replica();
-            assert_eq!(replica.last_batch, self.follower.last_batch);
+            assert_eq!(replica.last_change_set, self.follower.last_change_set);
             assert!(
                 replica.shards().eq(self.follower.shards()),
                 "nothing pending, yet the states differ"
@@ -170,23 +177,23 @@ impl Script for SequencerScript {
         let words = ScriptLine::of(line);
         let mut said = Vec::new();
         match words.verb {
-            "turn" => self.turn(line["turn".len()..].trim()),
+            "turn" => self.batch(line["turn".len()..].trim()),
             "wait" => self.context.now = self.context.now.plus_ms(words.word(0).parse().unwrap()),
             "set-back" => self.context.now.0 -= words.word(0).parse::<u64>().unwrap(),
             "deadlines" => {
-                self.sequencer.begin_turn(self.context);
+                self.sequencer.begin_batch(self.context);
                 self.sequencer.expire_orders(0).unwrap();
-                self.sequencer.end_turn(self.lease);
+                self.sequencer.end_batch(self.lease);
             }
             "chores" => {
-                self.sequencer.begin_turn(self.context);
+                self.sequencer.begin_batch(self.context);
                 let passed_ms = words.number("known-to-have-passed").unwrap_or(0);
                 let latest = self.context.now.plus_ms(passed_ms);
                 self.sequencer.undo_early_ends(latest).unwrap();
                 self.sequencer
                     .run_maintenance(Retention::of(10_000))
                     .unwrap();
-                self.sequencer.end_turn(self.lease);
+                self.sequencer.end_batch(self.lease);
             }
             "lease" => self.lease = words.word(0) == "held",
             "blank" => {
@@ -205,23 +212,29 @@ impl Script for SequencerScript {
             }
             "refused" => self
                 .sequencer
-                .handle_refused(batch_id(words.word(0)))
+                .handle_refused(change_set_id(words.word(0)))
                 .unwrap(),
-            "unknown" => self.sequencer.handle_unknown(batch_id(words.word(0))),
+            "unknown" => self.sequencer.handle_unknown(change_set_id(words.word(0))),
             "foreign" => {
                 let (name, command) = line["foreign".len()..]
                     .split_once(':')
                     .expect("tag: command");
-                let bytes = self.foreign(batch_id(name.trim()), command.trim());
+                let bytes = self.foreign(change_set_id(name.trim()), command.trim());
                 said.push(self.append(&bytes));
             }
             "snapshot" => {
                 // Another node's state after one more entry that this one never saw.
                 let command = line["snapshot".len()..].trim();
-                let bytes = self.foreign(BatchId { period: 99, seq: 1 }, command);
+                let bytes = self.foreign(
+                    ChangeSetId {
+                        write_session: 99,
+                        seq: 1,
+                    },
+                    command,
+                );
                 let index = self.next_index();
                 self.follower
-                    .apply_batch(index, &Batch::decode(&bytes).unwrap())
+                    .apply_change_set(index, &ChangeSet::decode(&bytes).unwrap())
                     .unwrap();
                 self.sequencer
                     .handle_snapshot(index, self.follower.clone())
@@ -250,21 +263,21 @@ impl Script for SequencerScript {
             )),
             verb => panic!("no such verb: {verb}"),
         }
-        said.extend(self.effects());
+        said.extend(self.actions());
         self.check();
         said
     }
 }
 
-/// `7.2` is the second batch of leader period 7.
-fn batch_id(name: &str) -> BatchId {
-    let (period, seq) = name.split_once('.').expect("period.seq");
-    BatchId {
-        period: period.parse().unwrap(),
+/// `7.2` is the second change set of write session 7.
+fn change_set_id(name: &str) -> ChangeSetId {
+    let (write_session, seq) = name.split_once('.').expect("session.seq");
+    ChangeSetId {
+        write_session: write_session.parse().unwrap(),
         seq: seq.parse().unwrap(),
     }
 }
 
-fn format_tag(batch_id: BatchId) -> String {
-    format!("{}.{}", batch_id.period, batch_id.seq)
+fn format_tag(change_set_id: ChangeSetId) -> String {
+    format!("{}.{}", change_set_id.write_session, change_set_id.seq)
 }

@@ -2,7 +2,7 @@
 
 use qiang_engine::ShardIndex;
 use qiang_engine::limits::PURGE_BUDGET;
-use qiang_engine::record::{Record, ReturnedFrom};
+use qiang_engine::record::{FlowRecord, ReturnedFrom};
 use qiang_engine::shard::{DecisionContext, Retention};
 
 use crate::script::{self, BEGINNING, ScriptLine};
@@ -79,9 +79,9 @@ impl Script for ShardScript {
 }
 
 /// Formats a time-driven record.
-fn format_record(record: &Record) -> String {
+fn format_record(record: &FlowRecord) -> String {
     match record {
-        Record::Returned {
+        FlowRecord::Returned {
             order_id,
             reason,
             from,
@@ -98,14 +98,14 @@ fn format_record(record: &Record) -> String {
                 reason.as_str()
             )
         }
-        Record::PromotionClosed {
+        FlowRecord::PromotionClosed {
             promotion_id,
             reason,
             ..
         } => {
             format!("{promotion_id} closed ({reason:?}) | promotion_closed")
         }
-        Record::Forgotten { orders, .. } => {
+        FlowRecord::Forgotten { orders, .. } => {
             let orders = orders.iter().map(|order| order.order_id.to_string());
             let mut orders: Vec<String> = orders.collect();
             orders.sort();

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use qiang_engine::Fatal;
-use qiang_engine::command::{CallerLimits, CommandSlice, Grab, sum_items};
+use qiang_engine::command::{CallerLimits, CommandChunk, Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::sequencer::Sequencer;
 use qiang_engine::shard::{Decision, DecisionContext, Records, ShardSet};
 use qiang_engine::{
-    Answer, Command, OrderId, Pin, PromotionId, Record, Rejection, Shard, ShardIndex, UnixMs,
+    Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Rejection, Shard, ShardIndex, UnixMs,
 };
 
 pub fn order_id(text: &str) -> OrderId {
@@ -54,29 +54,29 @@ pub fn create(promotion: &str, quantity: u64) -> Command {
     }
 }
 
-/// Gives a sequencer one command, or one committed batch, at a time.
+/// Gives a sequencer one command, or one committed change set, at a time.
 pub trait SingleStep<R> {
     fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal>;
 
-    fn handle_batch(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal>;
+    fn handle_change_set(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal>;
 }
 
 impl<R> SingleStep<R> for Sequencer<R> {
     fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal> {
-        let mut slices = CommandSlice::split(Arc::new([command.clone()]), Some(shard));
-        self.submit(slices.next().unwrap(), to);
+        let mut chunks = CommandChunk::split(Arc::new([command.clone()]), Some(shard));
+        self.submit(chunks.next().unwrap(), to);
         self.decide()
     }
 
-    fn handle_batch(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal> {
-        self.handle_batches(&[(index, Bytes::copy_from_slice(bytes))])
+    fn handle_change_set(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal> {
+        self.handle_change_sets(&[(index, Bytes::copy_from_slice(bytes))])
     }
 }
 
 /// A shard, driven as its actor drives it.
 pub struct DrivenShard {
     pub shard: Shard,
-    pub records: Vec<Record>,
+    pub records: Vec<FlowRecord>,
 }
 
 impl DrivenShard {
@@ -125,7 +125,7 @@ impl DrivenShard {
         self.execute(command, &DecisionContext::at(UnixMs(now)))
     }
 
-    pub fn apply(&mut self, record: Record) {
+    pub fn apply(&mut self, record: FlowRecord) {
         self.shard
             .apply(&record)
             .unwrap_or_else(|error| panic!("{error}: {record:?}"));

@@ -5,7 +5,7 @@ use qiang_engine::ids::{IdError, NameError, check_id, check_name};
 use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, PURGE_BUDGET, QUANTITY_MAX};
 use qiang_engine::promotion::{Channel, Channels, Counters};
 use qiang_engine::shard::Retention;
-use qiang_engine::{Command, OrderId, Record, ShardIndex, UnixMs};
+use qiang_engine::{Command, FlowRecord, OrderId, ShardIndex, UnixMs};
 
 use crate::support::{DrivenShard, create, grab, order_id, promotion_id};
 
@@ -170,7 +170,7 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
                 .alone()
                 .expiry_records(ShardIndex(0), slot, UnixMs(now));
             let record = records[0].1.clone();
-            let Record::Returned { order_id, .. } = &record else {
+            let FlowRecord::Returned { order_id, .. } = &record else {
                 panic!("{record:?}")
             };
             let pay_by = driven.shard.order(order_id).unwrap().pay_by.0;
@@ -229,7 +229,7 @@ fn purging_works_in_bounded_steps_and_reaches_every_order() {
     while driven.shard.order_count() > 0 {
         let (record, next) = purge(&driven, cursor, 12_000);
         if let Some(record) = record {
-            let Record::Forgotten { orders, .. } = &record else {
+            let FlowRecord::Forgotten { orders, .. } = &record else {
                 panic!("{record:?}")
             };
             assert!(orders.len() <= PURGE_BUDGET);

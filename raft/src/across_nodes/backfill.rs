@@ -259,7 +259,7 @@ impl Node {
         node: u64,
         request: &ShardRequest,
         timeout: Duration,
-    ) -> Result<T, rpc::Error> {
+    ) -> Result<T, rpc::RpcError> {
         let payload = codec::encode(request);
         let peers = &self.groups().peers;
         let call = peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);

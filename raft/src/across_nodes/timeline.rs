@@ -1,7 +1,8 @@
-//! Support for the server's timeline: reading the log batch by batch, and querying other nodes for
-//! their counts. The server defines the requests and responses. They are opaque bytes here.
+//! Support for the server's timeline: reading the log change set by change set, and querying other
+//! nodes for their counts. The server defines the requests and responses. They are opaque bytes
+//! here.
 //!
-//! Invariant: only committed batches are returned, and skipped batches are left out.
+//! Invariant: only committed change sets are returned, and skipped change sets are left out.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use qiang_engine::UnixMs;
 
-use crate::log::types::batch_in;
+use crate::log::types::change_set_in;
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
@@ -30,8 +31,8 @@ const READ_BYTES: usize = 256 << 10;
 pub enum LogChunk {
     /// Consecutive entries.
     Entries {
-        /// Their encoded batches.
-        batches: Vec<Bytes>,
+        /// Their encoded change sets.
+        change_sets: Vec<Bytes>,
         /// The index after these entries.
         next: u64,
     },
@@ -75,17 +76,17 @@ impl Node {
             return Ok(LogChunk::Gap { may_fill, next });
         }
         let values = log.read(index, end, READ_BYTES).map_err(io::Error::other)?;
-        let mut batches = Vec::with_capacity(values.len());
+        let mut change_sets = Vec::with_capacity(values.len());
         for (index, value) in (index..).zip(&values) {
-            batches.extend(batch_in(index, value)?.filter(|_| !group.is_skipped(index)));
+            change_sets.extend(change_set_in(index, value)?.filter(|_| !group.is_skipped(index)));
         }
-        // A reset of the group during the read clears its list of skipped batches, so the result
-        // could include skipped batches.
+        // A reset of the group during the read clears its list of skipped change sets, so the
+        // result could include skipped change sets.
         if values.is_empty() || *group.applied.borrow() + 1 < end {
             return Ok(LogChunk::End);
         }
         let next = index + values.len() as u64;
-        Ok(LogChunk::Entries { batches, next })
+        Ok(LogChunk::Entries { change_sets, next })
     }
 
     /// Registers the handler for other nodes' [`Node::query_timelines`]. Later calls have no
@@ -99,7 +100,7 @@ impl Node {
     pub async fn query_timelines(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
         let request = &ShardRequest::Timeline { request };
         let ask = |node| async move {
-            if self.protocol() < PROTOCOL {
+            if self.protocol_version() < PROTOCOL {
                 return (node, None);
             }
             let response = self

@@ -26,7 +26,7 @@ use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
 
 use crate::cluster::state::MetaState;
-use crate::log::group_id::{META_GROUP, SALES, name};
+use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
@@ -69,7 +69,7 @@ impl Contents {
                 .filter(|cut| cut.group_id() != META_GROUP)
         };
         Cut {
-            group: SALES.0,
+            group: SALES_GROUP.0,
             index: cuts().map(|cut| cut.index).max().unwrap_or(of_shards.index),
             term: cuts().map(|cut| cut.term).max().unwrap_or(of_shards.term),
             leader: of_shards.leader,
@@ -116,7 +116,7 @@ pub fn write_state(
         node_id: 1,
         version: version.to_owned(),
         at,
-        cuts: vec![cut(SALES), cut(META_GROUP)],
+        cuts: vec![cut(SALES_GROUP), cut(META_GROUP)],
     };
     let mut writer = Writer::begin(out, &header)?;
     state.save(&mut writer, &SingleThread)?;

@@ -10,7 +10,7 @@ use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 
-use crate::log::group_id::SALES;
+use crate::log::group_id::SALES_GROUP;
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, decode_log_id};
 use crate::snapshot::{self, ReplayState};
@@ -28,8 +28,8 @@ pub(super) struct ShardSource {
 impl ShardSource {
     /// Opens the inputs for the shard state at the log index `cut`.
     pub(super) fn open(store: &Store, cut: u64) -> io::Result<Self> {
-        let log = store.log(SALES).map_err(io::Error::other)?;
-        let snapshot = newest_up_to(&store.snapshots(SALES), cut)?;
+        let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
+        let snapshot = newest_up_to(&store.snapshots(SALES_GROUP), cut)?;
         let from = snapshot::replay_start(&log, snapshot.as_ref().map(SnapshotReader::index))?;
         let cut = log_id_at(&log, cut, snapshot.as_ref())?;
         Ok(ShardSource {

@@ -18,7 +18,7 @@ use super::format::{Cut, Header, Writer};
 use super::source::ShardSource;
 use crate::flows::compactor::make_snapshot;
 use crate::group::status::GroupStatus;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
 use crate::log::types::LogId;
 use crate::node::Node;
 use crate::runtime::blocking;
@@ -123,15 +123,18 @@ impl Node {
         self.check_holds_all()?;
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
-        let (groups, cut) = (self.groups().clone(), reached[&SALES]);
+        let (groups, cut) = (self.groups().clone(), reached[&SALES_GROUP]);
         let shards = blocking(move || ShardSource::open(&groups.store, cut)).await;
         let shards = shards.and_then(|opened| opened);
-        let shards = shards.map_err(|error| unreadable(SALES, error))?;
+        let shards = shards.map_err(|error| unreadable(SALES_GROUP, error))?;
         let meta_cut = snapshot::read_meta(&meta)
             .map_err(|error| unreadable(META_GROUP, error))?
             .last_log_id
             .ok_or_else(|| unreadable(META_GROUP, io::Error::other("its snapshot is empty")))?;
-        let cuts = vec![cut_of(SALES, shards.cut), cut_of(META_GROUP, meta_cut)];
+        let cuts = vec![
+            cut_of(SALES_GROUP, shards.cut),
+            cut_of(META_GROUP, meta_cut),
+        ];
         let identity = self.store().identity();
         Ok(Backup {
             header: Header {

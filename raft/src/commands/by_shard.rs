@@ -7,7 +7,7 @@ use std::iter::zip;
 use qiang_engine::{Command, ShardId};
 
 use crate::commands::retry::AttemptResult;
-use crate::mailbox::command_batch::own_shard;
+use crate::mailbox::command_list::own_shard;
 
 /// Grabs, sorted by shard.
 pub struct ByShard {
@@ -50,7 +50,7 @@ mod tests {
     use qiang_engine::{OrderId, Pin, PromotionId, Refusal, Rejection};
 
     use super::*;
-    use crate::mailbox::command_batch::{CommandResult, PerCommand};
+    use crate::mailbox::command_list::{CommandResult, PerCommand};
 
     fn grab(number: usize) -> Command {
         let item = Item {

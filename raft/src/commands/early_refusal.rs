@@ -59,7 +59,7 @@ impl EarlyRefusalCheck {
             now: self.clock.now().max(decided_at),
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
-            protocol: group.protocol(),
+            protocol_version: group.protocol_version(),
         };
         self.read_view
             .with_promotion(&item.promotion_id, |published| {

@@ -3,7 +3,7 @@
 use qiang_engine::ShardId;
 use serde::{Deserialize, Serialize};
 
-use crate::mailbox::command_batch::{CommandResult, PerCommand};
+use crate::mailbox::command_list::{CommandResult, PerCommand};
 
 /// Added to the shard number by a node that cannot reach the leader, to request a relay. Older
 /// nodes treat the result as an unknown shard and respond with `NotLeader`.

@@ -1,5 +1,5 @@
 //! The path of a command. It is routed to the leader, decided by the leader's sequencer, and
-//! proposed to the Raft log as part of a batch.
+//! proposed to the Raft log as part of a change set.
 
 mod by_shard;
 pub mod early_refusal;

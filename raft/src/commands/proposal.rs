@@ -1,21 +1,27 @@
-//! Proposes a batch to the Raft log.
+//! Proposes a change set to the Raft log.
 //!
 //! Invariant: the sequencer learns the result of every proposal. It receives the committed entry,
-//! or a refusal if the batch is certainly not in the log, or a notice that the outcome is unknown.
+//! or a refusal if the change set is certainly not in the log, or a notice that the outcome is
+//! unknown.
 
 use bytes::Bytes;
 use futures::FutureExt;
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
-use qiang_engine::BatchId;
+use qiang_engine::ChangeSetId;
 
 use crate::group::shard_group::ShardGroup;
 use crate::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
 use crate::mailbox::LogEvent;
 
-/// Proposes a decided batch to Raft as one entry. `leadership` identifies the leader and term that
-/// decided the batch. Raft refuses the entry if either has changed since then.
-pub fn propose(group: &ShardGroup, leadership: Option<LogId>, batch_id: BatchId, bytes: Bytes) {
+/// Proposes a decided change set to Raft as one entry. `leadership` identifies the leader and term
+/// that decided the change set. Raft refuses the entry if either has changed since then.
+pub fn propose(
+    group: &ShardGroup,
+    leadership: Option<LogId>,
+    change_set_id: ChangeSetId,
+    bytes: Bytes,
+) {
     let mailbox = group.mailbox.clone();
     let callback =
         ProposalCallback::new(
@@ -23,12 +29,12 @@ pub fn propose(group: &ShardGroup, leadership: Option<LogId>, batch_id: BatchId,
                 // Committed. The sequencer learns that from the entry itself, in log order.
                 Some(Ok(_)) => {}
                 Some(Err(ClientWriteError::ForwardToLeader(_))) => {
-                    mailbox.push_log(LogEvent::Refused { batch_id });
+                    mailbox.push_log(LogEvent::Refused { change_set_id });
                 }
-                Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { batch_id }),
+                Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { change_set_id }),
             },
         );
-    let refused = || group.mailbox.push_log(LogEvent::Refused { batch_id });
+    let refused = || group.mailbox.push_log(LogEvent::Refused { change_set_id });
     let (Some(raft), Some(leadership)) = (group.raft(), leadership) else {
         return refused();
     };

@@ -9,7 +9,7 @@ use std::iter::zip;
 use qiang_engine::{Command, Refusal};
 use smallvec::smallvec;
 
-use crate::mailbox::command_batch::{CommandResult, PerCommand};
+use crate::mailbox::command_list::{CommandResult, PerCommand};
 
 /// The result of sending commands to one node.
 pub enum AttemptResult {
@@ -145,7 +145,7 @@ mod tests {
     use qiang_engine::{Answer, PromotionId, Rejection};
 
     use super::*;
-    use crate::mailbox::command_batch::only_result;
+    use crate::mailbox::command_list::only_result;
 
     fn promotion() -> PromotionId {
         PromotionId::new("A").expect("an id")

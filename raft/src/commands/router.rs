@@ -1,5 +1,5 @@
-//! Routes commands to the leader: to the local mailbox, or in batches to another node. During a
-//! leader change, it retries until the deadline.
+//! Routes commands to the leader: to the local mailbox, or to another node, several in one message.
+//! During a leader change, it retries until the deadline.
 //!
 //! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
@@ -20,10 +20,10 @@ use crate::commands::forward::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
 use crate::group::groups::Groups;
-use crate::log::group_id::SALES;
+use crate::log::group_id::SALES_GROUP;
 use crate::log::types::TypeConfig;
-use crate::mailbox::command_batch::{
-    CommandBatch, CommandResult, PerCommand, shard_index_of, shard_of_grab,
+use crate::mailbox::command_list::{
+    CommandList, CommandResult, PerCommand, shard_index_of, shard_of_grab,
 };
 use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{CallError, Responder, TrafficClass};
@@ -72,14 +72,14 @@ impl Router {
         }
     }
 
-    /// Executes the commands of `batch` on the leader, in order. All are for `shard`.
+    /// Executes the commands of `list` on the leader, in order. All are for `shard`.
     pub async fn execute(
         &self,
         shard: ShardId,
-        batch: &Arc<CommandBatch>,
+        list: &Arc<CommandList>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        let commands = batch.commands();
+        let commands = list.commands();
         if shard.0 >= SHARDS {
             return RetryState::new(commands).finish();
         }
@@ -89,7 +89,7 @@ impl Router {
             return smallvec![refused];
         }
         let target = self.target(0);
-        let result = self.attempt(target, shard, batch, deadline).await;
+        let result = self.attempt(target, shard, list, deadline).await;
         match result {
             AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
             result => Box::pin(self.retry(shard, commands, (target, result), deadline)).await,
@@ -105,9 +105,9 @@ impl Router {
         if grabs.is_empty() {
             return PerCommand::new();
         }
-        let (target, batch) = (self.target(0), CommandBatch::new(grabs));
-        let result = self.attempt(target, ANY_SHARD, &batch, deadline).await;
-        let grabs = batch.commands();
+        let (target, list) = (self.target(0), CommandList::new(grabs));
+        let result = self.attempt(target, ANY_SHARD, &list, deadline).await;
+        let grabs = list.commands();
         match result {
             AttemptResult::Completed(outcomes) if are_final(grabs, &outcomes) => outcomes,
             result => Box::pin(self.retry(ANY_SHARD, grabs, (target, result), deadline)).await,
@@ -146,7 +146,7 @@ impl Router {
         let mailbox = &self.groups.shards.mailbox;
         mailbox.put(
             None,
-            &CommandBatch::with_callback(grabs.into(), on_first_attempt),
+            &CommandList::with_callback(grabs.into(), on_first_attempt),
         );
         mailbox.wake();
     }
@@ -183,26 +183,26 @@ impl Router {
                 target = relay.map(Target::Relay).or(target);
             }
             let again = unresolved.iter().map(|at| commands[*at].clone());
-            let again = CommandBatch::new(again.collect::<PerCommand<_>>());
+            let again = CommandList::new(again.collect::<PerCommand<_>>());
             result = self.attempt(target, shard, &again, deadline).await;
         }
     }
 
-    /// Sends the batch to `target` once.
+    /// Sends the list to `target` once.
     async fn attempt(
         &self,
         target: Option<Target>,
         shard: ShardId,
-        batch: &Arc<CommandBatch>,
+        list: &Arc<CommandList>,
         deadline: Instant,
     ) -> AttemptResult {
         match target {
             Some(Target::Leader(leader)) if leader == self.groups.node_id => {
                 let mailbox = &self.groups.shards.mailbox;
-                AttemptResult::Completed(mailbox.execute(index_of(shard), batch, deadline).await)
+                AttemptResult::Completed(mailbox.execute(index_of(shard), list, deadline).await)
             }
             Some(target) => {
-                let commands = batch.commands();
+                let commands = list.commands();
                 self.forward(target, shard, commands, deadline).await
             }
             None => AttemptResult::NotLeader { leader: None },
@@ -278,8 +278,8 @@ impl Router {
             outcomes.insert_many(0, refused);
             answer(to, ForwardResponse::Decided(outcomes));
         };
-        let batch = CommandBatch::with_callback(commands, on_complete);
-        group.mailbox.submit(index_of(shard), &batch);
+        let list = CommandList::with_callback(commands, on_complete);
+        group.mailbox.submit(index_of(shard), &list);
     }
 
     /// The node to send commands to. Normally this is the leader. While the leader is unreachable,
@@ -299,7 +299,7 @@ impl Router {
     /// Whether this node has had no contact with a leader for longer than an election takes. The
     /// other nodes may still have a leader.
     fn has_lost_leader(&self) -> bool {
-        let elapsed = self.groups.since_leader_contact(SALES);
+        let elapsed = self.groups.since_leader_contact(SALES_GROUP);
         elapsed.is_none_or(|elapsed| elapsed >= 2 * self.groups.liveness.liveness_timeout())
     }
 
@@ -426,7 +426,7 @@ impl Router {
             }
             Ok(ForwardResponse::Decided(_)) => AttemptResult::Unknown,
             Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
-            Err(rpc::Error::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
+            Err(rpc::RpcError::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
             Err(error) => {
                 tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is unknown");
                 AttemptResult::Unknown

@@ -25,7 +25,7 @@ use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{ConfigRefusal, ConfigVersion, EntryOutcome, MetaCommand};
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
 use crate::log::types::Payload;
 use crate::node::Node;
 use crate::node::messages::{Introduction, MetaRequest, MetaResponse, NodeReport, ShardRequest};
@@ -256,7 +256,7 @@ impl Node {
         kind: MessageKind,
         what: &impl Serialize,
         timeout: Duration,
-    ) -> Result<T, rpc::Error> {
+    ) -> Result<T, rpc::RpcError> {
         let payload = codec::encode(what);
         let call = self
             .groups()
@@ -290,7 +290,7 @@ impl Node {
                     .await
                 {
                     Ok(answer) => answer,
-                    Err(rpc::Error::Call(crate::peer::CallError::NotSent(_))) => {
+                    Err(rpc::RpcError::Call(crate::peer::CallError::NotSent(_))) => {
                         MetaResponse::NotLeader { leader: None }
                     }
                     Err(_) => MetaResponse::Unknown,
@@ -520,7 +520,7 @@ impl Node {
         });
         let since_contact = self
             .groups()
-            .since_leader_contact(SALES)
+            .since_leader_contact(SALES_GROUP)
             .filter(|_| !raft.is_leader());
         let since_contact = since_contact
             .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));

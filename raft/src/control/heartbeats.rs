@@ -56,7 +56,7 @@ pub async fn run_heartbeats(node: Node) {
 fn compare_clocks(node: &Node, heartbeat: usize) {
     let clock = &node.inner.clock;
     clock.compare();
-    if node.protocol() < CLOCKS_PROTOCOL {
+    if node.protocol_version() < CLOCKS_PROTOCOL {
         return;
     }
     let others = node.other_nodes();

@@ -33,7 +33,7 @@ impl Node {
                     .to_owned(),
             );
         }
-        if self.protocol() >= SINCE_PROTOCOL {
+        if self.protocol_version() >= SINCE_PROTOCOL {
             let response = self.call_meta_leader(MetaRequest::Number(address.clone()));
             if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
                 return Ok(number);

@@ -20,7 +20,7 @@ use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
 use crate::legacy::old_logs::flow_groups;
-use crate::log::group_id::{GROUPS, SALES};
+use crate::log::group_id::{GROUPS, SALES_GROUP};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 use crate::options::PolicyCell;
@@ -98,7 +98,10 @@ pub async fn run_compactor(
             if before.is_none_or(|before| before.at.elapsed() >= RETRY_AFTER) {
                 let replays = before.map_or(0, |before| before.replays);
                 let mut made = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
-                if let Some(old) = old.get(&group).filter(|_| group == SALES && made.is_ok()) {
+                if let Some(old) = old
+                    .get(&group)
+                    .filter(|_| group == SALES_GROUP && made.is_ok())
+                {
                     made = release_old_entries(&groups, &raft, old.end()).await;
                 }
                 match made {
@@ -174,23 +177,23 @@ async fn release_old_entries(
     let (applied, snapshot, purged) = raft
         .with_metrics(|metrics| [metrics.last_applied, metrics.snapshot, metrics.purged].map(index))
         .into();
-    let kept = groups.store.snapshots(SALES).list();
+    let kept = groups.store.snapshots(SALES_GROUP).list();
     let kept = kept.map_err(|error| fail(error.to_string()))?;
     let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
     if !is_held && applied > snapshot.max(last_old) {
-        let bytes =
-            kept.last().map_or(0, |newest| newest.bytes) + bytes_since_snapshot(groups, SALES);
+        let bytes = kept.last().map_or(0, |newest| newest.bytes)
+            + bytes_since_snapshot(groups, SALES_GROUP);
         if snapshot < last_old {
-            let log = groups.store.log(SALES);
+            let log = groups.store.log(SALES_GROUP);
             let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
             let before_last = log.id_at(applied - 1).map_err(BuildError::Replay)?;
             // A snapshot from the leader has replaced that entry in the meantime.
             if before_last.is_none() {
                 return Ok(());
             }
-            write_snapshot(groups, SALES, before_last, bytes).await?;
+            write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
         }
-        make_snapshot(groups, SALES, raft, bytes).await?;
+        make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
     } else if !is_held {
         write_blank_if_idle(groups, raft);
         // The last entry has itself expired, so wait for the leader to append a new one.

@@ -1,5 +1,4 @@
-//! Reads flows: the committed records of one shard, in log order. Skipped batches are left
-//! out.
+//! Reads flows: the committed records of one shard, in log order. Skipped change sets are left out.
 //!
 //! A cursor is `index << 16 | position`. Cursors are unique and increase in commit order, so a
 //! reader that remembers its last cursor neither misses nor repeats a flow. The last record of an
@@ -16,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use qiang_engine::{Batch, OrderId, PromotionId, Record, ShardId, UnixMs};
+use qiang_engine::{ChangeSet, FlowRecord, OrderId, PromotionId, ShardId, UnixMs};
 use qiang_storage::{GroupLog, node_number};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -24,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::clock::steady_time::EARLIEST;
 use crate::group::shard_group::ShardGroup;
 use crate::legacy::old_logs::LegacyShardLog;
-use crate::log::types::batch_in;
+use crate::log::types::change_set_in;
 use crate::peer::FRAME_BYTES_MAX;
 use crate::runtime::{blocking, capacity};
 
@@ -75,7 +74,7 @@ pub struct FlowQuery {
 }
 
 impl FlowQuery {
-    fn matches(&self, record: &Record) -> bool {
+    fn matches(&self, record: &FlowRecord) -> bool {
         let promotion = self.promotion_id.as_ref();
         let order = self.order_id.as_ref();
         promotion.is_none_or(|id| record.concerns_promotion(id))
@@ -93,7 +92,7 @@ pub struct Flow {
     /// Index of its log entry.
     pub index: u64,
     /// What changed.
-    pub record: Record,
+    pub record: FlowRecord,
 }
 
 /// The last cursor before entry `index`, which must not be 0.
@@ -221,7 +220,7 @@ impl FlowReader {
         &self,
         after: u64,
         limit: usize,
-        wanted: impl Fn(&Record) -> bool,
+        wanted: impl Fn(&FlowRecord) -> bool,
     ) -> Result<Page, FlowError> {
         let applied = *self.group.applied.borrow();
         let mut next = self.start(after)?;
@@ -248,18 +247,23 @@ impl FlowReader {
             for value in &values {
                 let storage =
                     |error: String| FlowError::Storage(format!("log entry {next}: {error}"));
-                let batch = batch_in(next, value).map_err(|error| storage(error.to_string()))?;
+                let change_set =
+                    change_set_in(next, value).map_err(|error| storage(error.to_string()))?;
                 let (shard_index, is_skipped) = match old {
                     Some(old) => (old.shard_index, old.is_skipped(next)),
                     None => (self.shard.shard_index(), self.group.is_skipped(next)),
                 };
-                if let Some(batch) = batch.filter(|_| !is_skipped) {
-                    let records = Batch::records_of(shard_index, &batch)
+                if let Some(change_set) = change_set.filter(|_| !is_skipped) {
+                    let records = ChangeSet::records_of(shard_index, &change_set)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
                     let later = flows_of(self.shard, next, records).skip(records_read(next, after));
                     flows.extend(later.filter(|flow| wanted(&flow.record)));
-                    bytes += if flows.len() > known { batch.len() } else { 0 };
+                    bytes += if flows.len() > known {
+                        change_set.len()
+                    } else {
+                        0
+                    };
                 }
                 next += 1;
                 if flows.len() >= limit || bytes >= page_bytes {
@@ -267,8 +271,8 @@ impl FlowReader {
                 }
             }
         }
-        // A reset of the group during the read clears its list of skipped batches, so the result
-        // could include skipped records.
+        // A reset of the group during the read clears its list of skipped change sets, so the
+        // result could include skipped records.
         if *self.group.applied.borrow() < applied {
             return Err(FlowError::Unavailable);
         }
@@ -436,20 +440,31 @@ impl ExpiryScan {
     }
 }
 
-/// The decision time of the batch in an entry. `None` if the entry holds no batch.
+/// The decision time of the change set in an entry. `None` if the entry holds no change set.
 fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
-    let Some(bytes) = batch_in(index, value)? else {
+    let Some(bytes) = change_set_in(index, value)? else {
         return Ok(None);
     };
-    let batch = Batch::decode(&bytes);
-    let batch = batch.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
-    let mut records = batch.parts.iter().flat_map(|part| &part.records);
-    Ok(records.next().map(Record::at))
+    let change_set = ChangeSet::decode(&bytes);
+    let change_set =
+        change_set.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
+    let mut records = change_set
+        .sections
+        .iter()
+        .flat_map(|section| &section.records);
+    Ok(records.next().map(FlowRecord::at))
 }
 
 /// Converts one shard's records of the entry at `index` to flows.
-pub fn flows_of(shard: ShardId, index: u64, records: Vec<Record>) -> impl Iterator<Item = Flow> {
-    let records: Vec<Record> = records.into_iter().flat_map(Record::into_flows).collect();
+pub fn flows_of(
+    shard: ShardId,
+    index: u64,
+    records: Vec<FlowRecord>,
+) -> impl Iterator<Item = Flow> {
+    let records: Vec<FlowRecord> = records
+        .into_iter()
+        .flat_map(FlowRecord::into_flows)
+        .collect();
     let last = records.len().saturating_sub(1) as u64;
     records.into_iter().zip(0..).map(move |(record, position)| {
         let position = if position == last { LAST } else { position };

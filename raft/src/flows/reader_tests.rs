@@ -2,7 +2,7 @@
 
 use openraft::async_runtime::watch::WatchSender;
 use openraft::entry::RaftEntry;
-use qiang_engine::{BatchId, ShardIndex, TryId};
+use qiang_engine::{ChangeSetId, ShardIndex, TryId};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
@@ -12,18 +12,18 @@ use crate::log::types::{Entry, Payload, encode_entry};
 use crate::testing::{empty_store, log_id};
 
 /// A log, and a reader of its only shard.
-struct TestLog {
+struct LogWithReader {
     reader: FlowReader,
     store: Store,
     _dir: TempDir,
 }
 
-impl TestLog {
+impl LogWithReader {
     fn new() -> Self {
         let (dir, store) = empty_store();
         let log = store.log(GroupId(0)).expect("a new log");
         let group = crate::testing::shard_group();
-        TestLog {
+        LogWithReader {
             reader: FlowReader {
                 group: Arc::new(group),
                 shard: ShardId(0),
@@ -42,18 +42,18 @@ impl TestLog {
 
     /// Like `append`, with the decision time `at`.
     fn append_at(&self, index: u64, at: UnixMs, records: usize, nonces: usize) {
-        let record = Record::Forgotten {
+        let record = FlowRecord::Forgotten {
             orders: Vec::new(),
             tries: vec![(TryId(u64::MAX), UnixMs(u64::MAX)); nonces],
             at,
         };
         let records = vec![(ShardIndex(0), record); records];
-        let batch_id = BatchId {
-            period: 1,
+        let change_set_id = ChangeSetId {
+            write_session: 1,
             seq: index,
         };
-        let batch = Batch::of(batch_id, BatchId::default(), &records).encode();
-        let entry = Entry::new_normal(log_id(index), Payload(batch));
+        let change_set = ChangeSet::of(change_set_id, ChangeSetId::default(), &records).encode();
+        let entry = Entry::new_normal(log_id(index), Payload(change_set));
         let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
         self.reader
             .log
@@ -90,7 +90,7 @@ fn cursor(index: u64, position: u64) -> u64 {
 
 #[test]
 fn a_read_resumes_within_an_entry_and_after_it() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.append(1, 2, 0);
     test_log.append(2, 1, 0);
     let all = vec![(1, 0), (1, LAST), (2, LAST)];
@@ -111,7 +111,7 @@ fn a_read_resumes_within_an_entry_and_after_it() {
 
 #[test]
 fn a_read_reports_a_gap_that_it_ends_at_or_starts_in() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.append(1, 1, 0);
     test_log.append(2, 1, 0);
     test_log.skip_to(4);
@@ -132,7 +132,7 @@ fn a_read_reports_a_gap_that_it_ends_at_or_starts_in() {
 
 #[test]
 fn entries_that_are_not_applied_yet_count_as_possibly_available() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.append(1, 1, 0);
     test_log.append(2, 1, 0);
     test_log.skip_to(4);
@@ -154,7 +154,7 @@ fn entries_that_are_not_applied_yet_count_as_possibly_available() {
 
 #[test]
 fn a_read_before_the_start_of_the_log_reports_the_oldest_cursor() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.skip_to(7);
     let forgotten = |after| test_log.reader.read(after, 10, |_| true);
     let oldest = before(8);
@@ -176,7 +176,7 @@ fn a_read_before_the_start_of_the_log_reports_the_oldest_cursor() {
 
 #[test]
 fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
-    let mut test_log = TestLog::new();
+    let mut test_log = LogWithReader::new();
     let log = test_log.store.log(GroupId(1)).expect("a new log");
     // No-op entries have no timestamp, so retention never deletes them.
     let blanks = [1, 2].map(|index| encode_entry(&Entry::new_blank(log_id(index))));
@@ -202,7 +202,7 @@ fn the_oldest_cursor_is_reported_after_retention_has_passed_the_legacy_logs() {
 
 #[test]
 fn large_records_are_returned_in_pages_that_fit_a_message() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     // Each entry is slightly more than 1/8 MiB.
     for index in 1..=12 {
         test_log.append(index, 1, 7_500);
@@ -241,7 +241,7 @@ fn later(ms: u64) -> UnixMs {
 #[test]
 fn no_entry_expires_after_an_unexpired_one_despite_wrong_clocks() {
     let end_of = |times: &[u64]| {
-        let test_log = TestLog::new();
+        let test_log = LogWithReader::new();
         for (index, at) in (1..).zip(times) {
             let at = if *at == 0 { UnixMs(0) } else { later(*at) };
             test_log.append_at(index, at, 1, 0);
@@ -260,7 +260,7 @@ fn no_entry_expires_after_an_unexpired_one_despite_wrong_clocks() {
 
 #[test]
 fn entries_dated_in_the_future_are_scanned_only_once() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     let (ahead, entries) = (later(900), 12);
     for index in 1..=entries {
         // Each entry is 4 MB.
@@ -278,7 +278,7 @@ fn entries_dated_in_the_future_are_scanned_only_once() {
 
 #[test]
 fn an_entry_dated_slightly_in_the_future_expires_eventually() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.append_at(1, later(201), 1, 0);
     let (mut old, log) = (ExpiryScan::default(), &test_log.reader.log);
     assert_eq!(old.scan(log, later(100), later(200), 2), None);
@@ -288,7 +288,7 @@ fn an_entry_dated_slightly_in_the_future_expires_eventually() {
 
 #[test]
 fn a_scan_that_stops_before_a_gap_resumes_where_it_stopped() {
-    let test_log = TestLog::new();
+    let test_log = LogWithReader::new();
     test_log.append_at(1, later(50), 1, 0);
     test_log.append_at(2, later(50), 1, 0);
     test_log.skip_to(4);

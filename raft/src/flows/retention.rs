@@ -14,7 +14,7 @@ use qiang_storage::{GroupId, GroupLog};
 
 use crate::flows::reader::ExpiryScan;
 use crate::group::groups::Groups;
-use crate::log::group_id::SALES;
+use crate::log::group_id::SALES_GROUP;
 
 /// Maximum scans per round, which covers a few hundred megabytes. A round ends earlier when a scan
 /// finds nothing.
@@ -84,7 +84,7 @@ impl FlowRetention {
         if log.first_index().is_none_or(|first| first >= end) {
             return Ok(());
         }
-        if id == SALES {
+        if id == SALES_GROUP {
             record_deleted(groups, &log, end);
         }
         log.delete_below(end).map_err(io::Error::other)
@@ -97,10 +97,10 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
         return Ok(0);
     };
     // Only flow readers need a legacy log.
-    if log.group() != SALES {
+    if log.group() != SALES_GROUP {
         return Ok(floor + 1);
     }
-    let kept = groups.store.snapshots(SALES).list();
+    let kept = groups.store.snapshots(SALES_GROUP).list();
     let follows_at = groups.shards.with_metrics(|metrics| {
         let follows = metrics.current_leader.is_some_and(|id| id != metrics.id);
         metrics.last_applied.filter(|_| follows)

@@ -12,11 +12,11 @@ use std::fs;
 use std::io;
 
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Batch, ShardId};
+use qiang_engine::{ChangeSet, ShardId};
 use qiang_storage::{GroupLog, Store};
 
 use crate::clock::steady_time::replace_file;
-use crate::log::types::batch_in;
+use crate::log::types::change_set_in;
 
 /// The file in the data directory. It has one line of space-separated fields: the format, the
 /// history id, `end`, `last`, and a checksum of the preceding text.
@@ -84,11 +84,13 @@ impl DeletedFlows {
                 return self.skip_unread(end);
             }
             for value in values {
-                let Ok(batch) = batch_in(self.end, &value) else {
+                let Ok(change_set) = change_set_in(self.end, &value) else {
                     return self.skip_unread(end);
                 };
-                let batch = batch.filter(|_| !is_skipped(self.end)).unwrap_or_default();
-                for shard_index in Batch::shard_indexes_in(&batch) {
+                let change_set = change_set
+                    .filter(|_| !is_skipped(self.end))
+                    .unwrap_or_default();
+                for shard_index in ChangeSet::shard_indexes_in(&change_set) {
                     if let Some(last) = self.last.get_mut(shard_index.index()) {
                         *last = self.end;
                     }

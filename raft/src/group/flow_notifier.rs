@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Batch, ShardId};
+use qiang_engine::{ChangeSet, ShardId};
 
 use crate::runtime::watch;
 
@@ -43,9 +43,9 @@ impl Default for ShardState {
 }
 
 impl FlowNotifier {
-    /// Records the encoded batch at `index`.
-    pub fn record_batch(&self, index: u64, bytes: &[u8]) {
-        let shards = Batch::shard_indexes_in(bytes)
+    /// Records the encoded change set at `index`.
+    pub fn record_change_set(&self, index: u64, bytes: &[u8]) {
+        let shards = ChangeSet::shard_indexes_in(bytes)
             .filter_map(|shard_index| self.0.get(shard_index.index()));
         shards.for_each(|shard| shard.record(index, index));
     }

@@ -24,7 +24,7 @@ use crate::group::raft::GroupRaft;
 use crate::group::shard_group::ShardGroup;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::lease::liveness::{Lease, Liveness};
-use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, StoredMembership};
 use crate::mailbox::LogEvent;
@@ -144,7 +144,7 @@ impl Groups {
 
     /// The shard group, if `group` is the sales group.
     pub fn shard_group(&self, group: GroupId) -> Option<&Arc<ShardGroup>> {
-        (group == SALES).then_some(&self.shards)
+        (group == SALES_GROUP).then_some(&self.shards)
     }
 
     /// Records a message from the group's leader.
@@ -175,7 +175,7 @@ impl Groups {
     /// A group's Raft instance, if it runs here.
     pub fn raft(&self, group: GroupId) -> Option<GroupRaft> {
         match group {
-            SALES => self.shards.raft(),
+            SALES_GROUP => self.shards.raft(),
             META_GROUP => self
                 .meta
                 .read()
@@ -216,7 +216,7 @@ impl Groups {
         }
         let mut expected: Vec<GroupId> = vec![META_GROUP];
         if identity.joined {
-            expected.push(SALES);
+            expected.push(SALES_GROUP);
         }
         for group in expected {
             let log = self.store.log(group);

@@ -14,7 +14,7 @@ use crate::log::log_store::encode_log_id;
 use crate::log::types::Payload;
 use crate::testing::{groups, log_id};
 
-const GROUP: GroupId = SALES;
+const GROUP: GroupId = SALES_GROUP;
 
 /// More entries than fit into a mailbox that is not drained.
 const ENTRIES: u64 = 1_200;

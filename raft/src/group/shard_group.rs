@@ -19,7 +19,7 @@ use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::follower_acks::FollowerAcks;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
-use crate::mailbox::command_batch::ReplySender;
+use crate::mailbox::command_list::ReplySender;
 use crate::mailbox::{LogEvent, Mailbox};
 use crate::runtime::{random_u64, watch};
 use crate::shard_threads::ShardThreads;
@@ -44,7 +44,7 @@ pub struct ShardGroup {
     /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
     /// The protocol version that all nodes of the cluster are known to support.
-    protocol: AtomicU16,
+    protocol_version: AtomicU16,
     /// The log index of the last committed entry that the sequencer has handled.
     pub applied: watch::Sender<u64>,
     /// The log index up to which the read view is complete. It can briefly be below `applied`.
@@ -53,8 +53,8 @@ pub struct ShardGroup {
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
     deleted: Mutex<DeletedFlows>,
-    /// The log indexes of skipped batches, ascending. A batch is skipped if it was decided on
-    /// top of a batch that was never applied.
+    /// The log indexes of skipped change sets, ascending. A change set is skipped if it was decided
+    /// on top of a change set that was never applied.
     pub skipped_entries: RwLock<Vec<u64>>,
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
@@ -77,8 +77,8 @@ struct ShardStats {
     orders: AtomicU64,
     /// Commands that the shard has decided since the process started.
     decisions: AtomicU64,
-    /// The last log index at which no batch was uncommitted, and the digest (hash) of the shard's
-    /// counters at that index.
+    /// The last log index at which no change set was uncommitted, and the digest (hash) of the
+    /// shard's counters at that index.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
@@ -103,7 +103,7 @@ impl ShardGroup {
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
             revoked_term: AtomicU64::new(0),
-            protocol: AtomicU16::new(protocol::OLDEST),
+            protocol_version: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
             read_view_index: AtomicU64::new(0),
             notifier: FlowNotifier::default(),
@@ -152,14 +152,15 @@ impl ShardGroup {
 
     /// The protocol version that all nodes are known to support. The shards write no log record
     /// that needs a newer version.
-    pub fn protocol(&self) -> u16 {
-        self.protocol.load(Ordering::Relaxed)
+    pub fn protocol_version(&self) -> u16 {
+        self.protocol_version.load(Ordering::Relaxed)
     }
 
-    /// Raises the cluster's protocol version to `protocol`. From now on, the shards may write the
-    /// log record types that this version introduced.
-    pub fn upgrade_protocol(&self, protocol: u16) {
-        self.protocol.fetch_max(protocol, Ordering::Relaxed);
+    /// Raises the cluster's protocol version to `protocol_version`. From now on, the shards may
+    /// write the log record types that this version introduced.
+    pub fn upgrade_protocol(&self, protocol_version: u16) {
+        self.protocol_version
+            .fetch_max(protocol_version, Ordering::Relaxed);
     }
 
     /// Revokes this node's lease for `term`, because it has started a leadership transfer. The new
@@ -205,7 +206,7 @@ impl ShardGroup {
     /// Notifies flow readers of a log event, before the sequencer handles it.
     pub fn record_event(&self, event: &LogEvent) {
         match event {
-            LogEvent::Batch { index, bytes } => self.notifier.record_batch(*index, bytes),
+            LogEvent::ChangeSet { index, bytes } => self.notifier.record_change_set(*index, bytes),
             LogEvent::Snapshot { index, .. } => self.notifier.record_all(*index),
             LogEvent::Reset => self.notifier.record_all(0),
             _ => {}
@@ -265,7 +266,7 @@ impl ShardGroup {
             .store(term.unwrap_or_default(), Ordering::Release);
     }
 
-    /// Whether the entry at `index` holds a batch that every replica skips.
+    /// Whether the entry at `index` holds a change set that every replica skips.
     pub fn is_skipped(&self, index: u64) -> bool {
         self.skipped_entries
             .read()

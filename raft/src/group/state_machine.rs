@@ -53,7 +53,7 @@ pub struct ToSequencer {
     /// The term of the stored vote when this Raft instance started. Entries up to that term were
     /// not proposed by this instance, even if they carry this node's id.
     pub inherited_term: u64,
-    /// Total bytes of the delivered batches.
+    /// Total bytes of the delivered change sets.
     pub log_bytes: Arc<AtomicU64>,
 }
 
@@ -65,7 +65,7 @@ impl ToSequencer {
             EntryPayload::Normal(Payload(bytes)) => {
                 let length = bytes.len() as u64;
                 self.log_bytes.fetch_add(length, Ordering::Relaxed);
-                LogEvent::Batch { index, bytes }
+                LogEvent::ChangeSet { index, bytes }
             }
             EntryPayload::Blank => {
                 let leader = log_id.leader_id;

@@ -43,7 +43,7 @@ pub struct GroupStatus {
     /// The number of older log entries that this node has yet to fetch from other nodes (backfill).
     /// They are missing because it received a snapshot in their place.
     pub lacking_entries: u64,
-    /// Batches proposed and not yet committed, of all shards that share the log.
+    /// Change sets proposed and not yet committed, of all shards that share the log.
     pub pending_entries: usize,
     /// Commands queued in the mailbox, for all shards.
     pub mailbox_depth: usize,

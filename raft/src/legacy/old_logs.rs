@@ -21,7 +21,7 @@ use qiang_storage::{
 };
 
 use crate::cluster::state::MetaState;
-use crate::log::group_id::{META_GROUP, SALES};
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::log::log_store::{LogStore, encode_log_id};
 use crate::log::types::{LogId, StoredMembership};
 use crate::options::StartError;
@@ -95,7 +95,7 @@ fn continue_first_log(
     replayed: Option<Vec<ReplayedLog>>,
     old: OldLogs,
 ) -> io::Result<()> {
-    let log = store.log(SALES).map_err(io::Error::other)?;
+    let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
     let end = LogStore::new(log.clone()).last()?;
     let end = end.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
     let last = LogId {
@@ -118,7 +118,7 @@ fn continue_first_log(
     log.durable_gaps().map_err(io::Error::other)?;
     // Older snapshots contain only some of the shards.
     store
-        .snapshots(SALES)
+        .snapshots(SALES_GROUP)
         .keep_newest(1)
         .map_err(io::Error::other)?;
     for (number, end) in (0..).zip(&old.logs).skip(1) {
@@ -140,7 +140,7 @@ fn continue_first_log(
 
 /// Whether the newest snapshot of the first log contains all shards.
 fn has_all_shards(store: &Store) -> io::Result<bool> {
-    let newest = store.snapshots(SALES).newest_good();
+    let newest = store.snapshots(SALES_GROUP).newest_good();
     let Some(mut newest) = newest.map_err(io::Error::other)? else {
         return Ok(false);
     };
@@ -156,7 +156,7 @@ fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io:
             .map(|replayed| replayed.replica)
             .collect(),
     )?;
-    let writer = store.snapshots(SALES).create(last.index, &meta);
+    let writer = store.snapshots(SALES_GROUP).create(last.index, &meta);
     let mut writer = writer.map_err(io::Error::other)?;
     all.save(&mut writer, &SingleThread)?;
     writer.finish().map_err(io::Error::other)?;
@@ -307,7 +307,10 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
 /// the first legacy log and the index at which the merged log continues.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
-    let old = store.identity().old_logs.filter(|_| log.group() == SALES);
+    let old = store
+        .identity()
+        .old_logs
+        .filter(|_| log.group() == SALES_GROUP);
     let Some(old) = old else { return gaps };
     let hole = old.logs[0].last_index + 1..old.last_index() + 1;
     let split = |gap: Range<u64>| {
@@ -349,7 +352,7 @@ mod tests {
 
     /// The point at which the merge is interrupted.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-    enum Cut {
+    enum CrashPoint {
         AtOnce,
         EndsNamed,
         SnapshotWritten,
@@ -357,7 +360,7 @@ mod tests {
     }
 
     /// The state of each shard after the merge was interrupted and restarted.
-    fn joined_after(cut: Cut) -> Vec<Shard> {
+    fn joined_after(cut: CrashPoint) -> Vec<Shard> {
         let dir = tempfile::tempdir().unwrap();
         copy_four_logs(dir.path());
         let identity = Identity::read(dir.path()).unwrap().unwrap();
@@ -365,26 +368,26 @@ mod tests {
         let store = open();
         let replayed = replay_if_alone(&store, &identity).unwrap();
         let old = ends_of(&replayed);
-        if cut >= Cut::EndsNamed {
+        if cut >= CrashPoint::EndsNamed {
             store.set_old_logs(old.clone()).unwrap();
         }
-        if cut == Cut::SnapshotWritten {
+        if cut == CrashPoint::SnapshotWritten {
             let last = LogId {
                 index: old.last_index(),
                 ..replayed[0].last.unwrap()
             };
             write_snapshot(&store, replayed, last).unwrap();
-        } else if cut == Cut::BeforeMarkedJoined {
+        } else if cut == CrashPoint::BeforeMarkedJoined {
             continue_first_log(&store, Some(replayed), old.clone()).unwrap();
             store.set_old_logs(old).unwrap();
         }
         drop(store);
         let store = open();
         join(&store).unwrap();
-        let log = store.log(SALES).unwrap();
+        let log = store.log(SALES_GROUP).unwrap();
         assert!(log.joined_up_to().is_some(), "{cut:?}");
         assert_eq!(log.floor().map(|(floor, _)| floor), log.joined_up_to());
-        let newest = store.snapshots(SALES).newest_good().unwrap();
+        let newest = store.snapshots(SALES_GROUP).newest_good().unwrap();
         snapshot::load(&mut newest.expect("it is written"), &SingleThread)
             .unwrap()
             .into_shards()
@@ -393,12 +396,12 @@ mod tests {
 
     #[test]
     fn an_interrupted_merge_of_logs_gives_the_same_result() {
-        let all = joined_after(Cut::AtOnce);
+        let all = joined_after(CrashPoint::AtOnce);
         assert_eq!(all.len(), usize::from(SHARDS));
         for cut in [
-            Cut::EndsNamed,
-            Cut::SnapshotWritten,
-            Cut::BeforeMarkedJoined,
+            CrashPoint::EndsNamed,
+            CrashPoint::SnapshotWritten,
+            CrashPoint::BeforeMarkedJoined,
         ] {
             assert!(joined_after(cut) == all, "{cut:?}");
         }

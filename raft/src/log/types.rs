@@ -21,7 +21,7 @@ use crate::cluster::member::NodeInfo;
 use crate::cluster::state::EntryOutcome;
 use crate::runtime::Runtime;
 
-/// The payload of a normal entry: an encoded batch, or a command of the meta group.
+/// The payload of a normal entry: an encoded change set, or a command of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload(pub Bytes);
 
@@ -151,8 +151,8 @@ pub fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<Entry> {
     Ok(Entry { log_id, payload })
 }
 
-/// The encoded batch in the stored entry at `index`. `None` unless it is a normal entry.
-pub fn batch_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
+/// The encoded change set in the stored entry at `index`. `None` unless it is a normal entry.
+pub fn change_set_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
     decode_log_id(index, bytes)?;
     Ok((bytes[HEADER_BYTES - 1] == 1).then(|| bytes.slice(HEADER_BYTES..)))
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
-use qiang_engine::limits::SLICE_COMMANDS_MAX;
+use qiang_engine::limits::CHUNK_COMMANDS_MAX;
 use qiang_engine::{Command, OrderId, PromotionId};
 
 use super::*;
@@ -22,16 +22,16 @@ fn get(id: &str) -> Command {
 
 async fn execute(mailbox: Mailbox, id: &'static str) -> PerCommand<CommandResult> {
     let deadline = Instant::now() + SOON;
-    let batch = CommandBatch::new([get(id)]);
-    mailbox.execute(ShardIndex(0), &batch, deadline).await
+    let list = CommandList::new([get(id)]);
+    mailbox.execute(ShardIndex(0), &list, deadline).await
 }
 
 /// Refuses all queued commands and returns their number.
 fn refuse_all(mailbox: &Mailbox) -> usize {
     let next = std::iter::from_fn(|| mailbox.take_commands());
-    let refuse = |(slice, reply): (CommandSlice, ReplySender)| {
+    let refuse = |(chunk, reply): (CommandChunk, ReplySender)| {
         reply.refuse(&Refusal::Unavailable);
-        slice.commands().len()
+        chunk.commands().len()
     };
     next.map(refuse).sum()
 }
@@ -125,13 +125,13 @@ fn a_thread_does_not_wait_for_the_wake_up_of_another() {
 async fn submitting_with_a_callback_wakes_the_sequencer() {
     let mailbox = Mailbox::new();
     let (tell, told) = tokio::sync::oneshot::channel();
-    let batch = CommandBatch::with_callback(
+    let list = CommandList::with_callback(
         PerCommand::from_vec(vec![get("A"), get("B")]),
         |_, outcomes| {
             tell.send(outcomes).expect("the test listens");
         },
     );
-    mailbox.submit(ShardIndex(0), &batch);
+    mailbox.submit(ShardIndex(0), &list);
     mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 2);
     let refused = Err(Refusal::Unavailable);
@@ -144,7 +144,7 @@ async fn submitting_with_a_callback_wakes_the_sequencer() {
 #[tokio::test]
 async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() {
     let mailbox = Mailbox::new();
-    let crowd = CommandBatch::new(vec![get("A"); MAILBOX_COMMANDS_MAX + SLICE_COMMANDS_MAX]);
+    let crowd = CommandList::new(vec![get("A"); MAILBOX_COMMANDS_MAX + CHUNK_COMMANDS_MAX]);
     mailbox.put(ShardIndex(0), &crowd);
     assert_eq!(mailbox.depth(), MAILBOX_COMMANDS_MAX);
     assert_eq!(
@@ -157,7 +157,7 @@ async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() 
     let overloaded = |outcome: &&CommandResult| **outcome == Err(Refusal::Overloaded);
     assert_eq!(
         outcomes.iter().filter(overloaded).count(),
-        SLICE_COMMANDS_MAX
+        CHUNK_COMMANDS_MAX
     );
     assert!(
         outcomes[..MAILBOX_COMMANDS_MAX]
@@ -170,9 +170,9 @@ async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() 
 async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
     let mailbox = Mailbox::new();
     let submit = |command: Command, count| {
-        let batch = CommandBatch::new(vec![command; count]);
-        mailbox.submit(ShardIndex(0), &batch);
-        batch
+        let list = CommandList::new(vec![command; count]);
+        mailbox.submit(ShardIndex(0), &list);
+        list
     };
     submit(get("A"), MAILBOX_COMMANDS_MAX);
     let stop = Command::StopPromotion {

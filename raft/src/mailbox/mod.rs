@@ -1,21 +1,21 @@
 //! The sequencer's input: a bounded queue of client commands, a queue of log events, and a wake-up
 //! signal. Handles are cheap to clone.
 
-pub mod command_batch;
+pub mod command_list;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
-use qiang_engine::command::CommandSlice;
-use qiang_engine::{BatchId, Command, Refusal, Replica, ShardIndex};
+use qiang_engine::command::CommandChunk;
+use qiang_engine::{ChangeSetId, Command, Refusal, Replica, ShardIndex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::log::types::LogId;
-use crate::mailbox::command_batch::{
-    CommandBatch, CommandResult, PerCommand, ReplySender, slices_of,
+use crate::mailbox::command_list::{
+    CommandList, CommandResult, PerCommand, ReplySender, chunks_of,
 };
 use crate::runtime::{capacity, spawn, yield_to_others};
 
@@ -29,8 +29,8 @@ const LOG_EVENTS_MAX: usize = 1024;
 
 /// An event from the log. The sequencer receives them in order.
 pub enum LogEvent {
-    /// A batch was committed.
-    Batch { index: u64, bytes: Bytes },
+    /// A change set was committed.
+    ChangeSet { index: u64, bytes: Bytes },
     /// A no-op entry was committed. `leader` is set if this process proposed it as leader.
     Blank { index: u64, leader: Option<LogId> },
     /// An entry that does not affect the shards was committed.
@@ -38,21 +38,21 @@ pub enum LogEvent {
     /// A snapshot replaces the state.
     Snapshot { index: u64, replica: Box<Replica> },
     /// A proposal was rejected before it was appended to the log.
-    Refused { batch_id: BatchId },
+    Refused { change_set_id: ChangeSetId },
     /// A proposal's outcome is not known.
-    Unknown { batch_id: BatchId },
+    Unknown { change_set_id: ChangeSetId },
     /// The group was stopped on this node. Later events start from an empty state.
     Reset,
 }
 
 struct MailboxState {
-    commands: SegQueue<(CommandSlice, ReplySender)>,
+    commands: SegQueue<(CommandChunk, ReplySender)>,
     /// Order searches, which are taken one at a time.
-    searches: SegQueue<(CommandSlice, ReplySender)>,
+    searches: SegQueue<(CommandChunk, ReplySender)>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
     /// Whether the sequencer has taken commands from the queue and has not finished deciding them.
-    is_in_turn: AtomicBool,
+    is_in_batch: AtomicBool,
     log: SegQueue<LogEvent>,
     log_waiting: AtomicUsize,
     log_max: usize,
@@ -105,7 +105,7 @@ impl Mailbox {
             searches: SegQueue::new(),
             commands_waiting: AtomicUsize::new(0),
             commands_max: capacity(MAILBOX_COMMANDS_MAX),
-            is_in_turn: AtomicBool::new(false),
+            is_in_batch: AtomicBool::new(false),
             log: SegQueue::new(),
             log_waiting: AtomicUsize::new(0),
             log_max: capacity(LOG_EVENTS_MAX),
@@ -115,54 +115,54 @@ impl Mailbox {
         }))
     }
 
-    /// Queues a batch for the given shard and waits for its results until `deadline`. Commands that
+    /// Queues a list for the given shard and waits for its results until `deadline`. Commands that
     /// do not fit into the queue get `overloaded` at once. Commands without a result by the
     /// deadline get `outcome_unknown`.
     pub async fn execute(
         &self,
         shard_index: impl Into<Option<ShardIndex>>,
-        batch: &Arc<CommandBatch>,
+        list: &Arc<CommandList>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        self.put(shard_index, batch);
+        self.put(shard_index, list);
         if let Some(wake_up) = self.begin_wake_up() {
             wake_up.soon().await;
         }
-        batch.results(deadline).await
+        list.results(deadline).await
     }
 
     /// Like [`Mailbox::execute`], but does not wait for the results.
-    pub fn submit(&self, shard_index: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
-        self.put(shard_index, batch);
+    pub fn submit(&self, shard_index: impl Into<Option<ShardIndex>>, list: &Arc<CommandList>) {
+        self.put(shard_index, list);
         if let Some(wake_up) = self.begin_wake_up() {
             spawn(wake_up.soon());
         }
     }
 
-    /// Queues a batch without waking the sequencer. If no shard is given, each grab goes to its own
+    /// Queues a list without waking the sequencer. If no shard is given, each grab goes to its own
     /// shard.
-    pub fn put(&self, shard_index: impl Into<Option<ShardIndex>>, batch: &Arc<CommandBatch>) {
+    pub fn put(&self, shard_index: impl Into<Option<ShardIndex>>, list: &Arc<CommandList>) {
         let waiting = &self.0.commands_waiting;
         let headroom = |command: &Command| match command {
             Command::GetOrder { .. } => self.0.commands_max / 2,
             command if command.is_urgent() => self.0.commands_max,
             _ => 0,
         };
-        let headroom = batch.commands().iter().map(headroom).min();
+        let headroom = list.commands().iter().map(headroom).min();
         let most = self.0.commands_max + headroom.unwrap_or(0);
         let is_search = |command: &Command| matches!(command, Command::FindOrders(_));
-        let queue = if batch.commands().iter().any(is_search) {
+        let queue = if list.commands().iter().any(is_search) {
             &self.0.searches
         } else {
             &self.0.commands
         };
-        for (slice, reply) in slices_of(batch, shard_index.into()) {
-            let count = slice.positions().len();
+        for (chunk, reply) in chunks_of(list, shard_index.into()) {
+            let count = chunk.positions().len();
             if waiting.fetch_add(count, Ordering::Relaxed) >= most {
                 waiting.fetch_sub(count, Ordering::Relaxed);
                 reply.refuse(&Refusal::Overloaded);
             } else {
-                queue.push((slice, reply));
+                queue.push((chunk, reply));
             }
         }
     }
@@ -196,39 +196,39 @@ impl Mailbox {
     }
 
     /// Takes the oldest queued commands, excluding searches.
-    pub(crate) fn take_commands(&self) -> Option<(CommandSlice, ReplySender)> {
+    pub(crate) fn take_commands(&self) -> Option<(CommandChunk, ReplySender)> {
         self.take(&self.0.commands)
     }
 
     /// Takes the oldest queued search.
-    pub(crate) fn take_search(&self) -> Option<(CommandSlice, ReplySender)> {
+    pub(crate) fn take_search(&self) -> Option<(CommandChunk, ReplySender)> {
         self.take(&self.0.searches)
     }
 
     fn take(
         &self,
-        queue: &SegQueue<(CommandSlice, ReplySender)>,
-    ) -> Option<(CommandSlice, ReplySender)> {
-        let (slice, reply) = queue.pop()?;
-        let count = slice.positions().len();
+        queue: &SegQueue<(CommandChunk, ReplySender)>,
+    ) -> Option<(CommandChunk, ReplySender)> {
+        let (chunk, reply) = queue.pop()?;
+        let count = chunk.positions().len();
         // Set the flag before lowering the count. Otherwise `has_undecided` could miss these
         // commands between the two steps.
-        self.0.is_in_turn.store(true, Ordering::Relaxed);
+        self.0.is_in_batch.store(true, Ordering::Relaxed);
         self.0.commands_waiting.fetch_sub(count, Ordering::Release);
-        Some((slice, reply))
+        Some((chunk, reply))
     }
 
     /// Records that the sequencer has finished with all commands taken so far: each was decided or
     /// refused.
-    pub(crate) fn end_turn(&self) {
-        self.0.is_in_turn.store(false, Ordering::Release);
+    pub(crate) fn end_batch(&self) {
+        self.0.is_in_batch.store(false, Ordering::Release);
     }
 
     /// Whether any command is queued or is being decided. Early refusal needs this, because its
     /// Bloom filters and read view do not reflect such a command yet.
     pub(crate) fn has_undecided(&self) -> bool {
         self.0.commands_waiting.load(Ordering::Acquire) > 0
-            || self.0.is_in_turn.load(Ordering::Acquire)
+            || self.0.is_in_batch.load(Ordering::Acquire)
     }
 
     pub(crate) fn push_log(&self, event: LogEvent) {

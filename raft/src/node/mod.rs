@@ -24,7 +24,7 @@ use crate::commands::router::Router;
 use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
-use crate::mailbox::command_batch::{CommandBatch, CommandResult, PerCommand, only_result};
+use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result};
 use crate::node::messages::SplitBrain;
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
 use crate::peer::Tls;
@@ -82,18 +82,18 @@ impl Node {
         command: Command,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
-        let batch = CommandBatch::new([command]);
-        only_result(self.execute_batch(shard, &batch, deadline).await)
+        let list = CommandList::new([command]);
+        only_result(self.execute_list(shard, &list, deadline).await)
     }
 
-    /// Executes each command of `batch`, like [`Node::execute`].
-    pub async fn execute_batch(
+    /// Executes each command of `list`, like [`Node::execute`].
+    pub async fn execute_list(
         &self,
         shard: ShardId,
-        batch: &Arc<CommandBatch>,
+        list: &Arc<CommandList>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        self.inner.router.execute(shard, batch, deadline).await
+        self.inner.router.execute(shard, list, deadline).await
     }
 
     /// Executes grabs for any shards on the leader, in order.
@@ -248,14 +248,17 @@ impl Node {
     }
 
     /// The cluster's active protocol. No message of a newer protocol may be sent.
-    pub fn protocol(&self) -> u16 {
+    pub fn protocol_version(&self) -> u16 {
         self.inner.groups.peers.credentials().active_protocol()
     }
 
     /// Updates the protocol, peer addresses and member lists from the meta state.
     pub(crate) fn apply_meta_state(&self, state: &MetaState) {
         let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
-        self.inner.groups.shards.upgrade_protocol(self.protocol());
+        self.inner
+            .groups
+            .shards
+            .upgrade_protocol(self.protocol_version());
         for (id, member) in &cluster.nodes {
             peers.set_address(*id, &member.info.peer_address);
         }

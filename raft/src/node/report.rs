@@ -10,7 +10,7 @@ use super::Node;
 use crate::group::status::{GroupStatus, members, raft_status};
 use crate::lease::leadership::Leadership;
 use crate::legacy::old_logs::gaps_of;
-use crate::log::group_id::{META_GROUP, SALES};
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::node::messages::{Introduction, Members, NodeReport};
 
 impl Node {
@@ -33,7 +33,7 @@ impl Node {
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
         let timeout = Duration::from_millis(2 * self.inner.options.timing.election_ms_max());
-        let ids = shards().map(|_| SALES);
+        let ids = shards().map(|_| SALES_GROUP);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
             // A follower's metrics keep naming a leader that is gone, so check for recent contact.
             let follows = groups

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{LogLayout, SHARDS};
-use qiang_engine::{Batch, BatchId, ShardId};
+use qiang_engine::{ChangeSet, ChangeSetId, ShardId};
 use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
 use self::entries::{EntryReader, list};
@@ -23,8 +23,8 @@ use crate::cluster::desired_state::Cluster;
 use crate::cluster::state::MetaState;
 use crate::flows::reader::{Flow, flows_of, next_entry};
 use crate::legacy::old_logs::{LegacyShardLog, log_layout_of};
-use crate::log::group_id::{META_GROUP, SALES};
-use crate::log::types::batch_in;
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::log::types::change_set_in;
 use crate::snapshot::in_file;
 
 /// Why a data directory could not be read.
@@ -148,7 +148,7 @@ fn log_layout_in(store: &Store) -> Result<LogLayout, OfflineError> {
         });
     }
     let log_layout = log_layout_of(usize::from(identity.logs));
-    log_layout.map_err(|error| replay_error(SALES.0, error))
+    log_layout.map_err(|error| replay_error(SALES_GROUP.0, error))
 }
 
 fn cluster_in(store: &Store) -> io::Result<Arc<Cluster>> {
@@ -186,19 +186,19 @@ impl Offline {
         }
         let snapshot = self.newest_snapshot(log)?;
         let reached = snapshot.as_ref().map(SnapshotReader::index);
-        let mut chain = BatchChain::new(next, snapshot).map_err(to_error)?;
+        let mut chain = ChangeSetChain::new(next, snapshot).map_err(to_error)?;
         let mut entries = self.entries(log, reached)?;
         while let Some((index, value)) = entries.next()? {
             chain.advance_to(index);
-            let records = batch_in(index, &value).and_then(|bytes| {
+            let records = change_set_in(index, &value).and_then(|bytes| {
                 let Some(bytes) = bytes else {
                     return Ok(Vec::new());
                 };
-                let (batch_id, prev_id) = Batch::peek(&bytes).map_err(io::Error::other)?;
-                if chain.is_skipped(index, batch_id, prev_id) || next_entry(after) > index {
+                let (change_set_id, prev_id) = ChangeSet::peek(&bytes).map_err(io::Error::other)?;
+                if chain.is_skipped(index, change_set_id, prev_id) || next_entry(after) > index {
                     return Ok(Vec::new());
                 }
-                Batch::records_of(shard_index, &bytes).map_err(io::Error::other)
+                ChangeSet::records_of(shard_index, &bytes).map_err(io::Error::other)
             });
             match records {
                 Ok(records) => flows_of(shard, index, records)
@@ -233,8 +233,8 @@ impl Offline {
             if old.is_skipped(index) || next_entry(after) > index {
                 continue;
             }
-            let records = batch_in(index, &value).and_then(|bytes| {
-                let records = bytes.map(|bytes| Batch::records_of(old.shard_index, &bytes));
+            let records = change_set_in(index, &value).and_then(|bytes| {
+                let records = bytes.map(|bytes| ChangeSet::records_of(old.shard_index, &bytes));
                 records.transpose().map_err(io::Error::other)
             });
             match records {
@@ -250,7 +250,7 @@ impl Offline {
 
     /// The shard's legacy log, if it has one.
     fn legacy_log(&self, shard: ShardId) -> Result<Option<LegacyShardLog>, OfflineError> {
-        LegacyShardLog::of(&self.store, shard).map_err(|error| replay_error(SALES.0, error))
+        LegacyShardLog::of(&self.store, shard).map_err(|error| replay_error(SALES_GROUP.0, error))
     }
 
     /// All shards.
@@ -346,39 +346,39 @@ impl Offline {
     }
 }
 
-/// Identifies skipped batches from their batch ids, without replaying them.
+/// Identifies skipped change sets from their change set ids, without replaying them.
 #[derive(Debug)]
-struct BatchChain {
-    /// The snapshot lists the skipped batches up to this index.
+struct ChangeSetChain {
+    /// The snapshot lists the skipped change sets up to this index.
     known_through: Option<u64>,
     skipped_entries: Vec<u64>,
-    /// The id of the last applied batch. It is unknown after a missing entry, and the next batch is
-    /// then assumed not to be skipped.
-    last_batch: Option<BatchId>,
+    /// The id of the last applied change set. It is unknown after a missing entry, and the next
+    /// change set is then assumed not to be skipped.
+    last_change_set: Option<ChangeSetId>,
     next: u64,
 }
 
-impl BatchChain {
+impl ChangeSetChain {
     fn new(first_index: u64, snapshot: Option<SnapshotReader>) -> io::Result<Self> {
         let Some(mut snapshot) = snapshot else {
-            return Ok(BatchChain {
+            return Ok(ChangeSetChain {
                 known_through: None,
                 skipped_entries: Vec::new(),
-                last_batch: (first_index <= 1).then(BatchId::default),
+                last_change_set: (first_index <= 1).then(ChangeSetId::default),
                 next: first_index,
             });
         };
         let head = Head::read(&mut snapshot).map_err(|error| in_file(&snapshot, &error))?;
-        Ok(BatchChain {
+        Ok(ChangeSetChain {
             known_through: Some(snapshot.index()),
             skipped_entries: head.skipped_entries,
-            last_batch: Some(head.last_batch),
+            last_change_set: Some(head.last_change_set),
             next: first_index,
         })
     }
 
-    /// Advances to the entry at `index`. If entries before it are missing, the last applied batch
-    /// becomes unknown.
+    /// Advances to the entry at `index`. If entries before it are missing, the last applied change
+    /// set becomes unknown.
     fn advance_to(&mut self, index: u64) {
         if index > self.next {
             self.mark_missing(index - 1);
@@ -386,20 +386,20 @@ impl BatchChain {
         self.next = index + 1;
     }
 
-    /// Records that the batch at `index` is missing.
+    /// Records that the change set at `index` is missing.
     fn mark_missing(&mut self, index: u64) {
         if Some(index) > self.known_through {
-            self.last_batch = None;
+            self.last_change_set = None;
         }
     }
 
-    fn is_skipped(&mut self, index: u64, batch_id: BatchId, prev_id: BatchId) -> bool {
+    fn is_skipped(&mut self, index: u64, change_set_id: ChangeSetId, prev_id: ChangeSetId) -> bool {
         if Some(index) <= self.known_through {
             return self.skipped_entries.binary_search(&index).is_ok();
         }
-        let is_skipped = self.last_batch.is_some_and(|last| last != prev_id);
+        let is_skipped = self.last_change_set.is_some_and(|last| last != prev_id);
         if !is_skipped {
-            self.last_batch = Some(batch_id);
+            self.last_change_set = Some(change_set_id);
         }
         is_skipped
     }
@@ -428,13 +428,13 @@ mod tests {
             is_joined: true,
         };
         store.set_old_logs(old_logs).unwrap();
-        for (group, last) in [(SALES, 7), (GroupId(1), 2)] {
+        for (group, last) in [(SALES_GROUP, 7), (GroupId(1), 2)] {
             let log = store.log(group).unwrap();
             let blanks = (0..=last).map(|index| encode_entry(&Entry::new_blank(log_id(index))));
             log.append(0, blanks.collect(), Box::new(|_| ()));
             log.purge(last, encode_log_id(&log_id(last))).unwrap();
         }
-        let log = store.log(SALES).unwrap();
+        let log = store.log(SALES_GROUP).unwrap();
         log.delete_below(forgotten_below).unwrap();
         drop((log, store));
         let offline = open(dir.path()).unwrap();

@@ -12,14 +12,14 @@ use std::ops::Range;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::{Applied, Head};
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Batch, Record, Replica, Shard, ShardId, ShardIndex};
+use qiang_engine::{ChangeSet, FlowRecord, Replica, Shard, ShardId, ShardIndex};
 use qiang_storage::{GroupId, SnapshotReader};
 
 use super::entries::{EntryReader, Missing};
 use super::{Offline, OfflineError, replay_error};
 use crate::legacy::old_logs::LegacyShardLog;
-use crate::log::group_id::SALES;
-use crate::log::types::batch_in;
+use crate::log::group_id::SALES_GROUP;
+use crate::log::types::change_set_in;
 use crate::runtime::random_u64;
 use crate::snapshot::in_file;
 
@@ -55,7 +55,7 @@ pub struct Replayed {
     pub shards: Vec<Rebuilt>,
     /// Whether the replay started at the very first flow.
     pub is_whole: bool,
-    /// Log indexes of skipped batches, ascending.
+    /// Log indexes of skipped change sets, ascending.
     pub skipped_entries: Vec<u64>,
     /// The first replayed log index.
     pub first_index: u64,
@@ -94,7 +94,7 @@ impl Offline {
     pub fn parts(&self) -> Result<Vec<ShardRange>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
             // Each shard has its first flows in a different log, or at a different index in it.
-            let alone = |shard_index| (SALES.0, shard_index..shard_index + 1);
+            let alone = |shard_index| (SALES_GROUP.0, shard_index..shard_index + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
         let mut parts = Vec::new();
@@ -128,7 +128,7 @@ impl Offline {
         &self,
         (log, shard_indexes): ShardRange,
         from: ReplaySource,
-        mut each: impl FnMut(ShardId, &Record),
+        mut each: impl FnMut(ShardId, &FlowRecord),
     ) -> Result<Replayed, OfflineError> {
         let to_error = |error: io::Error| replay_error(log, error);
         let newest = match from {
@@ -141,7 +141,7 @@ impl Offline {
         let (mut replay, mut comparison) = match newest {
             newest if is_whole && from != ReplaySource::Snapshot => {
                 let nothing = Replica::new(self.log_layout.shards_per_log(), random_u64());
-                let nothing = nothing.part(shard_indexes.clone());
+                let nothing = nothing.shard_range(shard_indexes.clone());
                 let replay = match self.legacy_log_of(log, &shard_indexes)? {
                     Some((shard, old)) => replay_legacy(&old, shard, nothing, &mut each)?,
                     None => Replay::new(nothing, first_index),
@@ -183,26 +183,26 @@ impl Offline {
                     .compare_at(replay.last_index, &mut replay.replica)
                     .map_err(to_error)?;
             }
-            let batch = batch_in(index, &value).and_then(|bytes| {
+            let change_set = change_set_in(index, &value).and_then(|bytes| {
                 let decode = |bytes: bytes::Bytes| replay.replica.decode(&bytes);
                 bytes.map(decode).transpose().map_err(io::Error::other)
             });
-            let batch = match batch {
-                Ok(batch) => batch,
+            let change_set = match change_set {
+                Ok(change_set) => change_set,
                 Err(error) => {
                     entries.record_undecodable(index, &error.to_string())?;
                     continue;
                 }
             };
-            let is_effective = replay.entry(index, batch.as_ref()).map_err(to_error)?;
-            let Some(batch) = batch else {
+            let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
+            let Some(change_set) = change_set else {
                 continue;
             };
             if let Some(comparison) = &mut comparison {
-                comparison.advance(index, &batch).map_err(to_error)?;
+                comparison.advance(index, &change_set).map_err(to_error)?;
             }
             if is_effective {
-                let records = batch.records();
+                let records = change_set.records();
                 records.for_each(|(shard_index, record)| {
                     each(self.log_layout.shard_at(log, shard_index), record);
                 });
@@ -247,23 +247,25 @@ fn replay_legacy(
     old: &LegacyShardLog,
     shard: ShardId,
     mut next: Replica,
-    mut each: impl FnMut(ShardId, &Record),
+    mut each: impl FnMut(ShardId, &FlowRecord),
 ) -> Result<Replay, OfflineError> {
     let to_error = |error: io::Error| replay_error(old.log.group().0, error);
     let shard_index = old.shard_index.index();
     let nothing = Replica::new(old.shards, random_u64());
-    let mut replay = Replay::new(nothing.part(shard_index..shard_index + 1), 0);
+    let mut replay = Replay::new(nothing.shard_range(shard_index..shard_index + 1), 0);
     let mut entries = EntryReader::new(old.log.clone(), vec![shard], Some(old.last_index), true);
     while let Some((index, value)) = entries.next()? {
         if entries.has_missing() {
             break;
         }
-        let bytes = batch_in(index, &value).map_err(to_error)?;
-        let batch = bytes.map(|bytes| replay.replica.decode(&bytes)).transpose();
-        let batch = batch.map_err(|error| to_error(io::Error::other(error)))?;
-        let is_effective = replay.entry(index, batch.as_ref()).map_err(to_error)?;
-        if let Some(batch) = batch.filter(|_| is_effective) {
-            batch.records().for_each(|(_, record)| each(shard, record));
+        let bytes = change_set_in(index, &value).map_err(to_error)?;
+        let change_set = bytes.map(|bytes| replay.replica.decode(&bytes)).transpose();
+        let change_set = change_set.map_err(|error| to_error(io::Error::other(error)))?;
+        let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
+        if let Some(change_set) = change_set.filter(|_| is_effective) {
+            change_set
+                .records()
+                .for_each(|(_, record)| each(shard, record));
         }
     }
     // The current log continues from the end of this one, so nothing may be missing.
@@ -297,19 +299,19 @@ impl Replay {
         }
     }
 
-    /// Applies the next entry, unless the state already includes it. Returns whether its batch took
-    /// effect.
-    fn entry(&mut self, index: u64, batch: Option<&Batch>) -> io::Result<bool> {
+    /// Applies the next entry, unless the state already includes it. Returns whether its change set
+    /// took effect.
+    fn entry(&mut self, index: u64, change_set: Option<&ChangeSet>) -> io::Result<bool> {
         if index < self.first_index {
             return Ok(self.replica.skipped_entries.binary_search(&index).is_err());
         }
-        let applied = batch.map(|batch| self.replica.apply_batch(index, batch));
+        let applied = change_set.map(|change_set| self.replica.apply_change_set(index, change_set));
         let applied = applied.transpose();
         let applied =
             applied.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
         (self.last_index, self.entries) = (index, self.entries + 1);
         if self.entries.is_multiple_of(ENTRIES_PER_CLEANUP) {
-            self.replica.clear_touched();
+            self.replica.clear_dirty();
         }
         Ok(applied != Some(Applied::Skipped))
     }
@@ -345,10 +347,10 @@ impl Comparison {
         let Some(mut snapshot) = self.snapshot.take_if(|snapshot| snapshot.index() == index) else {
             return Ok(());
         };
-        state.clear_touched();
+        state.clear_dirty();
         let head = head_before(&mut snapshot, self.shard_indexes.start)?;
         for (shard_index, shard) in self.shard_indexes.clone().zip(state.shards()) {
-            let saved = load_part(&head, shard_index..shard_index + 1, &mut snapshot)?;
+            let saved = load_shard_range(&head, shard_index..shard_index + 1, &mut snapshot)?;
             let other = saved.shard(ShardIndex::from_index(shard_index));
             let is_same = other.digest() == shard.digest()
                 && other.has_same_promotions(shard)
@@ -360,9 +362,9 @@ impl Comparison {
         Ok(())
     }
 
-    fn advance(&mut self, index: u64, batch: &Batch) -> io::Result<()> {
+    fn advance(&mut self, index: u64, change_set: &ChangeSet) -> io::Result<()> {
         for replica in self.differing.values_mut() {
-            let applied = replica.apply_batch(index, batch);
+            let applied = replica.apply_change_set(index, change_set);
             applied.map_err(|error| {
                 io::Error::other(format!(
                     "log entry {index}, after the newest snapshot: {error}"
@@ -376,23 +378,24 @@ impl Comparison {
 /// Loads the state of the shards with these indexes.
 fn load(snapshot: &mut SnapshotReader, shard_indexes: Range<usize>) -> io::Result<Replica> {
     let head = head_before(snapshot, shard_indexes.start)?;
-    load_part(&head, shard_indexes, snapshot)
+    load_shard_range(&head, shard_indexes, snapshot)
 }
 
 /// Reads the head of a snapshot and skips the shards before the given index.
 fn head_before(snapshot: &mut SnapshotReader, shard_index: usize) -> io::Result<Head> {
     let head = Head::read(snapshot).map_err(|error| in_file(snapshot, &error))?;
     for before in 0..shard_index {
-        load_part(&head, before..before + 1, snapshot)?;
+        load_shard_range(&head, before..before + 1, snapshot)?;
     }
     Ok(head)
 }
 
-fn load_part(
+fn load_shard_range(
     head: &Head,
     shard_indexes: Range<usize>,
     snapshot: &mut SnapshotReader,
 ) -> io::Result<Replica> {
-    let loaded = Replica::load_part(head, shard_indexes, snapshot, random_u64(), &SingleThread);
+    let loaded =
+        Replica::load_shard_range(head, shard_indexes, snapshot, random_u64(), &SingleThread);
     loaded.map_err(|error| in_file(snapshot, &error))
 }

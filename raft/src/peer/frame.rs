@@ -25,7 +25,7 @@ const _: () = assert!(FRAME_BYTES_FULL < FRAME_BYTES_MAX && FRAME_BYTES_MAX < u3
 
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message {
+pub struct PeerMessage {
     /// Matches a response to its request.
     pub id: u64,
     /// The type of the payload.
@@ -143,7 +143,7 @@ fn to_error(what: String) -> io::Error {
 pub async fn read_frame(
     from: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
-    mut take: impl FnMut(Message),
+    mut take: impl FnMut(PeerMessage),
 ) -> io::Result<bool> {
     let mut head = [0u8; HEAD_BYTES];
     match from.read_exact(&mut head).await {
@@ -175,7 +175,7 @@ pub async fn read_frame(
             return Err(to_error("a frame ends within a message".to_owned()));
         }
         let payload = body.split_to(length);
-        take(Message { id, kind, payload });
+        take(PeerMessage { id, kind, payload });
     }
     Ok(true)
 }
@@ -184,7 +184,7 @@ pub async fn read_frame(
 mod tests {
     use super::*;
 
-    async fn read_all(mut bytes: &[u8]) -> Vec<Message> {
+    async fn read_all(mut bytes: &[u8]) -> Vec<PeerMessage> {
         let mut messages = Vec::new();
         while read_frame(&mut bytes, FRAME_BYTES_MAX, |message| {
             messages.push(message);

@@ -13,7 +13,7 @@ use fxhash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::frame::{Message, Outbox, fits};
+use super::frame::{Outbox, PeerMessage, fits};
 use super::peers::CallError;
 
 /// Maximum queued requests per link. Further requests fail at once with `NotSent`.
@@ -144,10 +144,11 @@ impl Link {
     }
 
     /// Delivers the responses of one frame.
-    pub fn deliver_responses(&self, responses: &mut Vec<Message>) {
+    pub fn deliver_responses(&self, responses: &mut Vec<PeerMessage>) {
         let mut state = self.lock();
         state.last_activity = Some(Instant::now());
-        let caller = |answer: Message| Some((state.callers.remove(&answer.id)?, answer.payload));
+        let caller =
+            |answer: PeerMessage| Some((state.callers.remove(&answer.id)?, answer.payload));
         let answered: Vec<_> = responses.drain(..).filter_map(caller).collect();
         state.forget_large();
         drop(state);

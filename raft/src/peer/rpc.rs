@@ -80,7 +80,7 @@ pub struct GroupMessage<T> {
 
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum RpcError {
     /// The transport failed.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -105,10 +105,10 @@ pub fn encode_response<T: Serialize>(answer: &Result<T, String>) -> Bytes {
 /// Decodes a response.
 pub fn decode_response<T: DeserializeOwned>(
     received: Result<Bytes, CallError>,
-) -> Result<T, Error> {
+) -> Result<T, RpcError> {
     let answer: Result<T, String> =
-        codec::decode(&received?).map_err(|error| Error::Malformed(error.to_string()))?;
-    answer.map_err(Error::Refused)
+        codec::decode(&received?).map_err(|error| RpcError::Malformed(error.to_string()))?;
+    answer.map_err(RpcError::Refused)
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
         assert!(fits(&encoded));
         assert!(matches!(
             decode_response::<String>(Ok(encoded)),
-            Err(Error::Refused(_))
+            Err(RpcError::Refused(_))
         ));
     }
 }

@@ -17,7 +17,7 @@ use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf, split};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::frame::{FRAME_BYTES_MAX, Message, Outbox, fits, read_frame};
+use super::frame::{FRAME_BYTES_MAX, Outbox, PeerMessage, fits, read_frame};
 use super::handshake::{Credentials, HANDSHAKE_BYTES_MAX, receive_handshake};
 use super::{Stream, TrafficClass};
 use crate::runtime::{spawn, yield_to_others};
@@ -236,7 +236,7 @@ async fn read_requests(
         HANDSHAKE_BYTES_MAX
     };
     let mut has_asked = false;
-    let mut requests: Vec<Message> = Vec::new();
+    let mut requests: Vec<PeerMessage> = Vec::new();
     let mut idle = pin!(connection.idle());
     loop {
         let read = async {
@@ -262,7 +262,7 @@ async fn read_requests(
         }
         has_asked = true;
         connection.had_request.store(true, Ordering::Relaxed);
-        for (count, Message { id, kind, payload }) in (1..).zip(requests.drain(..)) {
+        for (count, PeerMessage { id, kind, payload }) in (1..).zip(requests.drain(..)) {
             handler.handle(incoming, kind, payload, connection.begin(id));
             if count % REQUESTS_PER_YIELD == 0 {
                 yield_to_others().await;

@@ -18,13 +18,13 @@ use super::injected_delays::ThreadDelay;
 pub struct DelayedMpsc;
 
 /// The sending half.
-pub struct Sender<T>(mpsc::Sender<T>);
+pub struct DelayedSender<T>(mpsc::Sender<T>);
 
 /// A sender that does not keep the channel open.
 pub struct WeakSender<T>(mpsc::WeakSender<T>);
 
 /// The receiving half.
-pub struct Receiver<T> {
+pub struct DelayedReceiver<T> {
     inner: mpsc::Receiver<T>,
     /// Present in a simulation.
     held_back: Option<Box<HeldBack<T>>>,
@@ -37,9 +37,9 @@ struct HeldBack<T> {
     delay: ThreadDelay,
 }
 
-impl<T> Clone for Sender<T> {
+impl<T> Clone for DelayedSender<T> {
     fn clone(&self) -> Self {
-        Sender(self.0.clone())
+        DelayedSender(self.0.clone())
     }
 }
 
@@ -50,18 +50,18 @@ impl<T> Clone for WeakSender<T> {
 }
 
 impl Mpsc for DelayedMpsc {
-    type Sender<T: OptionalSend> = Sender<T>;
-    type Receiver<T: OptionalSend> = Receiver<T>;
+    type Sender<T: OptionalSend> = DelayedSender<T>;
+    type Receiver<T: OptionalSend> = DelayedReceiver<T>;
     type WeakSender<T: OptionalSend> = WeakSender<T>;
 
-    fn channel<T: OptionalSend>(buffer: usize) -> (Sender<T>, Receiver<T>) {
+    fn channel<T: OptionalSend>(buffer: usize) -> (DelayedSender<T>, DelayedReceiver<T>) {
         let (sender, inner) = mpsc::channel(buffer);
         let held_back = ThreadDelay::new().map(|delay| Box::new(HeldBack { next: None, delay }));
-        (Sender(sender), Receiver { inner, held_back })
+        (DelayedSender(sender), DelayedReceiver { inner, held_back })
     }
 }
 
-impl<T: OptionalSend> MpscSender<DelayedMpsc, T> for Sender<T> {
+impl<T: OptionalSend> MpscSender<DelayedMpsc, T> for DelayedSender<T> {
     fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + OptionalSend {
         self.0.send(message).map_err(|error| SendError(error.0))
     }
@@ -72,12 +72,12 @@ impl<T: OptionalSend> MpscSender<DelayedMpsc, T> for Sender<T> {
 }
 
 impl<T: OptionalSend> MpscWeakSender<DelayedMpsc, T> for WeakSender<T> {
-    fn upgrade(&self) -> Option<Sender<T>> {
-        self.0.upgrade().map(Sender)
+    fn upgrade(&self) -> Option<DelayedSender<T>> {
+        self.0.upgrade().map(DelayedSender)
     }
 }
 
-impl<T: OptionalSend> MpscReceiver<T> for Receiver<T> {
+impl<T: OptionalSend> MpscReceiver<T> for DelayedReceiver<T> {
     async fn recv(&mut self) -> Option<T> {
         let Some(held_back) = &mut self.held_back else {
             return self.inner.recv().await;

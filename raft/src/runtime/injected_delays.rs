@@ -72,7 +72,7 @@ fn period_after(now: Instant) -> (Instant, Instant) {
 /// The delays of the sequencer's thread in a simulation.
 ///
 /// In slow periods, it is delayed between reading the log and deciding, and between deciding and
-/// performing the effects. While its node leads without a lease, it also stalls before half of its
+/// performing the actions. While its node leads without a lease, it also stalls before half of its
 /// turns. In that state, one proposal may be refused while the next is decided on top of it.
 pub(crate) struct InjectedDelays {
     /// Absent outside a simulation.
@@ -110,7 +110,7 @@ impl InjectedDelays {
         wait_for(std::mem::take(&mut self.next)).await;
     }
 
-    /// The delay between deciding and performing the effects.
+    /// The delay between deciding and performing the actions.
     pub async fn before_acting(&mut self) {
         if let Some(delay) = &mut self.delay {
             wait_for(delay.draw()).await;

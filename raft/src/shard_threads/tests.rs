@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use qiang_engine::command::{
-    CallerLimits, CommandResult, CommandSlice, Grab, OrderChange, OrderFilter, OrderSearch,
+    CallerLimits, CommandChunk, CommandResult, Grab, OrderChange, OrderFilter, OrderSearch,
     PromotionChange, sum_items,
 };
 use qiang_engine::executor::{Job, SingleThread, Step};
@@ -14,10 +14,10 @@ use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Channel, Limits, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
-    Answer, BatchId, Command, OrderId, Pin, PromotionId, Replica, Shard, ShardIndex, UnixMs,
+    Answer, ChangeSetId, Command, OrderId, Pin, PromotionId, Replica, Shard, ShardIndex, UnixMs,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -55,7 +55,7 @@ fn sequencer(executor: Arc<dyn Executor>) -> Sequencer<usize> {
 }
 
 /// Commands of one caller, and the shard that they are sent to.
-type Call = (Option<ShardIndex>, Vec<Command>);
+type CallerCommands = (Option<ShardIndex>, Vec<Command>);
 
 /// A leader, and everything that it has output.
 struct Leader {
@@ -63,7 +63,7 @@ struct Leader {
     /// Whether it is the reference, which finishes each command before it submits the next.
     is_serial: bool,
     now: UnixMs,
-    proposed: Vec<(BatchId, Bytes)>,
+    proposed: Vec<(ChangeSetId, Bytes)>,
     log: Vec<(u64, Bytes)>,
     /// Indexed by command number.
     results: Vec<Option<CommandResult>>,
@@ -79,7 +79,7 @@ impl Leader {
             log: Vec::new(),
             results: Vec::new(),
         };
-        leader.start_period();
+        leader.start_write_session();
         leader
     }
 
@@ -90,22 +90,22 @@ impl Leader {
         }
     }
 
-    fn start_period(&mut self) {
+    fn start_write_session(&mut self) {
         let index = self.sequencer.applied_index() + 1;
         self.sequencer.handle_blank(index, Some(index)).unwrap();
     }
 
-    fn turn(&mut self, calls: &[Call]) {
+    fn batch(&mut self, calls: &[CallerCommands]) {
         self.now = self.now.plus_ms(100);
-        self.sequencer.begin_turn(DecisionContext::at(self.now));
+        self.sequencer.begin_batch(DecisionContext::at(self.now));
         for (shard, commands) in calls {
             let at_once = if self.is_serial { 1 } else { commands.len() };
             for commands in commands.chunks(at_once) {
                 let first = self.results.len();
                 self.results.resize(first + commands.len(), None);
-                for slice in CommandSlice::split(Arc::new(commands.to_vec()), *shard) {
-                    let number = first + slice.positions().start;
-                    self.sequencer.submit(slice, number);
+                for chunk in CommandChunk::split(Arc::new(commands.to_vec()), *shard) {
+                    let number = first + chunk.positions().start;
+                    self.sequencer.submit(chunk, number);
                 }
                 if self.is_serial {
                     self.sequencer.decide().unwrap();
@@ -115,40 +115,43 @@ impl Leader {
         self.sequencer.decide().unwrap();
         self.sequencer.expire_orders(0).unwrap();
         self.sequencer.run_maintenance(Retention::of(500)).unwrap();
-        self.sequencer.end_turn(true);
-        self.take_effects();
+        self.sequencer.end_batch(true);
+        self.take_actions();
     }
 
     fn commit_all(&mut self) {
         for (_, bytes) in std::mem::take(&mut self.proposed) {
             let entry = [(self.sequencer.applied_index() + 1, bytes)];
-            self.sequencer.handle_batches(&entry).unwrap();
+            self.sequencer.handle_change_sets(&entry).unwrap();
             self.log.extend(entry);
         }
-        self.take_effects();
+        self.take_actions();
     }
 
     /// Raft refuses the newest proposal. The others are committed.
     fn refuse_newest(&mut self) {
-        if let Some((batch_id, _)) = self.proposed.pop() {
-            self.sequencer.handle_refused(batch_id).unwrap();
+        if let Some((change_set_id, _)) = self.proposed.pop() {
+            self.sequencer.handle_refused(change_set_id).unwrap();
         }
         self.commit_all();
-        self.start_period();
+        self.start_write_session();
     }
 
-    fn take_effects(&mut self) {
-        let mut effects = Vec::new();
-        self.sequencer.take_effects(&mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Propose { batch_id, bytes } => self.proposed.push((batch_id, bytes)),
-                Effect::Publish(changes) => {
+    fn take_actions(&mut self) {
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        for action in actions {
+            match action {
+                SequencerAction::Propose {
+                    change_set_id,
+                    bytes,
+                } => self.proposed.push((change_set_id, bytes)),
+                SequencerAction::Publish(changes) => {
                     for change in changes {
                         change.publish(|_, _| {});
                     }
                 }
-                Effect::Reply { to, outcomes } => {
+                SequencerAction::Reply { to, outcomes } => {
                     for (slot, outcome) in self.results[to..].iter_mut().zip(outcomes) {
                         assert_eq!(slot.replace(outcome), None, "a command gets one reply");
                     }
@@ -179,7 +182,7 @@ fn assert_same_state(replica: &Replica, reference: &Replica, what: &str) {
         replica.shards().eq(reference.shards()),
         "{what}: the states differ"
     );
-    assert_eq!(replica.last_batch, reference.last_batch, "{what}");
+    assert_eq!(replica.last_change_set, reference.last_change_set, "{what}");
 }
 
 fn promotion_id(number: usize) -> PromotionId {
@@ -203,14 +206,17 @@ fn grab(order: usize, first: usize, items: usize) -> Command {
     })
 }
 
-fn to_promotion(promotion_id: PromotionId, command: impl FnOnce(PromotionId) -> Command) -> Call {
+fn to_promotion(
+    promotion_id: PromotionId,
+    command: impl FnOnce(PromotionId) -> Command,
+) -> CallerCommands {
     (
         Some(shard_of(&promotion_id).shard_index()),
         vec![command(promotion_id)],
     )
 }
 
-fn create_promotions(quantity: u64, terms: &Terms) -> Vec<Call> {
+fn create_promotions(quantity: u64, terms: &Terms) -> Vec<CallerCommands> {
     let create = |promotion_id| Command::CreatePromotion {
         promotion_id,
         quantity,
@@ -268,7 +274,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
     }
 }
 
-fn random_call(random: &mut SmallRng, newest_order: usize) -> Call {
+fn random_call(random: &mut SmallRng, newest_order: usize) -> CallerCommands {
     let promotion = promotion_id(random.random_range(0..PROMOTIONS));
     match random.random_range(0..16) {
         0 => to_promotion(promotion, |promotion_id| Command::StopPromotion {
@@ -309,7 +315,7 @@ fn random_call(random: &mut SmallRng, newest_order: usize) -> Call {
     }
 }
 
-/// Plays a random sale: small and large turns, several pending at once, and some of them refused.
+/// Plays a random sale: small and large batches, several pending at once, and some of them refused.
 fn play_sale(mut leader: Leader, seed: u64) -> Leader {
     let mut random = SmallRng::seed_from_u64(seed);
     let terms = Terms {
@@ -321,17 +327,17 @@ fn play_sale(mut leader: Leader, seed: u64) -> Leader {
         },
         ..Terms::default()
     };
-    leader.turn(&create_promotions(40, &terms));
+    leader.batch(&create_promotions(40, &terms));
     leader.commit_all();
-    for turn in 0..30 {
+    for batch in 0..30 {
         let is_refused = random.random_ratio(1, 8);
         let count = [1, 3, 30][random.random_range(0..3)];
-        let calls = (0..count).map(|_| random_call(&mut random, 300 + 60 * turn));
-        let mut calls: Vec<Call> = calls.collect();
-        // The results of a slice are sent together, after the turn's log entry is committed. Start
-        // the turn with a write, so that the reference's first results also wait for that commit.
-        calls.insert(0, (None, vec![cancel_in_advance(turn)]));
-        leader.turn(&calls);
+        let calls = (0..count).map(|_| random_call(&mut random, 300 + 60 * batch));
+        let mut calls: Vec<CallerCommands> = calls.collect();
+        // The results of a chunk are sent together, after the batch's log entry is committed. Start
+        // the batch with a write, so that the reference's first results also wait for that commit.
+        calls.insert(0, (None, vec![cancel_in_advance(batch)]));
+        leader.batch(&calls);
         if is_refused {
             leader.refuse_newest();
         } else if !leader.sequencer.ready() || random.random() {
@@ -342,12 +348,12 @@ fn play_sale(mut leader: Leader, seed: u64) -> Leader {
     leader
 }
 
-fn cancel_in_advance(turn: usize) -> Command {
+fn cancel_in_advance(batch: usize) -> Command {
     Command::Cancel {
-        order_id: order_id(1_000_000 + turn),
+        order_id: order_id(1_000_000 + batch),
         reason: ReturnReason::User,
         refund: false,
-        promotion_ids: vec![promotion_id(turn)],
+        promotion_ids: vec![promotion_id(batch)],
         promotion_hint: None,
     }
 }
@@ -371,7 +377,7 @@ fn threads_and_seeded_orders_give_the_bytes_replies_and_digests_of_a_serial_run(
             play_sale(Leader::new(executor.clone()), seed).assert_same_as(&reference, &what);
             let mut follower = sequencer(executor);
             for entries in reference.log.chunks(1 + seed as usize) {
-                follower.handle_batches(entries).unwrap();
+                follower.handle_change_sets(entries).unwrap();
             }
             assert_same_state(follower.replica(), reference.sequencer.replica(), &what);
         }
@@ -396,15 +402,15 @@ fn a_snapshot_is_the_same_with_any_number_of_threads() {
 #[test]
 fn an_order_id_that_threads_granted_in_parallel_is_never_granted_again() {
     // The filter is smallest at first, so that is when threads most often write the same word.
-    const TURNS: usize = 8;
+    const BATCHES: usize = 8;
     const GRABS: usize = 1_000;
     let play = |mut leader: Leader, first: usize| {
-        leader.turn(&create_promotions(1 << 30, &Terms::default()));
+        leader.batch(&create_promotions(1 << 30, &Terms::default()));
         // Then the same ids come again with other promotions, which must be refused.
         for shift in [0, 7] {
-            for turn in 0..TURNS {
-                let orders = (first + turn * GRABS..).take(GRABS);
-                leader.turn(&[(
+            for batch in 0..BATCHES {
+                let orders = (first + batch * GRABS..).take(GRABS);
+                leader.batch(&[(
                     None,
                     orders.map(|order| grab(order, order + shift, 1)).collect(),
                 )]);
@@ -414,11 +420,11 @@ fn an_order_id_that_threads_granted_in_parallel_is_never_granted_again() {
         leader
     };
     for round in 0..24 {
-        let first = round * TURNS * GRABS;
+        let first = round * BATCHES * GRABS;
         let leader = play(Leader::new(threads(4)), first);
         assert_eq!(
             leader.sequencer.replica().order_count(),
-            TURNS * GRABS,
+            BATCHES * GRABS,
             "round {round}"
         );
         if round == 0 {
@@ -437,8 +443,8 @@ fn only_the_shards_that_work_have_decisions_and_busy_time() {
             .collect::<Vec<Duration>>()
     };
     let before = busy();
-    leader.turn(&create_promotions(5, &Terms::default())[..1]);
-    leader.turn(&[(None, (0..9).map(|order| grab(order, 0, 1)).collect())]);
+    leader.batch(&create_promotions(5, &Terms::default())[..1]);
+    leader.batch(&[(None, (0..9).map(|order| grab(order, 0, 1)).collect())]);
     let hot = shard_of(&promotion_id(0)).shard_index().index();
     let decisions: Vec<u64> = leader.sequencer.take_decision_counts().collect();
     for (shard, after) in busy().into_iter().enumerate() {

@@ -29,7 +29,7 @@ use qiang_storage::{
 use crate::cluster::state::MetaState;
 use crate::log::group_id::META_GROUP;
 use crate::log::log_store::{LogStore, encode_log_id};
-use crate::log::types::{LogId, StoredMembership, TypeConfig, batch_in, membership_in};
+use crate::log::types::{LogId, StoredMembership, TypeConfig, change_set_in, membership_in};
 use crate::runtime::{blocking, capacity, random_u64};
 
 /// Bytes of entries read at once during a replay.
@@ -98,8 +98,8 @@ impl ReplayState {
 
 /// The first entry to replay after the snapshot with this index, or from an empty state.
 ///
-/// Fails if entries are missing between the snapshot and the log. The remaining batches would not
-/// follow the last applied batch, so a replay would treat them all as skipped.
+/// Fails if entries are missing between the snapshot and the log. The remaining change sets would
+/// not follow the last applied change set, so a replay would treat them all as skipped.
 pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)
@@ -144,18 +144,18 @@ pub fn replay(
                 format!("log entry {next} is missing"),
             ));
         }
-        let mut batches = Vec::with_capacity(values.len());
+        let mut change_sets = Vec::with_capacity(values.len());
         for value in &values {
-            if let Some(bytes) = batch_in(next, value)? {
-                batches.push((next, bytes));
+            if let Some(bytes) = change_set_in(next, value)? {
+                change_sets.push((next, bytes));
             } else if let Some(membership) = membership_in(next, value)? {
                 state.membership = membership;
             }
             next += 1;
         }
-        let applied = state.replica.apply_entries(&batches, executor);
+        let applied = state.replica.apply_entries(&change_sets, executor);
         applied.map_err(|error| io::Error::other(format!("log {error}")))?;
-        state.replica.clear_touched();
+        state.replica.clear_dirty();
     }
     Ok(next - from)
 }
@@ -290,14 +290,14 @@ impl SnapshotBuilder {
         let mut writer = None;
         for first in (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE) {
             let mut state = last
-                .part(first..first + SHARDS_AT_ONCE, &*self.executor)
+                .shard_range(first..first + SHARDS_AT_ONCE, &*self.executor)
                 .map_err(BuildError::Replay)?;
             if let Some(to) = self.last_log_id {
                 let replayed = replay(&mut state, &self.log, from, to.index, &*self.executor);
                 replayed.map_err(BuildError::Replay)?;
             }
-            // The shards are replayed a few at a time, and every pass ends at the same batch. So
-            // the header can be written from the first pass.
+            // The shards are replayed a few at a time, and every pass ends at the same change set.
+            // So the header can be written from the first pass.
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => {
@@ -350,17 +350,17 @@ impl BaseState {
     }
 
     /// Loads the shards in this range, which must come next in the file.
-    fn part(
+    fn shard_range(
         &mut self,
         shard_indexes: Range<usize>,
         executor: &dyn Executor,
     ) -> io::Result<ReplayState> {
         let replica = match &mut self.reader {
             Some(reader) => {
-                Replica::load_part(&self.head, shard_indexes, reader, random_u64(), executor)
+                Replica::load_shard_range(&self.head, shard_indexes, reader, random_u64(), executor)
                     .map_err(|error| in_file(reader, &error))?
             }
-            None => Replica::new(self.head.shards, random_u64()).part(shard_indexes),
+            None => Replica::new(self.head.shards, random_u64()).shard_range(shard_indexes),
         };
         Ok(ReplayState {
             replica,

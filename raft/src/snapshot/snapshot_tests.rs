@@ -8,7 +8,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Counters, Promotion, Terms};
-use qiang_engine::{Batch, BatchId, PromotionId, Record, ShardIndex, UnixMs};
+use qiang_engine::{ChangeSet, ChangeSetId, FlowRecord, PromotionId, ShardIndex, UnixMs};
 use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
@@ -23,17 +23,17 @@ use crate::testing::{empty_store, log_id};
 const GROUP: GroupId = GroupId(0);
 
 /// A log of shards, and its snapshots.
-struct TestLog {
+struct LogWithSnapshots {
     log: GroupLog,
     snapshots: SnapshotDir,
     _store: Store,
     _dir: TempDir,
 }
 
-impl TestLog {
+impl LogWithSnapshots {
     fn new() -> Self {
         let (dir, store) = empty_store();
-        TestLog {
+        LogWithSnapshots {
             log: store.log(GROUP).expect("a new log"),
             snapshots: store.snapshots(GROUP),
             _store: store,
@@ -75,9 +75,9 @@ impl TestLog {
     }
 }
 
-fn batch_id(index: u64) -> BatchId {
-    BatchId {
-        period: 1,
+fn change_set_id(index: u64) -> ChangeSetId {
+    ChangeSetId {
+        write_session: 1,
         seq: index,
     }
 }
@@ -95,17 +95,20 @@ fn entry(index: u64) -> Bytes {
         version: 1,
         created_at: UnixMs(index),
     };
-    let record = Record::PromotionCreated {
+    let record = FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),
     };
-    let before = index.checked_sub(1).map_or(BatchId::default(), batch_id);
-    let batch = Batch::of(batch_id(index), before, &[(ShardIndex(0), record)]).encode();
-    encode_entry(&Entry::new_normal(log_id(index), Payload(batch)))
+    let before = index
+        .checked_sub(1)
+        .map_or(ChangeSetId::default(), change_set_id);
+    let change_set =
+        ChangeSet::of(change_set_id(index), before, &[(ShardIndex(0), record)]).encode();
+    encode_entry(&Entry::new_normal(log_id(index), Payload(change_set)))
 }
 
 #[test]
 fn a_log_with_deleted_flows_is_replayed_only_on_top_of_a_snapshot() {
-    let test_log = TestLog::new();
+    let test_log = LogWithSnapshots::new();
     test_log.append(0..10);
     test_log.committed(9);
     test_log.build(6).expect("all is there");
@@ -126,7 +129,7 @@ fn a_log_with_deleted_flows_is_replayed_only_on_top_of_a_snapshot() {
 
 #[test]
 fn a_damaged_snapshot_is_rebuilt_from_the_flows() {
-    let test_log = TestLog::new();
+    let test_log = LogWithSnapshots::new();
     test_log.append(0..10);
     test_log.committed(9);
     let none = test_log.builder(9).current().expect("it can be asked for");
@@ -145,7 +148,7 @@ fn a_damaged_snapshot_is_rebuilt_from_the_flows() {
 
 #[tokio::test]
 async fn installing_a_snapshot_first_removes_conflicting_entries() {
-    let theirs = TestLog::new();
+    let theirs = LogWithSnapshots::new();
     theirs.append(0..10);
     theirs.build(9).expect("all is there");
     let sent = theirs.snapshots.open(9).expect("a snapshot");
@@ -155,7 +158,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
         path: sent.path().to_owned(),
     };
     // The last of these entries comes from a deposed leader and was never committed.
-    let mine = TestLog::new();
+    let mine = LogWithSnapshots::new();
     mine.append(0..5);
     mine.committed(3);
     let mailbox = Mailbox::new();

@@ -38,7 +38,7 @@ use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::legacy::old_logs::LegacyShardLog;
-use crate::log::group_id::{GROUPS, SALES, name};
+use crate::log::group_id::{GROUPS, SALES_GROUP, name};
 use crate::mailbox::Mailbox;
 use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
@@ -216,8 +216,11 @@ async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), Start
 }
 
 fn reader(groups: &Groups, shard: ShardId) -> Result<FlowReader, StartError> {
-    let to_error = |error: &dyn std::fmt::Display| group_error(&name(SALES), &error);
-    let log = groups.store.log(SALES).map_err(|error| to_error(&error))?;
+    let to_error = |error: &dyn std::fmt::Display| group_error(&name(SALES_GROUP), &error);
+    let log = groups
+        .store
+        .log(SALES_GROUP)
+        .map_err(|error| to_error(&error))?;
     let old = LegacyShardLog::of(&groups.store, shard).map_err(|error| to_error(&error))?;
     Ok(FlowReader {
         group: groups.shards.clone(),

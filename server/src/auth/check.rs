@@ -28,7 +28,7 @@ pub enum AuthError {
         /// The name of the setting.
         key: &'static str,
         /// The cause.
-        source: tokens::Error,
+        source: tokens::TokenError,
     },
     /// One token has both roles.
     #[error("http.client_tokens and http.admin_tokens share a token: give each role its own")]

@@ -202,7 +202,7 @@ fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// Invalid settings are a usage error, whether they come from a file, a variable or a flag.
-pub(crate) fn unusable(error: &node_config::Error) -> Failure {
+pub(crate) fn unusable(error: &node_config::NodeConfigError) -> Failure {
     Failure::Usage(error.to_string())
 }
 

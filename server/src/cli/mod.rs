@@ -48,7 +48,7 @@ struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
     #[command(subcommand)]
-    command: Command,
+    command: TopLevelCommand,
 }
 
 /// Options that every command accepts.
@@ -104,7 +104,7 @@ struct GlobalArgs {
     clippy::large_enum_variant,
     reason = "only one value exists per process"
 )]
-enum Command {
+enum TopLevelCommand {
     /// Run one node
     Serve(serve::ServeArgs),
     /// Run a local demo cluster with sample promotions
@@ -171,7 +171,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     } = cli.global;
     let is_list = matches!(
         cli.command,
-        Command::Promo(promo::PromoCommand::List(_)) | Command::Order(order::OrderCommand::List(_))
+        TopLevelCommand::Promo(promo::PromoCommand::List(_))
+            | TopLevelCommand::Order(order::OrderCommand::List(_))
     );
     if output == Format::Csv && !is_list {
         let only = "-o csv is for `qiang promo list` and `qiang order list`";
@@ -181,19 +182,27 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let mut out = Output::stdout(output);
     let client = || Client::new(&server, token.as_ref(), ca.as_deref());
     match cli.command {
-        Command::Serve(args) => serve::run(&args, &mut out),
-        Command::Demo(args) => block_on(demo::run(args, &mut out)),
-        Command::Promo(command) => block_on(promo::run(command, prompt, &client()?, &mut out)),
-        Command::Grab(args) => block_on(grab::run(args, &client()?, &mut out)),
-        Command::Order(command) => block_on(order::run(command, &client()?, &mut out)),
-        Command::Config(command) => block_on(config::run(command, prompt, &client()?, &mut out)),
-        Command::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
-        Command::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
-        Command::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
-        Command::Raft(command) => block_on(raft::run(command, prompt, &client()?, &mut out)),
-        Command::Health(args) => block_on(health::run(&args, &client()?, &mut out)),
-        Command::Completions(args) => completions::run(&args, &mut Cli::command(), &mut out),
-        Command::ManPages(args) => man_pages::run(&args, Cli::command()),
+        TopLevelCommand::Serve(args) => serve::run(&args, &mut out),
+        TopLevelCommand::Demo(args) => block_on(demo::run(args, &mut out)),
+        TopLevelCommand::Promo(command) => {
+            block_on(promo::run(command, prompt, &client()?, &mut out))
+        }
+        TopLevelCommand::Grab(args) => block_on(grab::run(args, &client()?, &mut out)),
+        TopLevelCommand::Order(command) => block_on(order::run(command, &client()?, &mut out)),
+        TopLevelCommand::Config(command) => {
+            block_on(config::run(command, prompt, &client()?, &mut out))
+        }
+        TopLevelCommand::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
+        TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
+        TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
+        TopLevelCommand::Raft(command) => {
+            block_on(raft::run(command, prompt, &client()?, &mut out))
+        }
+        TopLevelCommand::Health(args) => block_on(health::run(&args, &client()?, &mut out)),
+        TopLevelCommand::Completions(args) => {
+            completions::run(&args, &mut Cli::command(), &mut out)
+        }
+        TopLevelCommand::ManPages(args) => man_pages::run(&args, Cli::command()),
     }
 }
 

@@ -16,7 +16,7 @@ const PAGE: u64 = 1000;
 
 /// A reader of one shard, with its position.
 #[derive(Debug, Clone)]
-pub(crate) struct FlowReader {
+pub(crate) struct HttpFlowReader {
     client: Client,
     shard: u16,
     after: Option<u64>,
@@ -81,7 +81,7 @@ pub(crate) async fn committed_indexes(client: &Client) -> Result<Vec<u64>, Failu
     })
 }
 
-impl FlowReader {
+impl HttpFlowReader {
     /// A reader of `shard` after the cursor `after`.
     pub(crate) fn new(client: &Client, shard: u16, after: Option<u64>) -> Self {
         Self {

@@ -24,7 +24,7 @@ pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 16]>;
 
 /// A protocol error. The input that follows it cannot be parsed either.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum RespError {
     #[error("Protocol error: a command may have at most {COMMAND_BYTES_MAX} bytes")]
     TooLong,
     #[error(
@@ -60,44 +60,44 @@ pub(crate) struct ParsedCommand<'a> {
 ///
 /// # Errors
 /// The input is invalid, and the connection must be closed.
-pub(crate) fn read_command(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
+pub(crate) fn read_command(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
     let read = match input.first() {
         None => return Ok(None),
         Some(b'*') => read_array(input)?,
-        Some(&HANDSHAKE) => return Err(Error::Tls),
+        Some(&HANDSHAKE) => return Err(RespError::Tls),
         Some(_) => read_line(input)?,
     };
     match read {
-        None if input.len() >= COMMAND_BYTES_MAX => Err(Error::TooLong),
+        None if input.len() >= COMMAND_BYTES_MAX => Err(RespError::TooLong),
         read => Ok(read),
     }
 }
 
-fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
-    let Some((count, mut at)) = length_at(input, 1, Error::ArgCount)? else {
+fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
+    let Some((count, mut at)) = length_at(input, 1, RespError::ArgCount)? else {
         return Ok(None);
     };
     if count > ARGS_MAX {
-        return Err(Error::ArgCount);
+        return Err(RespError::ArgCount);
     }
     let mut args = Args::new();
     for _ in 0..count {
         match input.get(at) {
             None => return Ok(None),
             Some(b'$') => {}
-            Some(_) => return Err(Error::ExpectedBulk),
+            Some(_) => return Err(RespError::ExpectedBulk),
         }
-        let Some((length, begin)) = length_at(input, at + 1, Error::Length)? else {
+        let Some((length, begin)) = length_at(input, at + 1, RespError::Length)? else {
             return Ok(None);
         };
         let end = begin + length;
         if end + 2 > COMMAND_BYTES_MAX {
-            return Err(Error::TooLong);
+            return Err(RespError::TooLong);
         }
         match input.get(end..end + 2) {
             None => return Ok(None),
             Some(b"\r\n") => {}
-            Some(_) => return Err(Error::MissingTerminator),
+            Some(_) => return Err(RespError::MissingTerminator),
         }
         args.push(&input[begin..end]);
         at = end + 2;
@@ -106,7 +106,11 @@ fn read_array(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
 }
 
 /// Parses the length that starts at `at`. Returns it with the offset of the next line.
-fn length_at(input: &[u8], at: usize, wrong: Error) -> Result<Option<(usize, usize)>, Error> {
+fn length_at(
+    input: &[u8],
+    at: usize,
+    wrong: RespError,
+) -> Result<Option<(usize, usize)>, RespError> {
     let mut length = 0;
     for (digits, byte) in input[at..].iter().enumerate() {
         let next = at + digits + 1;
@@ -128,7 +132,7 @@ fn length_at(input: &[u8], at: usize, wrong: Error) -> Result<Option<(usize, usi
 }
 
 /// Parses an inline command. Arguments are separated by whitespace and may be quoted.
-fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
+fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
     let Some(end) = memchr(b'\n', input) else {
         return Ok(None);
     };
@@ -137,7 +141,7 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
     let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {
         let (arg, after) = if matches!(first, b'"' | b'\'') {
-            let length = memchr(first, &rest[1..]).ok_or(Error::Quotes)?;
+            let length = memchr(first, &rest[1..]).ok_or(RespError::Quotes)?;
             (&rest[1..=length], &rest[length + 2..])
         } else {
             let length = rest.iter().position(u8::is_ascii_whitespace);
@@ -147,16 +151,16 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, Error> {
             .first()
             .is_some_and(|next| !next.is_ascii_whitespace())
         {
-            return Err(Error::Quotes);
+            return Err(RespError::Quotes);
         }
         args.push(arg);
         rest = after.trim_ascii_start();
     }
     if args.len() > ARGS_MAX {
-        return Err(Error::ArgCount);
+        return Err(RespError::ArgCount);
     }
     if is_http(&args) {
-        return Err(Error::Http);
+        return Err(RespError::Http);
     }
     let bytes = end + 1;
     Ok(Some(ParsedCommand { args, bytes }))

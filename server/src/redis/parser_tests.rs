@@ -38,7 +38,11 @@ fn inline_commands_are_parsed() {
     assert!(args_of(b"*0\r\n").is_empty());
     for unbalanced in ["ECHO 'a", "ECHO \"a\"b", "ECHO \""] {
         let line = format!("{unbalanced}\r\n");
-        assert_eq!(read_command(line.as_bytes()), Err(Error::Quotes), "{line}");
+        assert_eq!(
+            read_command(line.as_bytes()),
+            Err(RespError::Quotes),
+            "{line}"
+        );
     }
 }
 
@@ -46,21 +50,21 @@ fn inline_commands_are_parsed() {
 fn an_invalid_length_fails_without_waiting_for_more_input() {
     let half_a_gigabyte = b"*2\r\n$4\r\nECHO\r\n$536870912\r\n";
     for (wrong, input) in [
-        (Error::TooLong, &half_a_gigabyte[..]),
-        (Error::Length, b"*1\r\n$99999999999999999999\r\n"),
-        (Error::Length, b"*1\r\n$-1\r\n"),
-        (Error::Length, b"*1\r\n$\r\n"),
-        (Error::Length, b"*1\r\n$4\rPING"),
-        (Error::ArgCount, b"*1000000\r\n"),
-        (Error::ArgCount, b"*x\r\n"),
-        (Error::ExpectedBulk, b"*1\r\nPING\r\n"),
-        (Error::MissingTerminator, b"*1\r\n$3\r\nPING\r\n"),
+        (RespError::TooLong, &half_a_gigabyte[..]),
+        (RespError::Length, b"*1\r\n$99999999999999999999\r\n"),
+        (RespError::Length, b"*1\r\n$-1\r\n"),
+        (RespError::Length, b"*1\r\n$\r\n"),
+        (RespError::Length, b"*1\r\n$4\rPING"),
+        (RespError::ArgCount, b"*1000000\r\n"),
+        (RespError::ArgCount, b"*x\r\n"),
+        (RespError::ExpectedBulk, b"*1\r\nPING\r\n"),
+        (RespError::MissingTerminator, b"*1\r\n$3\r\nPING\r\n"),
     ] {
         assert_eq!(read_command(input), Err(wrong), "{}", input.escape_ascii());
     }
     let endless = vec![b'a'; COMMAND_BYTES_MAX];
     assert_eq!(read_command(&endless[1..]), Ok(None));
-    assert_eq!(read_command(&endless), Err(Error::TooLong));
+    assert_eq!(read_command(&endless), Err(RespError::TooLong));
 }
 
 #[test]
@@ -71,9 +75,16 @@ fn http_and_tls_input_is_rejected() {
         "Host: 127.0.0.1:6379\r\n",
         "Content-Type:text/plain\r\n",
     ] {
-        assert_eq!(read_command(line.as_bytes()), Err(Error::Http), "{line}");
+        assert_eq!(
+            read_command(line.as_bytes()),
+            Err(RespError::Http),
+            "{line}"
+        );
     }
-    assert_eq!(read_command(b"\x16\x03\x01\r\nPING\r\n"), Err(Error::Tls));
+    assert_eq!(
+        read_command(b"\x16\x03\x01\r\nPING\r\n"),
+        Err(RespError::Tls)
+    );
 }
 
 /// Random bytes, biased towards those that have a meaning in the protocol.

@@ -1,7 +1,7 @@
 //! Executes a batch of grabs, confirms and cancels in request order.
 //!
 //! The node passes a list of commands to the leader in order, but a command can still overtake an
-//! earlier one. A full mailbox refuses only some slices of the list. A follower forwards a long
+//! earlier one. A full mailbox refuses only some chunks of the list. A follower forwards a long
 //! list in chunks, which fail separately. After a leader change, only the unresolved commands are
 //! retried. And if a node answers that it knows no leader, the list is resent sorted by shard.
 //!

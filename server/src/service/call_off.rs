@@ -8,7 +8,7 @@ use qiang_engine::order::{Item, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
-use qiang_raft::CommandBatch;
+use qiang_raft::CommandList;
 use tokio::time::{Instant, timeout_at};
 
 use super::Service;
@@ -99,8 +99,8 @@ impl Service {
             let changes = order_ids.into_iter();
             let changes =
                 changes.map(|order_id| remove_items_command(order_id, promotion_id, refund));
-            let batch = CommandBatch::new(changes.collect::<Vec<_>>());
-            let outcomes = self.node.execute_batch(shard, &batch, self.deadline());
+            let list = CommandList::new(changes.collect::<Vec<_>>());
+            let outcomes = self.node.execute_list(shard, &list, self.deadline());
             for outcome in outcomes.await {
                 match outcome {
                     // Both errors can be ignored. A rejection means that the order was paid or

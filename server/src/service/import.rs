@@ -11,7 +11,7 @@ use qiang_engine::command::Code;
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
-use qiang_raft::{CommandBatch, CommandResult};
+use qiang_raft::{CommandList, CommandResult};
 use tokio::time::Instant;
 
 use super::{Service, as_read};
@@ -130,8 +130,8 @@ impl Service {
         }
         let requests = by_shard.into_iter().map(async |(shard, positions)| {
             let commands = positions.iter().map(|position| command(&offers[*position]));
-            let batch = CommandBatch::new(commands.collect::<Vec<_>>());
-            let answers = self.node.execute_batch(shard, &batch, deadline).await;
+            let list = CommandList::new(commands.collect::<Vec<_>>());
+            let answers = self.node.execute_list(shard, &list, deadline).await;
             (positions, answers)
         });
         let mut outcomes = vec![Err(Refusal::OutcomeUnknown); offers.len()];

@@ -59,7 +59,7 @@ pub struct Service {
 }
 
 struct Shared {
-    config: RwLock<Arc<ConfigVersion>>,
+    config: RwLock<Arc<DecodedConfig>>,
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
     request_timeout: Duration,
@@ -70,7 +70,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn config(&self) -> Arc<ConfigVersion> {
+    fn config(&self) -> Arc<DecodedConfig> {
         self.config
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Applies the newest configuration that this node knows.
-    fn apply_latest_config(&self, node: &Node) -> Arc<ConfigVersion> {
+    fn apply_latest_config(&self, node: &Node) -> Arc<DecodedConfig> {
         // Read under the lock, so that concurrent calls cannot replace a newer version with an
         // older one.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
@@ -105,7 +105,7 @@ impl Shared {
 
 /// One version of the cluster's configuration.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ConfigVersion {
+pub struct DecodedConfig {
     /// Increases by one with every change. Version 0 is the built-in default.
     pub version: u64,
     /// When this version was stored.
@@ -226,7 +226,7 @@ impl Service {
     }
 
     /// The current configuration.
-    pub fn config(&self) -> Arc<ConfigVersion> {
+    pub fn config(&self) -> Arc<DecodedConfig> {
         let known = self.shared.config();
         if self.node.config_version() == known.version {
             return known;
@@ -245,7 +245,7 @@ impl Service {
         &self,
         expected_version: u64,
         document: ClusterConfig,
-    ) -> Result<ConfigVersion, ConfigRefusal> {
+    ) -> Result<DecodedConfig, ConfigRefusal> {
         let mut state = self.node.meta_state();
         let synced =
             async { while self.config().version < expected_version && state.next().await {} };
@@ -266,7 +266,7 @@ impl Service {
         expected_version: u64,
         document: ClusterConfig,
         later: UnknownFields,
-    ) -> Result<ConfigVersion, ConfigRefusal> {
+    ) -> Result<DecodedConfig, ConfigRefusal> {
         #[derive(Serialize)]
         struct Stored<'a> {
             #[serde(flatten)]
@@ -285,7 +285,7 @@ impl Service {
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;
         // Apply the new version on this node before acknowledging it.
         self.config();
-        Ok(ConfigVersion {
+        Ok(DecodedConfig {
             version: put.version,
             at: put.at,
             document,
@@ -294,7 +294,7 @@ impl Service {
     }
 
     /// The retained configuration versions, newest first.
-    pub fn config_history(&self) -> Vec<ConfigVersion> {
+    pub fn config_history(&self) -> Vec<DecodedConfig> {
         let versions = self.node.meta_state().borrow().versions.clone();
         let lengths = (1..=versions.len()).rev();
         lengths
@@ -404,15 +404,15 @@ pub fn initial_policy() -> Policy {
     })
 }
 
-fn newest_config(node: &Node) -> ConfigVersion {
+fn newest_config(node: &Node) -> DecodedConfig {
     let versions = node.meta_state().borrow().versions.clone();
     decode_latest(&versions)
 }
 
 /// Decodes the last of the stored `versions`, which are ordered oldest first.
-fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
+fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> DecodedConfig {
     let Some((last, before)) = versions.split_last() else {
-        return ConfigVersion {
+        return DecodedConfig {
             version: 0,
             at: UnixMs(0),
             document: ClusterConfig::default(),
@@ -426,7 +426,7 @@ fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> ConfigVersion {
         Ok(fields) => ClusterConfig::stored(fields, || before().document),
         Err(_) => (before().document, before().later),
     };
-    ConfigVersion {
+    DecodedConfig {
         version: last.version,
         at: last.at,
         document,

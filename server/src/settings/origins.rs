@@ -10,7 +10,7 @@ const ANY: &str = "*";
 
 /// A list of origins. It is written as a list, or as one comma-separated string.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "StringOrList", into = "String")]
+#[serde(try_from = "UnparsedOrigins", into = "String")]
 pub struct Origins(Vec<String>);
 
 impl Origins {
@@ -35,18 +35,18 @@ impl Origins {
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected an origin or a list of origins")]
-enum StringOrList {
+enum UnparsedOrigins {
     String(String),
     List(Vec<String>),
 }
 
-impl TryFrom<StringOrList> for Origins {
+impl TryFrom<UnparsedOrigins> for Origins {
     type Error = String;
 
-    fn try_from(given: StringOrList) -> Result<Self, String> {
+    fn try_from(given: UnparsedOrigins) -> Result<Self, String> {
         let text = match given {
-            StringOrList::String(text) => text,
-            StringOrList::List(list) => list.join(","),
+            UnparsedOrigins::String(text) => text,
+            UnparsedOrigins::List(list) => list.join(","),
         };
         let entries = text.split(',').map(str::trim);
         let entries = entries.filter(|entry| !entry.is_empty());

@@ -22,7 +22,7 @@ const FILE: char = '@';
 
 /// Why tokens cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum TokenError {
     /// The file could not be read.
     #[error("cannot read tokens from {}: {source}", path.display())]
     Read {
@@ -58,14 +58,14 @@ pub(crate) enum TokenSource {
 
 impl TokenSource {
     /// Reads the tokens without validating them. A file must contain at least one.
-    pub(crate) fn read(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn read(&self) -> Result<Vec<String>, TokenError> {
         let path = match self {
             TokenSource::Text(text) => return Ok(vec![text.clone()]),
             TokenSource::File(path) => path.clone(),
         };
         let text = match super::secret_file::read(&path) {
             Ok(text) => text,
-            Err(source) => return Err(Error::Read { path, source }),
+            Err(source) => return Err(TokenError::Read { path, source }),
         };
         let lines = text.lines().map(str::trim);
         let tokens: Vec<String> = lines
@@ -73,16 +73,16 @@ impl TokenSource {
             .map(str::to_owned)
             .collect();
         if tokens.is_empty() {
-            return Err(Error::Empty { path });
+            return Err(TokenError::Empty { path });
         }
         Ok(tokens)
     }
 
     /// Reads and validates the tokens.
-    fn load(&self) -> Result<Vec<String>, Error> {
+    fn load(&self) -> Result<Vec<String>, TokenError> {
         let tokens = self.read()?;
         for token in &tokens {
-            check_token(token).map_err(|why| Error::Token {
+            check_token(token).map_err(|why| TokenError::Token {
                 given: self.to_string(),
                 why,
             })?;
@@ -117,7 +117,7 @@ impl fmt::Debug for TokenSource {
 
 /// The configured tokens of one role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "StringOrList")]
+#[serde(from = "UnparsedTokens")]
 pub struct TokenList(Vec<TokenSource>);
 
 impl TokenList {
@@ -130,7 +130,7 @@ impl TokenList {
     ///
     /// # Errors
     /// A token is invalid.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), TokenError> {
         let mut written = self
             .0
             .iter()
@@ -142,7 +142,7 @@ impl TokenList {
     ///
     /// # Errors
     /// A file cannot be read, or a token is invalid.
-    pub(crate) fn load(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn load(&self) -> Result<Vec<String>, TokenError> {
         let loaded: Result<Vec<_>, _> = self.0.iter().map(TokenSource::load).collect();
         Ok(loaded?.concat())
     }
@@ -172,16 +172,16 @@ fn check_token(token: &str) -> Result<(), String> {
 /// A comma-separated string, as in an environment variable, or a list of strings.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a token or a list of tokens")]
-enum StringOrList {
+enum UnparsedTokens {
     One(String),
     Several(Vec<String>),
 }
 
-impl From<StringOrList> for TokenList {
-    fn from(texts: StringOrList) -> Self {
+impl From<UnparsedTokens> for TokenList {
+    fn from(texts: UnparsedTokens) -> Self {
         let texts = match texts {
-            StringOrList::One(text) => vec![text],
-            StringOrList::Several(texts) => texts,
+            UnparsedTokens::One(text) => vec![text],
+            UnparsedTokens::Several(texts) => texts,
         };
         let given = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
         TokenList(

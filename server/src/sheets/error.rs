@@ -4,7 +4,7 @@ use super::headings::Layout;
 
 /// Why a file cannot be imported.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum SheetError {
     #[error("there is nothing in it: it is empty, or has only headings")]
     Empty,
     #[error("it is {0}: save the promotions as XLSX, or as CSV in UTF-8")]
@@ -42,13 +42,13 @@ pub(crate) enum Error {
     NoSuchSheet(String, Vec<String>),
 }
 
-impl Error {
+impl SheetError {
     /// The columns of the table, if a column mapping can resolve the error.
     pub(crate) fn layout(&self) -> Option<&Layout> {
         match self {
-            Error::HeadingsMissing { layout, .. }
-            | Error::HeadingTwice { layout, .. }
-            | Error::MappingNeeded(layout) => Some(layout),
+            SheetError::HeadingsMissing { layout, .. }
+            | SheetError::HeadingTwice { layout, .. }
+            | SheetError::MappingNeeded(layout) => Some(layout),
             _ => None,
         }
     }

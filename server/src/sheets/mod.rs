@@ -22,7 +22,7 @@ pub(crate) mod write;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-pub(crate) use error::Error;
+pub(crate) use error::SheetError;
 pub(crate) use headings::{Assignment, Layout, Mapping};
 pub(crate) use preview::{Outcome, Row, RowProblem};
 
@@ -31,7 +31,7 @@ use headings::{Candidate, Field, Fit, Table};
 
 /// What the user adds to a file.
 #[derive(Debug, Clone)]
-pub(crate) struct Options {
+pub(crate) struct SheetOptions {
     /// The zone of times that do not name one.
     pub(crate) time_zone: Option<TimeZone>,
     /// The currency of prices that do not name one.
@@ -76,7 +76,7 @@ pub(crate) struct Ignored {
 }
 
 /// Reads a file of promotions. The file type is detected from the content.
-pub(crate) fn read(bytes: &[u8], options: &Options) -> Result<Content, Error> {
+pub(crate) fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content, SheetError> {
     options.mapping.check()?;
     let score = |grid: &Grid| {
         let score = Candidate::find(grid, &options.mapping).map(|found| found.score());
@@ -119,18 +119,22 @@ pub(crate) fn read(bytes: &[u8], options: &Options) -> Result<Content, Error> {
 
 /// The index of the sheet that the user has named, or else of the only one that may have
 /// promotions.
-fn choose_sheet(grids: &[Grid], options: &Options) -> Result<usize, Error> {
+fn choose_sheet(grids: &[Grid], options: &SheetOptions) -> Result<usize, SheetError> {
     if let Some(name) = &options.sheet {
         let names = || grids.iter().filter_map(|grid| grid.name.clone()).collect();
         let found = grids.iter().position(|grid| grid.name == options.sheet);
-        return found.ok_or_else(|| Error::NoSuchSheet(name.clone(), names()));
+        return found.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names()));
     }
     let found: Vec<Option<Candidate>> = (grids.iter())
         .map(|grid| Candidate::find(grid, &options.mapping))
         .collect();
     let filled = (0..grids.len()).filter(|at| !grids[*at].rows.is_empty());
     let score = |at: &usize| found[*at].as_ref().map(Candidate::score);
-    let best = filled.clone().rev().max_by_key(score).ok_or(Error::Empty)?;
+    let best = filled
+        .clone()
+        .rev()
+        .max_by_key(score)
+        .ok_or(SheetError::Empty)?;
     let is_rival = |at: &usize| match (&found[*at], &found[best]) {
         _ if *at == best => true,
         (Some(other), Some(best)) => may_have_promotions(&grids[*at], other, best),
@@ -139,7 +143,7 @@ fn choose_sheet(grids: &[Grid], options: &Options) -> Result<usize, Error> {
     let rivals = filled.filter(is_rival);
     let names: Vec<String> = rivals.filter_map(|at| grids[at].name.clone()).collect();
     if names.len() > 1 {
-        return Err(Error::SeveralSheets(names));
+        return Err(SheetError::SeveralSheets(names));
     }
     Ok(best)
 }

@@ -23,10 +23,10 @@ enum Form {
 }
 
 /// The English heading, the Chinese heading, the JSON pointer to the value, and its form.
-type Column = (&'static str, &'static str, &'static str, Form);
+type ExportColumn = (&'static str, &'static str, &'static str, Form);
 
 #[rustfmt::skip]
-const PROMOTIONS: &[Column] = &[
+const PROMOTIONS: &[ExportColumn] = &[
     ("promotion_id", "活动编号", "/promotion_id", Plain),
     ("title", "标题", "/title", Plain),
     ("quantity", "数量", "/quantity", Plain),
@@ -54,7 +54,7 @@ const PROMOTIONS: &[Column] = &[
     ("returned", "已退回", "/returned", Plain),
 ];
 
-const ORDERS: &[Column] = &[
+const ORDERS: &[ExportColumn] = &[
     ("order_id", "订单号", "/order_id", Plain),
     ("state", "状态", "/state", Plain),
     ("pin", "账号", "/pin", Plain),
@@ -122,7 +122,7 @@ impl CsvTable {
         }
     }
 
-    fn columns(&self) -> &'static [Column] {
+    fn columns(&self) -> &'static [ExportColumn] {
         match self {
             CsvTable::Promotions => PROMOTIONS,
             CsvTable::Orders(_) => ORDERS,
@@ -147,7 +147,7 @@ fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     }
 }
 
-fn cell(of: &Value, (_, _, pointer, form): &Column, zone: &TimeZone) -> String {
+fn cell(of: &Value, (_, _, pointer, form): &ExportColumn, zone: &TimeZone) -> String {
     let value = of.pointer(pointer).unwrap_or(&Value::Null);
     let text = match form {
         Plain if value.is_number() => Some(value.to_string()),

@@ -23,7 +23,7 @@ pub(super) struct SinkFlow {
     pub(super) ip: Option<String>,
     pub(super) channel: Option<String>,
     #[serde(default)]
-    pub(super) items: Vec<Item>,
+    pub(super) items: Vec<FlowItem>,
     pub(super) pay_within_ms: Option<i64>,
     pub(super) pay_by: Option<String>,
     pub(super) quantity: Option<i64>,
@@ -38,7 +38,7 @@ pub(super) struct SinkFlow {
 
 /// Units of a promotion.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Item {
+pub(super) struct FlowItem {
     pub(super) promotion_id: String,
     pub(super) quantity: i64,
 }

@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
-use qiang_engine::batch_scan::scan_batch;
+use qiang_engine::change_set_scan::scan_change_set;
 use qiang_engine::promotion::CloseReason;
 use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
@@ -135,13 +135,14 @@ impl Recorder {
         match chunk {
             Ok(LogChunk::End) => return false,
             Ok(LogChunk::Gap { next, .. }) => self.timeline.store_mut().skip_to(next),
-            Ok(LogChunk::Entries { batches, next }) => {
+            Ok(LogChunk::Entries { change_sets, next }) => {
                 self.stuck_since = None;
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
-                let mut batches = batches.iter();
-                let applied =
-                    batches.try_for_each(|batch| scan_batch(batch, |flow| store.apply(flow)));
+                let mut change_sets = change_sets.iter();
+                let applied = change_sets.try_for_each(|change_set| {
+                    scan_change_set(change_set, |flow| store.apply(flow))
+                });
                 drop(store);
                 applied.unwrap_or_else(|error| skip_to(&error, next));
             }

@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use fxhash::FxHashMap;
-use qiang_engine::batch_scan::ScannedRecord;
+use qiang_engine::change_set_scan::ScannedRecord;
 use qiang_engine::order::{CartRole, Item, OrderState, ReturnReason};
 use qiang_engine::record::ReturnedFrom;
-use qiang_engine::{PromotionId, Record, UnixMs};
+use qiang_engine::{FlowRecord, PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{CountKind, RefusalReason};
@@ -54,12 +54,13 @@ impl TimelineStore {
         }
     }
 
-    fn apply_record(&mut self, record: &Record, at: UnixMs) {
+    fn apply_record(&mut self, record: &FlowRecord, at: UnixMs) {
         match record {
-            Record::PromotionCreated { promotion } => {
+            FlowRecord::PromotionCreated { promotion } => {
                 self.create(&promotion.id, promotion.counters.original, at);
             }
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => {
                 let units = changed.add_quantity;
                 let kind = if units < 0 {
                     CountKind::Withdrawn
@@ -68,13 +69,15 @@ impl TimelineStore {
                 };
                 self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
             }
-            Record::Granted(granted) | Record::GrantedTogether(granted) => {
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
                 let role = granted.cart.as_ref().map(|cart| &cart.role);
-                let is_primary = !matches!(role, Some(CartRole::Secondary { .. }));
-                self.grant(&granted.items, is_primary, at);
+                let is_first_shard = !matches!(role, Some(CartRole::Other { .. }));
+                self.grant(&granted.items, is_first_shard, at);
             }
-            Record::Confirmed { lines, .. } => self.count_items(lines, CountKind::Confirmed, at),
-            Record::Returned {
+            FlowRecord::Confirmed { lines, .. } => {
+                self.count_items(lines, CountKind::Confirmed, at);
+            }
+            FlowRecord::Returned {
                 lines,
                 reason,
                 from,
@@ -88,14 +91,14 @@ impl TimelineStore {
                 };
                 self.count_items(lines, kind, at);
             }
-            Record::OrderChanged(changed) => {
+            FlowRecord::OrderChanged(changed) => {
                 let kind = match changed.state {
                     OrderState::Confirmed { .. } => CountKind::Refunded,
                     _ => CountKind::Cancelled,
                 };
                 self.count_items(&changed.lines, kind, at);
             }
-            Record::Undone { order, .. } => {
+            FlowRecord::Undone { order, .. } => {
                 for item in order.iter().flat_map(|order| &order.items) {
                     self.count(
                         &item.promotion_id,
@@ -121,8 +124,8 @@ impl TimelineStore {
         self.count(id, CountKind::Offered, units, at);
     }
 
-    fn grant(&mut self, items: &[Item], is_primary: bool, at: UnixMs) {
-        if is_primary {
+    fn grant(&mut self, items: &[Item], is_first_shard: bool, at: UnixMs) {
+        if is_first_shard {
             self.weight += self.all.flows.add(CountKind::Orders, 1, at);
         }
         for item in items {

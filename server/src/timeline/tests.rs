@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use qiang_engine::batch_scan::ScannedRecord;
+use qiang_engine::change_set_scan::ScannedRecord;
 use qiang_engine::command::Code;
 use qiang_engine::order::Item;
 use qiang_engine::{PromotionId, Rejection, UnixMs};

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use qiang_engine::Record;
+use qiang_engine::FlowRecord;
 use serde::Deserialize;
 
 /// What a flow does to the counters.
@@ -157,51 +157,52 @@ impl CounterChange {
     }
 
     /// The effect of a log record.
-    pub(crate) fn from_record(record: &Record) -> Self {
+    pub(crate) fn from_record(record: &FlowRecord) -> Self {
         match record {
-            Record::PromotionCreated { promotion } => CounterChange::Created {
+            FlowRecord::PromotionCreated { promotion } => CounterChange::Created {
                 promotion: promotion.id.to_string(),
                 quantity: i64::try_from(promotion.counters.original).unwrap_or(i64::MAX),
             },
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
-                CounterChange::Added {
-                    promotion: changed.promotion_id.to_string(),
-                    units: changed.add_quantity,
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => CounterChange::Added {
+                promotion: changed.promotion_id.to_string(),
+                units: changed.add_quantity,
+            },
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
+                CounterChange::Granted {
+                    order: granted.order_id.to_string(),
+                    items: items_of(&granted.items),
                 }
             }
-            Record::Granted(granted) | Record::GrantedTogether(granted) => CounterChange::Granted {
-                order: granted.order_id.to_string(),
-                items: items_of(&granted.items),
-            },
-            Record::OrderChanged(changed) => CounterChange::Reduced {
+            FlowRecord::OrderChanged(changed) => CounterChange::Reduced {
                 order: changed.order_id.to_string(),
                 items: items_of(&changed.lines),
             },
-            Record::Confirmed { order_id, .. } => CounterChange::Confirmed {
+            FlowRecord::Confirmed { order_id, .. } => CounterChange::Confirmed {
                 order: order_id.to_string(),
             },
-            Record::Returned { order_id, .. } => CounterChange::Returned {
+            FlowRecord::Returned { order_id, .. } => CounterChange::Returned {
                 order: order_id.to_string(),
             },
-            Record::Undone {
+            FlowRecord::Undone {
                 order: Some(order), ..
             } => CounterChange::Undone {
                 order: order.order_id.to_string(),
             },
-            Record::Forgotten { orders, .. } => CounterChange::Forgotten {
+            FlowRecord::Forgotten { orders, .. } => CounterChange::Forgotten {
                 orders: orders
                     .iter()
                     .map(|order| order.order_id.to_string())
                     .collect(),
             },
-            Record::PromotionForgotten { promotion, .. } => CounterChange::PromotionForgotten {
+            FlowRecord::PromotionForgotten { promotion, .. } => CounterChange::PromotionForgotten {
                 promotion: promotion.id.to_string(),
             },
-            Record::Undone { order: None, .. }
-            | Record::PromotionClosed { .. }
-            | Record::Sealed { .. }
-            | Record::Told { .. }
-            | Record::Checkpoint { .. } => CounterChange::Nothing,
+            FlowRecord::Undone { order: None, .. }
+            | FlowRecord::PromotionClosed { .. }
+            | FlowRecord::Sealed { .. }
+            | FlowRecord::Told { .. }
+            | FlowRecord::Checkpoint { .. } => CounterChange::Nothing,
         }
     }
 }

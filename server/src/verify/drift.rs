@@ -3,7 +3,7 @@
 //! Invariant: drift always causes exit code 6. Its report names the promotion, the counter and both
 //! values.
 
-use super::tally::{Counters, NAMES};
+use super::tally::{NAMES, TalliedCounters};
 use crate::program::Failure;
 
 /// One counter that differs.
@@ -25,12 +25,13 @@ pub(crate) struct Drift {
 pub(crate) fn drift(
     shard: u16,
     promotion: &str,
-    counted: Option<Counters>,
-    flows: Option<Counters>,
+    counted: Option<TalliedCounters>,
+    flows: Option<TalliedCounters>,
 ) -> Vec<Drift> {
     let one = |(position, counter)| {
-        let value =
-            |counters: Option<Counters>| counters.map(|counters| counters.values()[position]);
+        let value = |counters: Option<TalliedCounters>| {
+            counters.map(|counters| counters.values()[position])
+        };
         let (counted, flows) = (value(counted), value(flows));
         (counted != flows).then(|| Drift {
             promotion: promotion.to_owned(),
@@ -81,13 +82,13 @@ mod tests {
 
     #[test]
     fn every_counter_that_differs_is_named_with_both_values() {
-        let counted = Counters {
+        let counted = TalliedCounters {
             original: 5,
             remaining: 3,
             granted: 2,
-            ..Counters::default()
+            ..TalliedCounters::default()
         };
-        let flows = Counters {
+        let flows = TalliedCounters {
             remaining: 4,
             granted: 1,
             ..counted

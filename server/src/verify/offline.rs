@@ -12,7 +12,7 @@ use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed
 
 use super::change::CounterChange;
 use super::drift::{Drift, ShardReport, drift};
-use super::tally::{Counters, FlowTally};
+use super::tally::{FlowTally, TalliedCounters};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
@@ -123,7 +123,7 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     };
     for promotion in counted.promotions() {
         let id = promotion.id.as_str();
-        let counters = Some(Counters::from_engine(&promotion.counters));
+        let counters = Some(TalliedCounters::from_engine(&promotion.counters));
         match tally.promotion(id) {
             None if !tally.is_whole() => found.too_old.push(id.to_owned()),
             flows => {
@@ -150,7 +150,7 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     };
     let of = |state: &Shard, id: &PromotionId| {
         let promotion = state.promotion(id);
-        promotion.map(|promotion| Counters::from_engine(&promotion.counters))
+        promotion.map(|promotion| TalliedCounters::from_engine(&promotion.counters))
     };
     let all = counted.promotions().chain(shard.state.promotions());
     let mut ids: Vec<_> = all.map(|promotion| &promotion.id).collect();

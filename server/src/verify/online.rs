@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use super::change::CounterChange;
 use super::drift::{ShardReport, drift};
-use super::tally::{Counters, FlowTally};
-use crate::client::flow_reader::{FlowPage, FlowReader, committed_indexes};
+use super::tally::{FlowTally, TalliedCounters};
+use crate::client::flow_reader::{FlowPage, HttpFlowReader, committed_indexes};
 use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
@@ -50,9 +50,9 @@ pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure>
 /// The check of one shard. `open` holds the promotions whose counters have not matched the tally
 /// yet.
 struct ShardCheck {
-    reader: FlowReader,
+    reader: HttpFlowReader,
     tally: FlowTally,
-    open: BTreeMap<String, Option<Counters>>,
+    open: BTreeMap<String, Option<TalliedCounters>>,
 }
 
 async fn verify_shard(
@@ -67,7 +67,7 @@ async fn verify_shard(
         FlowTally::partial()
     };
     let mut shard = ShardCheck {
-        reader: FlowReader::new(client, number, None),
+        reader: HttpFlowReader::new(client, number, None),
         tally,
         open: BTreeMap::new(),
     };
@@ -227,7 +227,7 @@ pub(crate) async fn has_all_flows(client: &Client, shard: u16) -> Result<bool, F
 async fn counters_of(
     client: &Client,
     shard: u16,
-) -> Result<BTreeMap<String, Option<Counters>>, Failure> {
+) -> Result<BTreeMap<String, Option<TalliedCounters>>, Failure> {
     let mut found = BTreeMap::new();
     let mut after: Option<String> = None;
     loop {
@@ -255,7 +255,10 @@ async fn counters_of(
 }
 
 /// The counters of one promotion; `None` if there is no such promotion.
-async fn counters_by_id(client: &Client, promotion: &str) -> Result<Option<Counters>, Failure> {
+async fn counters_by_id(
+    client: &Client,
+    promotion: &str,
+) -> Result<Option<TalliedCounters>, Failure> {
     match client
         .get(&format!("/v1/promotions/{}", url_encode(promotion)))
         .await
@@ -266,8 +269,8 @@ async fn counters_by_id(client: &Client, promotion: &str) -> Result<Option<Count
     }
 }
 
-fn counters(client: &Client, promotion: &Value) -> Result<Counters, Failure> {
-    Counters::from_view(promotion).ok_or_else(|| {
+fn counters(client: &Client, promotion: &Value) -> Result<TalliedCounters, Failure> {
+    TalliedCounters::from_view(promotion).ok_or_else(|| {
         Failure::Server(format!(
             "{} returned a promotion without its counters: {promotion}",
             client.server()

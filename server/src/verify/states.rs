@@ -31,18 +31,18 @@ pub(crate) fn write<'a>(
         };
         lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
     }
-    for order in shards.flat_map(Shard::orders).filter(is_primary) {
+    for order in shards.flat_map(Shard::orders).filter(is_first_shard) {
         lines.write(&OrderJson::from(&order))?;
     }
     lines.out.flush()?;
     Ok(lines.count)
 }
 
-/// Whether this is the primary copy of an order. Of a multi-shard order, only that copy has all
+/// Whether this is the first copy of an order. Of a multi-shard order, only that copy has all
 /// items.
-fn is_primary(order: &Order) -> bool {
+fn is_first_shard(order: &Order) -> bool {
     let role = order.cart.as_deref().map(|cart| &cart.role);
-    !matches!(role, Some(CartRole::Secondary { .. }))
+    !matches!(role, Some(CartRole::Other { .. }))
 }
 
 struct LineWriter<'a> {

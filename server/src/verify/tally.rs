@@ -12,7 +12,7 @@ use super::change::{Contradiction, CounterChange};
 
 /// A promotion's counters, in units.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counters {
+pub(crate) struct TalliedCounters {
     /// Offered at creation.
     pub original: i64,
     /// Still to be grabbed.
@@ -28,7 +28,7 @@ pub(crate) struct Counters {
 /// The counters' names in the API.
 pub(crate) const NAMES: [&str; 5] = ["original", "remaining", "granted", "returned", "confirmed"];
 
-impl Counters {
+impl TalliedCounters {
     /// The values in the order of [`NAMES`].
     pub(crate) fn values(&self) -> [i64; 5] {
         [
@@ -105,7 +105,7 @@ struct TalliedOrder {
 pub(crate) struct FlowTally {
     is_partial: bool,
     names: BTreeMap<String, u32>,
-    counters: Vec<Counters>,
+    counters: Vec<TalliedCounters>,
     orders: HashMap<String, TalliedOrder>,
     flows: u64,
 }
@@ -164,14 +164,14 @@ impl FlowTally {
     }
 
     /// Every promotion with its counters, by id.
-    pub(crate) fn promotions(&self) -> impl Iterator<Item = (&str, Counters)> {
+    pub(crate) fn promotions(&self) -> impl Iterator<Item = (&str, TalliedCounters)> {
         self.names
             .iter()
             .map(|(name, number)| (name.as_str(), self.counters[*number as usize]))
     }
 
     /// The counters of a promotion.
-    pub(crate) fn promotion(&self, id: &str) -> Option<Counters> {
+    pub(crate) fn promotion(&self, id: &str) -> Option<TalliedCounters> {
         self.names
             .get(id)
             .map(|number| self.counters[*number as usize])
@@ -202,10 +202,10 @@ impl FlowTally {
         let number =
             u32::try_from(self.counters.len()).expect("a shard has fewer than 2^32 promotions");
         self.names.insert(promotion, number);
-        self.counters.push(Counters {
+        self.counters.push(TalliedCounters {
             original: quantity,
             remaining: quantity,
-            ..Counters::default()
+            ..TalliedCounters::default()
         });
         Ok(())
     }

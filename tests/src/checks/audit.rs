@@ -14,7 +14,7 @@ const RETRY_WITHIN: Duration = Duration::from_mins(1);
 
 /// The part of an order on one shard, according to the flows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OrderPart {
+pub struct SubOrderRef {
     /// The promotion id and quantity of each item.
     pub items: Vec<(String, i64)>,
     /// The buyer's account id.
@@ -55,7 +55,7 @@ impl PromotionTotals {
 #[derive(Debug, Clone, Default)]
 pub struct Audit {
     /// Orders by shard and id. A cart that spans shards has one part on each.
-    pub orders: BTreeMap<(u64, String), OrderPart>,
+    pub orders: BTreeMap<(u64, String), SubOrderRef>,
     /// Promotions by id.
     pub promotions: BTreeMap<String, PromotionTotals>,
 }
@@ -166,7 +166,7 @@ impl Audit {
                 .unwrap_or_else(|| panic!("no {field}: {}", flow.json))
                 .to_owned()
         };
-        let held = OrderPart {
+        let held = SubOrderRef {
             items: flow.items(),
             pin: text("pin"),
             ip: text("ip"),
@@ -219,7 +219,7 @@ impl Audit {
         }
         self.orders.insert(
             (shard, order_of(flow)),
-            OrderPart {
+            SubOrderRef {
                 state: "confirmed",
                 ..held
             },
@@ -231,7 +231,7 @@ impl Audit {
         let order = order_of(flow);
         if !self.orders.contains_key(&(shard, order.clone())) {
             // A cancel that arrived before its grab leaves a tombstone and moves no units.
-            let tombstone = OrderPart {
+            let tombstone = SubOrderRef {
                 items: Vec::new(),
                 pin: String::new(),
                 ip: String::new(),
@@ -243,7 +243,7 @@ impl Audit {
         let held = self.live(shard, flow);
         self.release(&held);
         self.orders
-            .insert((shard, order), OrderPart { state, ..held });
+            .insert((shard, order), SubOrderRef { state, ..held });
     }
 
     #[track_caller]
@@ -270,7 +270,7 @@ impl Audit {
     #[track_caller]
     fn change_order(&mut self, shard: u64, flow: &Flow) {
         let mut held = self.live(shard, flow);
-        let back = OrderPart {
+        let back = SubOrderRef {
             items: flow.items(),
             ..held.clone()
         };
@@ -299,7 +299,7 @@ impl Audit {
         self.orders.insert((shard, order_of(flow)), held);
     }
 
-    fn release(&mut self, held: &OrderPart) {
+    fn release(&mut self, held: &SubOrderRef) {
         for (promotion, units) in &held.items {
             let totals = self.promotion(promotion);
             totals.returned += units;
@@ -311,7 +311,7 @@ impl Audit {
     }
 
     #[track_caller]
-    fn live(&self, shard: u64, flow: &Flow) -> OrderPart {
+    fn live(&self, shard: u64, flow: &Flow) -> SubOrderRef {
         let held = self.orders.get(&(shard, order_of(flow)));
         let held = held
             .unwrap_or_else(|| panic!("flow for an order that was never granted: {}", flow.json));
@@ -331,7 +331,7 @@ impl Audit {
     }
 
     /// The part of `order` that is on the shard of the promotion `first`.
-    pub fn order(&self, first: &str, order: &str) -> Option<&OrderPart> {
+    pub fn order(&self, first: &str, order: &str) -> Option<&SubOrderRef> {
         self.orders.get(&(shard_of(first), order.to_owned()))
     }
 }

@@ -14,7 +14,7 @@ use crate::shard::state::orders::Line;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Applies the change to this shard's part of the order, or reverts it if `forward` is false.
+    /// Applies the change to this shard's sub-order, or reverts it if `forward` is false.
     pub(crate) fn change_order(
         &mut self,
         changed: &OrderChanged,
@@ -29,7 +29,7 @@ impl Shard {
             self.return_units(slot, item, Units::of(state), forward)?;
         }
         let cart = self.carts.get_mut(&slot);
-        if let Some(CartRole::Primary { items, .. }) = cart.map(|cart| &mut cart.role) {
+        if let Some(CartRole::First { items, .. }) = cart.map(|cart| &mut cart.role) {
             for back in &changed.order_lines {
                 let item = items.iter_mut();
                 let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
@@ -49,11 +49,11 @@ impl Shard {
                 u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
             self.set_order_state(slot, state);
         }
-        let is_secondary = matches!(
+        let is_other_shard = matches!(
             self.cart(slot).map(|cart| &cart.role),
-            Some(CartRole::Secondary { .. })
+            Some(CartRole::Other { .. })
         );
-        if !is_secondary && as_granted != self.current_grant(slot) {
+        if !is_other_shard && as_granted != self.current_grant(slot) {
             self.as_granted.insert(slot, as_granted);
         }
         Ok(())

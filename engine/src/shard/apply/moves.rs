@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use fxhash::FxHashMap;
 
 use crate::ids::{OrderId, Pin, UnixMs};
-use crate::order::{CartPart, Order, OrderState, ReturnReason};
+use crate::order::{Order, OrderState, ReturnReason, SubOrderLink};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
 use crate::shard::read::digest;
@@ -26,7 +26,7 @@ pub(crate) struct NewOrder<'a> {
     pub(crate) granted_at: UnixMs,
     pub(crate) pay_within_ms: u32,
     pub(crate) state: OrderState,
-    pub(crate) cart: Option<&'a CartPart>,
+    pub(crate) cart: Option<&'a SubOrderLink>,
 }
 
 /// Where the units of an order are counted.

@@ -8,18 +8,18 @@ use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, Order, OrderState, ReturnReason};
 use crate::promotion::{CloseReason, Promotion};
-use crate::record::{GrantRecord, PromotionChanged, Record, ReturnedFrom};
+use crate::record::{FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
 use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
     /// Applies an accepted record. An error means that the record does not match this state.
-    pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
+    pub fn apply(&mut self, record: &FlowRecord) -> Result<(), ApplyError> {
         match record {
-            Record::PromotionCreated { promotion } => self.put_promotion(promotion),
-            Record::PromotionChanged(changed) => self.change_terms(changed, true),
-            Record::PromotionClosed {
+            FlowRecord::PromotionCreated { promotion } => self.put_promotion(promotion),
+            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, true),
+            FlowRecord::PromotionClosed {
                 promotion_id,
                 reason,
                 at,
@@ -29,51 +29,51 @@ impl Shard {
                 promotion.version += 1;
                 true
             }),
-            Record::Granted(granted) => self.grant(granted, granted.cart.is_some()),
-            Record::GrantedTogether(granted) => self.grant(granted, false),
-            Record::Sealed {
+            FlowRecord::Granted(granted) => self.grant(granted, granted.cart.is_some()),
+            FlowRecord::GrantedTogether(granted) => self.grant(granted, false),
+            FlowRecord::Sealed {
                 order_id,
                 pay_by,
                 items,
                 ..
             } => self.seal(order_id, *pay_by, items, true),
-            Record::Confirmed {
+            FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
                 let slot = self.slot_in(order_id, *from)?;
                 self.move_order(slot, OrderState::Confirmed { at: *at })
             }
-            Record::Returned {
+            FlowRecord::Returned {
                 order_id,
                 reason,
                 from,
                 at,
                 ..
             } => self.return_order(order_id, *reason, from, *at),
-            Record::Undone { order, .. } => self.undo(order.as_deref()),
-            Record::Told {
+            FlowRecord::Undone { order, .. } => self.undo(order.as_deref()),
+            FlowRecord::Told {
                 order_id,
                 before,
                 after,
                 ..
             } => self.set_told(order_id, *before, *after),
-            Record::Forgotten { orders, .. } => self.purge_orders(orders),
-            Record::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
-            Record::OrderChanged(changed) => self.change_order(changed, true),
-            Record::PromotionReopened { changed, .. } => {
+            FlowRecord::Forgotten { orders, .. } => self.purge_orders(orders),
+            FlowRecord::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
+            FlowRecord::OrderChanged(changed) => self.change_order(changed, true),
+            FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
                 self.change_terms(changed, true)
             }
-            Record::Checkpoint { digest, .. } => self.check_digest(*digest),
+            FlowRecord::Checkpoint { digest, .. } => self.check_digest(*digest),
         }
     }
 
     /// Reverts the most recently applied record. This is the exact inverse of [`Shard::apply`].
-    pub fn revert(&mut self, record: &Record) -> Result<(), ApplyError> {
+    pub fn revert(&mut self, record: &FlowRecord) -> Result<(), ApplyError> {
         match record {
-            Record::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
-            Record::PromotionChanged(changed) => self.change_terms(changed, false),
-            Record::PromotionClosed {
+            FlowRecord::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
+            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, false),
+            FlowRecord::PromotionClosed {
                 promotion_id,
                 before,
                 ..
@@ -82,20 +82,20 @@ impl Shard {
                 promotion.version -= 1;
                 true
             }),
-            Record::Granted(granted) => self.ungrant(granted, granted.cart.is_some()),
-            Record::GrantedTogether(granted) => self.ungrant(granted, false),
-            Record::Sealed {
+            FlowRecord::Granted(granted) => self.ungrant(granted, granted.cart.is_some()),
+            FlowRecord::GrantedTogether(granted) => self.ungrant(granted, false),
+            FlowRecord::Sealed {
                 order_id,
                 pay_by_before,
                 ..
             } => self.seal(order_id, *pay_by_before, &[], false),
-            Record::Confirmed {
+            FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
                 let slot = self.slot_in(order_id, OrderState::Confirmed { at: *at })?;
                 self.move_order(slot, *from)
             }
-            Record::Returned {
+            FlowRecord::Returned {
                 order_id,
                 reason,
                 from,
@@ -119,21 +119,21 @@ impl Shard {
                     }
                 }
             }
-            Record::Undone { order, .. } => self.redo(order.as_deref()),
-            Record::Told {
+            FlowRecord::Undone { order, .. } => self.redo(order.as_deref()),
+            FlowRecord::Told {
                 order_id,
                 before,
                 after,
                 ..
             } => self.set_told(order_id, *after, *before),
-            Record::Forgotten { orders, .. } => self.restore_orders(orders),
-            Record::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
-            Record::OrderChanged(changed) => self.change_order(changed, false),
-            Record::PromotionReopened { changed, ended_at } => {
+            FlowRecord::Forgotten { orders, .. } => self.restore_orders(orders),
+            FlowRecord::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
+            FlowRecord::OrderChanged(changed) => self.change_order(changed, false),
+            FlowRecord::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, false)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))
             }
-            Record::Checkpoint { digest, .. } => self.check_digest(*digest),
+            FlowRecord::Checkpoint { digest, .. } => self.check_digest(*digest),
         }
     }
 
@@ -158,7 +158,7 @@ impl Shard {
             self.promotion_digests.push(0);
             self.shared.push(Arc::default());
             self.published.push(None);
-            self.is_touched.push(false);
+            self.is_dirty.push(false);
         }
         let term = digest::promotion_term(promotion);
         self.digest = self.digest.wrapping_add(term);
@@ -167,7 +167,7 @@ impl Shard {
         self.attempts_of(number).reset();
         self.promotion_index
             .insert(self.hasher.hash(promotion.id.as_bytes()), number);
-        self.touch(number);
+        self.mark_dirty(number);
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl Shard {
         if self.promotions.has_orders(number) {
             return Err(ApplyError::HasOrders(promotion_id.clone()));
         }
-        self.touch(number);
+        self.mark_dirty(number);
         let term = self.promotion_digests[number as usize];
         self.digest = self.digest.wrapping_sub(term);
         self.promotions.remove(number);
@@ -209,7 +209,7 @@ impl Shard {
         number: u32,
         change: impl FnOnce(&mut Promotion) -> bool,
     ) -> Result<(), ApplyError> {
-        self.touch(number);
+        self.mark_dirty(number);
         let promotion = &mut self.promotions[number as usize];
         let changed = change(promotion) && promotion.counters.balanced();
         let term = digest::promotion_term(promotion);

@@ -1,27 +1,27 @@
 //! Applies the records of the former two-phase commit, and resolves orders that it left in doubt.
 //!
 //! When each shard had its own log, a multi-shard order was a distributed transaction. Each shard
-//! reserved its units (a *tentative* grant). The primary shard then committed (*sealed*) the order
-//! and notified the secondary shards, which did the same. Finally, the primary recorded what all of
+//! reserved its units (a *tentative* grant). The first shard then committed (*sealed*) the order
+//! and notified the other shards, which did the same. Finally, the first shard recorded what all of
 //! them had acknowledged (*told*). When such an order is paid or returned today, the same log entry
 //! includes a *told* record, so the order never needs to be resolved again.
 //!
 //! Invariant: `unsettled` holds the orders in doubt. These are the shard's tentative orders and, on
-//! a primary shard, the orders whose state the secondaries may not know. They are resolved before
+//! a first shard, the orders whose state the other shards may not know. They are resolved before
 //! anything else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
-    ATOMIC_TRY, CartPart, CartRole, GrantedItem, GrantedItems, Order, OrderState, Told,
+    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Order, OrderState, SubOrderLink, Told,
 };
-use crate::record::Record;
+use crate::record::FlowRecord;
 use crate::shard::rules::close_order::Closing;
-use crate::shard::rules::parts::OrderPart;
 use crate::shard::rules::shard_set::{Records, ShardSet};
+use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Commits a tentative part of an order, or reverts that if `forward` is false.
+    /// Commits a tentative sub-order, or reverts that if `forward` is false.
     pub(crate) fn seal(
         &mut self,
         order_id: &OrderId,
@@ -39,8 +39,8 @@ impl Shard {
         let order = self.orders.get_mut(slot);
         order.pay_within_ms =
             u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
-        if let Some(CartPart {
-            role: CartRole::Primary { items: whole, .. },
+        if let Some(SubOrderLink {
+            role: CartRole::First { items: whole, .. },
             ..
         }) = self.carts.get_mut(&slot)
         {
@@ -73,7 +73,7 @@ impl Shard {
         self.restore_order(order)
     }
 
-    /// Records what all secondary shards of an order have acknowledged.
+    /// Records what all other shards of an order have acknowledged.
     pub(crate) fn set_told(
         &mut self,
         order_id: &OrderId,
@@ -83,21 +83,21 @@ impl Shard {
         let slot = self.order_slot(order_id);
         let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
         match self.carts.get_mut(&slot).map(|cart| &mut cart.role) {
-            Some(CartRole::Primary { told, .. }) if *told == from => *told = to,
+            Some(CartRole::First { told, .. }) if *told == from => *told = to,
             _ => return Err(ApplyError::WrongState(order_id.clone())),
         }
         self.note_unsettled(slot);
         Ok(())
     }
 
-    /// The record by which the primary shard notes that the secondaries acknowledged `after`.
-    fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<Record> {
-        let CartPart { try_id, role, .. } = self.cart(slot)?;
-        let CartRole::Primary { told, .. } = role else {
+    /// The record by which the first shard notes that the other shards acknowledged `after`.
+    fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<FlowRecord> {
+        let SubOrderLink { try_id, role, .. } = self.cart(slot)?;
+        let CartRole::First { told, .. } = role else {
             return None;
         };
         let is_new = *try_id != ATOMIC_TRY && after != Told::Nothing && *told != after;
-        is_new.then(|| Record::Told {
+        is_new.then(|| FlowRecord::Told {
             order_id: self.order_id_at(slot),
             before: *told,
             after,
@@ -112,9 +112,9 @@ impl Shard {
         }
         let state = self.orders.get(slot).state();
         let is_settled = match self.cart(slot) {
-            Some(CartPart { try_id, .. }) if *try_id == ATOMIC_TRY => true,
-            Some(CartPart {
-                role: CartRole::Primary { told, .. },
+            Some(SubOrderLink { try_id, .. }) if *try_id == ATOMIC_TRY => true,
+            Some(SubOrderLink {
+                role: CartRole::First { told, .. },
                 ..
             }) => state != OrderState::Tentative && *told == state.expected_ack(),
             _ => state != OrderState::Tentative,
@@ -127,19 +127,20 @@ impl Shard {
     }
 
     /// The record that aborts a tentative order.
-    fn undone(&self, slot: u32, at: UnixMs) -> Option<Record> {
+    fn undone(&self, slot: u32, at: UnixMs) -> Option<FlowRecord> {
         let try_id = self.cart(slot)?.try_id;
-        (self.orders.get(slot).state() == OrderState::Tentative).then(|| Record::Undone {
+        (self.orders.get(slot).state() == OrderState::Tentative).then(|| FlowRecord::Undone {
             try_id,
             order: Some(Box::new(self.order_at(slot))),
             at,
         })
     }
 
-    /// The record that commits a secondary's tentative part after the primary has committed.
-    fn sealed(&self, slot: u32, pay_by: UnixMs, at: UnixMs) -> Option<Record> {
+    /// The record that commits another shard's tentative sub-order after the first shard has
+    /// committed.
+    fn sealed(&self, slot: u32, pay_by: UnixMs, at: UnixMs) -> Option<FlowRecord> {
         let order = self.orders.get(slot);
-        (order.state() == OrderState::Tentative).then(|| Record::Sealed {
+        (order.state() == OrderState::Tentative).then(|| FlowRecord::Sealed {
             order_id: self.order_id_at(slot),
             lines: self.lines_of(slot),
             pay_by,
@@ -154,63 +155,66 @@ impl ShardSet<'_> {
     /// Finds the next order in doubt, starting at the shard and slot `from`. Returns the position
     /// at which to continue and the records that resolve the order, or `None` if all are resolved.
     ///
-    /// The primary shard decides. If it has not committed the order, all parts are aborted.
-    /// Otherwise the secondaries take its state.
+    /// The first shard decides. If it has not committed the order, all sub-orders are aborted.
+    /// Otherwise the other shards take its state.
     pub fn settle(
         &self,
         from: (ShardIndex, u32),
         now: UnixMs,
     ) -> Option<((ShardIndex, u32), Records)> {
         let (first, slot) = from;
-        let part = self
+        let sub_order = self
             .shard_indexes()
             .skip(first.index())
             .find_map(|shard_index| {
                 let from = if shard_index == first { slot } else { 0 };
                 let slot = *self.shard(shard_index).unsettled.range(from..).next()?;
-                Some(OrderPart { shard_index, slot })
+                Some(SubOrderRef { shard_index, slot })
             })?;
-        let primary = self.primary_of(part).unwrap_or(part);
-        let order = self.shard(primary.shard_index).orders.get(primary.slot);
-        let record = |part: &OrderPart| {
-            let shard = self.shard(part.shard_index);
+        let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
+        let order = self.shard(first.shard_index).orders.get(first.slot);
+        let record = |sub_order: &SubOrderRef| {
+            let shard = self.shard(sub_order.shard_index);
             let record = match order.state() {
-                OrderState::Tentative => shard.undone(part.slot, now),
-                OrderState::Held => shard.sealed(part.slot, order.pay_by(), now),
+                OrderState::Tentative => shard.undone(sub_order.slot, now),
+                OrderState::Held => shard.sealed(sub_order.slot, order.pay_by(), now),
                 OrderState::Confirmed { .. } => {
-                    shard.closing_record(part.slot, Closing::Confirmed, now)
+                    shard.closing_record(sub_order.slot, Closing::Confirmed, now)
                 }
                 OrderState::Returned { reason, .. } => {
-                    shard.closing_record(part.slot, Closing::Returned(reason), now)
+                    shard.closing_record(sub_order.slot, Closing::Returned(reason), now)
                 }
             };
-            Some((part.shard_index, record?))
+            Some((sub_order.shard_index, record?))
         };
-        let parts = self.parts_of(primary);
-        let mut records: Records = parts.iter().filter_map(record).collect();
-        records.extend(self.told(primary, order.state().expected_ack(), now));
-        Some(((part.shard_index, part.slot + 1), records))
+        let sub_orders = self.sub_orders_of(first);
+        let mut records: Records = sub_orders.iter().filter_map(record).collect();
+        records.extend(self.told(first, order.state().expected_ack(), now));
+        Some(((sub_order.shard_index, sub_order.slot + 1), records))
     }
 
-    /// For a legacy order, the record that marks its outcome as acknowledged on the primary shard.
+    /// For a legacy order, the record that marks its outcome as acknowledged on the first shard.
     pub(crate) fn note_told(
         &self,
-        primary: OrderPart,
+        first: SubOrderRef,
         outcome: Closing,
         now: UnixMs,
-    ) -> Option<(ShardIndex, Record)> {
+    ) -> Option<(ShardIndex, FlowRecord)> {
         let told = match outcome {
             Closing::Confirmed => Told::Confirmed,
             Closing::Returned(_) => Told::Returned,
         };
-        self.told(primary, told, now)
+        self.told(first, told, now)
     }
 
-    /// For a legacy order, the record that marks `after` as acknowledged on the primary shard.
-    fn told(&self, primary: OrderPart, after: Told, now: UnixMs) -> Option<(ShardIndex, Record)> {
-        let record = self
-            .shard(primary.shard_index)
-            .told(primary.slot, after, now)?;
-        Some((primary.shard_index, record))
+    /// For a legacy order, the record that marks `after` as acknowledged on the first shard.
+    fn told(
+        &self,
+        first: SubOrderRef,
+        after: Told,
+        now: UnixMs,
+    ) -> Option<(ShardIndex, FlowRecord)> {
+        let record = self.shard(first.shard_index).told(first.slot, after, now)?;
+        Some((first.shard_index, record))
     }
 }

@@ -7,9 +7,9 @@
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
-use crate::order::{CartPart, CartRole, Order, OrderState};
-use crate::shard::rules::parts::OrderPart;
+use crate::order::{CartRole, Order, OrderState, SubOrderLink};
 use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::orders::{Deadlines, bucket_number};
 
 impl ShardSet<'_> {
@@ -46,10 +46,14 @@ impl ShardSet<'_> {
             if orders.len() >= found_max {
                 break;
             }
-            let (part, then) = self.visit(position, &search.filter);
+            let (sub_order, then) = self.visit(position, &search.filter);
             next = then.filter(can_continue);
-            let is_match = |part: &OrderPart| self.is_match(*part, search, position);
-            orders.extend(part.filter(is_match).map(|part| self.order_of(part)));
+            let is_match = |sub_order: &SubOrderRef| self.is_match(*sub_order, search, position);
+            orders.extend(
+                sub_order
+                    .filter(is_match)
+                    .map(|sub_order| self.order_of(sub_order)),
+            );
         }
         let state = self.shard(ShardIndex(0)).hasher.hash(b"state");
         Answer::FoundOrders {
@@ -74,12 +78,12 @@ impl ShardSet<'_> {
         may_match && self.shard_indexes().any(|known| known == shard_index)
     }
 
-    /// Returns the order part at a position, if there is one, and the next position.
+    /// Returns the sub-order at a position, if there is one, and the next position.
     fn visit(
         &self,
         position: Position,
         filter: &OrderFilter,
-    ) -> (Option<OrderPart>, Option<Position>) {
+    ) -> (Option<SubOrderRef>, Option<Position>) {
         match position {
             Position::Due {
                 bucket,
@@ -104,7 +108,7 @@ impl ShardSet<'_> {
                     }),
                     None => Some(self.next_bucket_position(bucket, shard_index, filter)),
                 };
-                (Some(OrderPart { shard_index, slot }), next)
+                (Some(SubOrderRef { shard_index, slot }), next)
             }
             Position::Slot { shard_index, slot } => {
                 let shard = self.shard(shard_index);
@@ -120,7 +124,7 @@ impl ShardSet<'_> {
                     })
                 };
                 let is_taken = is_there && shard.orders.get(slot).taken();
-                (is_taken.then_some(OrderPart { shard_index, slot }), next)
+                (is_taken.then_some(SubOrderRef { shard_index, slot }), next)
             }
         }
     }
@@ -161,7 +165,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The first shard to scan. Every order of a promotion has a part on that promotion's shard.
+    /// The first shard to scan. Every order of a promotion has a sub-order on that promotion's
+    /// shard.
     fn first_shard_index(&self, filter: &OrderFilter) -> ShardIndex {
         let promotion = filter.promotion_id.as_ref();
         promotion.map_or(ShardIndex(0), |id| self.shard_index_of(id))
@@ -176,11 +181,12 @@ impl ShardSet<'_> {
         next.filter(|_| filter.promotion_id.is_none())
     }
 
-    /// Whether an order matches the search. Only one of its parts matches, so it is found once.
-    fn is_match(&self, part: OrderPart, search: &OrderSearch, position: Position) -> bool {
+    /// Whether an order matches the search. Only one of its sub-orders matches, so it is found
+    /// once.
+    fn is_match(&self, sub_order: SubOrderRef, search: &OrderSearch, position: Position) -> bool {
         let filter = &search.filter;
-        let shard = self.shard(part.shard_index);
-        let order = shard.orders.get(part.slot);
+        let shard = self.shard(sub_order.shard_index);
+        let order = shard.orders.get(sub_order.slot);
         let is_held = order.state().closed_at().is_none();
         let in_state = match filter.state {
             Some(state) => order.state().as_str() == state.as_str(),
@@ -201,23 +207,23 @@ impl ShardSet<'_> {
             && match &filter.promotion_id {
                 Some(id) => {
                     let number = shard.promotion_number(id);
-                    let mut lines = shard.lines(part.slot);
+                    let mut lines = shard.lines(sub_order.slot);
                     lines.any(|line| Some(line.promotion) == number && line.quantity > 0)
                 }
                 None => !matches!(
-                    shard.cart(part.slot),
-                    Some(CartPart {
-                        role: CartRole::Secondary { .. },
+                    shard.cart(sub_order.slot),
+                    Some(SubOrderLink {
+                        role: CartRole::Other { .. },
                         ..
                     })
                 ),
             }
     }
 
-    /// The complete order that a part belongs to.
-    pub(crate) fn order_of(&self, part: OrderPart) -> Order {
-        let primary = self.primary_of(part).unwrap_or(part);
-        match self.with_prices(self.shard(primary.shard_index).order_answer(primary.slot)) {
+    /// The complete order that a sub-order belongs to.
+    pub(crate) fn order_of(&self, sub_order: SubOrderRef) -> Order {
+        let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
+        match self.with_prices(self.shard(first.shard_index).order_answer(first.slot)) {
             Answer::Order(order) => *order,
             _ => unreachable!("`order_answer` returns an order"),
         }

@@ -1,13 +1,13 @@
 //! Publishes promotions to readers on other threads, each as it was last committed.
 //!
-//! When a batch has been decided, the actor describes what it changed as [`ViewUpdate`]s
-//! ([`Shard::take_touched`]). The node publishes them once the batch is committed. Nearly every
+//! When a change set has been decided, the actor describes what it changed as [`ViewUpdate`]s
+//! ([`Shard::take_dirty`]). The node publishes them once the change set is committed. Nearly every
 //! update changes only counters, which are overwritten in place. Any other change replaces the
 //! whole [`PublishedPromotion`].
 //!
-//! Before its updates are published here, a batch may already be committed and visible on another
-//! node. So no grab is refused early while its promotion has an *uncommitted change*: a change of
-//! its version or remaining units that is decided but not published here yet.
+//! Before its updates are published here, a change set may already be committed and visible on
+//! another node. So no grab is refused early while its promotion has an *uncommitted change*: a
+//! change of its version or remaining units that is decided but not published here yet.
 //!
 //! Invariants:
 //! - Updates are published in the order in which they were taken, or withdrawn newest first.
@@ -42,9 +42,9 @@ pub struct PublishedPromotion {
 #[derive(Debug, Default)]
 pub(crate) struct SharedCounters {
     pub(crate) attempts: Attempts,
-    /// The number of unpublished batches that change the promotion's version or remaining units.
-    /// Any thread may read it. Only one thread at a time writes it: the actor during a job, or the
-    /// sequencer's thread between jobs.
+    /// The number of unpublished change sets that change the promotion's version or remaining
+    /// units. Any thread may read it. Only one thread at a time writes it: the actor during a job,
+    /// or the sequencer's thread between jobs.
     uncommitted_changes: AtomicU32,
 }
 
@@ -155,8 +155,8 @@ impl PublishedPromotion {
         self.counters.load()
     }
 
-    /// Whether an unpublished batch changes the promotion's version or remaining units. Call this
-    /// first, so that later reads are at least as new as anything that a client has seen.
+    /// Whether an unpublished change set changes the promotion's version or remaining units. Call
+    /// this first, so that later reads are at least as new as anything that a client has seen.
     pub fn has_uncommitted_change(&self) -> bool {
         self.shared.uncommitted_changes.load(Ordering::Acquire) != 0
     }
@@ -180,23 +180,23 @@ impl PublishedPromotion {
 impl Shard {
     /// Adds an update for each promotion that has changed since the last call. Each must later be
     /// published or [withdrawn](Shard::withdraw).
-    pub(crate) fn take_touched(&mut self, updates: &mut Vec<ViewUpdate>) {
-        let mut touched = std::mem::take(&mut self.touched);
-        updates.reserve(touched.len());
-        for (number, before) in touched.drain(..) {
-            self.is_touched[number as usize] = false;
+    pub(crate) fn take_dirty(&mut self, updates: &mut Vec<ViewUpdate>) {
+        let mut dirty = std::mem::take(&mut self.dirty);
+        updates.reserve(dirty.len());
+        for (number, before) in dirty.drain(..) {
+            self.is_dirty[number as usize] = false;
             let affects_refusals = self.refusal_basis(number) != before;
             self.update_view(number, affects_refusals, updates);
         }
-        self.touched = touched;
+        self.dirty = dirty;
     }
 
     /// How many promotions have changed since they were last taken.
-    pub(crate) fn touched_count(&self) -> usize {
-        self.touched.len()
+    pub(crate) fn dirty_count(&self) -> usize {
+        self.dirty.len()
     }
 
-    /// Drops the newest update, because its batch was reverted. Readers never see it.
+    /// Drops the newest update, because its change set was reverted. Readers never see it.
     pub(crate) fn withdraw(&mut self, update: ViewUpdate) {
         if update.ends_change {
             update.published.shared.end_change();
@@ -210,15 +210,15 @@ impl Shard {
     }
 
     /// Clears the list of changed promotions.
-    pub fn clear_touched(&mut self) {
-        for (number, _) in self.touched.drain(..) {
-            self.is_touched[number as usize] = false;
+    pub fn clear_dirty(&mut self) {
+        for (number, _) in self.dirty.drain(..) {
+            self.is_dirty[number as usize] = false;
         }
     }
 
     /// The updates that publish all promotions. The whole state must be committed.
     pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
-        self.clear_touched();
+        self.clear_dirty();
         self.published.fill(None);
         let numbers: Vec<u32> = self.promotions.iter().map(|(number, _)| number).collect();
         let mut updates = Vec::with_capacity(numbers.len());
@@ -274,7 +274,7 @@ impl Shard {
             }
             (None, _) => match newest.take() {
                 Some(old) => (old, UpdateKind::Remove),
-                // It was created and purged within one batch.
+                // It was created and purged within one change set.
                 None => return,
             },
         };

@@ -165,7 +165,7 @@ impl Shard {
             SavedBlock::End(digest) => {
                 self.check_digest(*digest)?;
                 // Loading a promotion does not count as changing it.
-                self.clear_touched();
+                self.clear_dirty();
             }
         }
         Ok(())

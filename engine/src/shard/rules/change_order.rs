@@ -7,13 +7,13 @@
 
 use super::checks::reject;
 use super::close_order::Closing;
-use super::parts::OrderPart;
 use super::shard_set::{Decision, Records, ShardSet};
+use super::sub_orders::SubOrderRef;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
 use crate::order::{Item, Items, OrderState};
-use crate::record::{OrderChanged, Record};
+use crate::record::{FlowRecord, OrderChanged};
 use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
@@ -22,18 +22,18 @@ impl ShardSet<'_> {
         change: &OrderChange,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let primary = self.find(&change.order_id, change.promotion_hint.as_ref())?;
-        let shard = self.shard(primary.shard_index);
-        let order = shard.orders.get(primary.slot);
+        let first = self.find(&change.order_id, change.promotion_hint.as_ref())?;
+        let shard = self.shard(first.shard_index);
+        let order = shard.orders.get(first.slot);
         let state = order.state();
         if !state.live() {
-            return if shard.is_retry(primary.slot, change) {
-                Ok(self.answer(primary))
+            return if shard.is_retry(first.slot, change) {
+                Ok(self.answer(first))
             } else {
                 reject(Code::OrderReturned, None)
             };
         }
-        let mut kept = shard.order_items(primary.slot);
+        let mut kept = shard.order_items(first.slot);
         let back = reduce_items(&mut kept, &change.items)?;
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {
@@ -50,13 +50,13 @@ impl ShardSet<'_> {
         };
         let mut records = if !back.is_empty() && kept.iter().all(|item| item.quantity == 0) {
             let returned = Closing::Returned(change.reason);
-            let returned = self.close_parts(&self.parts_of(primary), returned, context.now);
+            let returned = self.close_sub_orders(&self.sub_orders_of(first), returned, context.now);
             if change.restock {
                 returned
             } else {
                 // Set the order's quantities to 0 before returning it, so that a retry of this
                 // change can be recognised.
-                let mut records = self.change_parts(primary, &changed);
+                let mut records = self.change_sub_orders(first, &changed);
                 records.extend(returned.into_iter().map(without_units));
                 records
             }
@@ -66,17 +66,17 @@ impl ShardSet<'_> {
             if let Some(pay_by) = pay_by {
                 check_pay_by(pay_by, order.granted_at(), context.now)?;
             }
-            let before = shard.pin_of(primary.slot);
+            let before = shard.pin_of(first.slot);
             let pin = change.pin.as_ref().filter(|pin| **pin != before);
             if let Some(pin) = pin {
                 self.check_new_pin(&kept, pin)?;
             }
             if back.is_empty() && pay_by.is_none() && pin.is_none() {
-                return Ok(self.answer(primary));
+                return Ok(self.answer(first));
             }
             changed.pay_by = pay_by.map(|pay_by| (order.pay_by(), pay_by));
             changed.pin = pin.map(|pin| (before, pin.clone()));
-            self.change_parts(primary, &changed)
+            self.change_sub_orders(first, &changed)
         };
         if !change.restock {
             records.extend(
@@ -87,24 +87,28 @@ impl ShardSet<'_> {
         Ok(Decision::Records(records))
     }
 
-    /// The records that change all parts of an order, the primary's first. The parts of a legacy
-    /// order may have been paid at different times, so each record uses its own part's state.
-    fn change_parts(&self, primary: OrderPart, whole: &OrderChanged) -> Records {
-        let parts = self.parts_of(primary);
-        let is_cart = self.shard(primary.shard_index).cart(primary.slot).is_some();
+    /// The records that change all sub-orders of an order, starting with the first shard's. The
+    /// sub-orders of a legacy order may have been paid at different times, so each record uses its
+    /// own sub-order's state.
+    fn change_sub_orders(&self, first: SubOrderRef, whole: &OrderChanged) -> Records {
+        let sub_orders = self.sub_orders_of(first);
+        let is_cart = self.shard(first.shard_index).cart(first.slot).is_some();
         let back = |item: Item| {
             let mut back = whole.order_lines.iter();
             let back = back.find(|back| back.promotion_id == item.promotion_id);
             let quantity = back.map_or(0, |back| back.quantity);
             Item { quantity, ..item }
         };
-        let record = |part: &OrderPart| {
-            let shard = self.shard(part.shard_index);
-            let (order, lines) = (shard.orders.get(part.slot), shard.lines_of(part.slot));
+        let record = |sub_order: &SubOrderRef| {
+            let shard = self.shard(sub_order.shard_index);
+            let (order, lines) = (
+                shard.orders.get(sub_order.slot),
+                shard.lines_of(sub_order.slot),
+            );
             let state = order.state();
             let changed = OrderChanged {
                 lines: lines.into_iter().map(back).collect(),
-                order_lines: if is_cart && *part == primary {
+                order_lines: if is_cart && *sub_order == first {
                     whole.order_lines.clone()
                 } else {
                     Items::new()
@@ -113,10 +117,10 @@ impl ShardSet<'_> {
                 pay_by: whole.pay_by.map(|(_, after)| (order.pay_by(), after)),
                 ..whole.clone()
             };
-            let record = Record::OrderChanged(Box::new(changed));
-            state.live().then_some((part.shard_index, record))
+            let record = FlowRecord::OrderChanged(Box::new(changed));
+            state.live().then_some((sub_order.shard_index, record))
         };
-        parts.iter().filter_map(record).collect()
+        sub_orders.iter().filter_map(record).collect()
     }
 
     /// Checks that the new pin's limits allow these items.
@@ -131,7 +135,7 @@ impl ShardSet<'_> {
     }
 
     /// The record that withdraws returned units from sale.
-    fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, Record) {
+    fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, FlowRecord) {
         let shard_index = self.shard_index_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
         let record = self
@@ -142,8 +146,8 @@ impl ShardSet<'_> {
 }
 
 /// Sets the quantities in a `Returned` record to 0, for an order that was emptied just before.
-fn without_units((shard_index, mut record): (ShardIndex, Record)) -> (ShardIndex, Record) {
-    if let Record::Returned { lines, .. } = &mut record {
+fn without_units((shard_index, mut record): (ShardIndex, FlowRecord)) -> (ShardIndex, FlowRecord) {
+    if let FlowRecord::Returned { lines, .. } = &mut record {
         lines.iter_mut().for_each(|item| item.quantity = 0);
     }
     (shard_index, record)

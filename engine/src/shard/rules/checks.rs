@@ -4,9 +4,9 @@
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
 use crate::ids::{Pin, PromotionId};
 use crate::limits::ORDERS_MAX;
-use crate::order::{CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, Prices};
+use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, Prices, SubOrderLink};
 use crate::promotion::{CloseReason, Promotion};
-use crate::record::{self, Record};
+use crate::record::{self, FlowRecord};
 use crate::shard::read::published::sale_rejection;
 use crate::shard::state::holders::UsageKind;
 use crate::shard::state::orders::{Line, stored_remaining};
@@ -17,7 +17,7 @@ use crate::shard::{DecisionContext, Shard};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PromotionDecision {
     /// An accepted change. Apply it, commit it, then respond with [`Shard::answer`].
-    Record(Record),
+    Record(FlowRecord),
     /// Nothing to change: a read, a replay, or something already done.
     Answer(Answer),
 }
@@ -60,7 +60,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
 pub(crate) fn grant_record(
     grab: &Grab,
     items: Items,
-    cart: Option<Box<CartPart>>,
+    cart: Option<Box<SubOrderLink>>,
     pay_within_ms: u64,
     context: &DecisionContext,
 ) -> record::GrantRecord {
@@ -136,33 +136,34 @@ impl Shard {
     }
 
     /// The response to the command that produced `record`. The record must be applied already.
-    pub fn answer(&self, record: &Record, context: &DecisionContext) -> Answer {
+    pub fn answer(&self, record: &FlowRecord, context: &DecisionContext) -> Answer {
         match record {
-            Record::PromotionCreated { promotion } => {
+            FlowRecord::PromotionCreated { promotion } => {
                 self.answer_about(&promotion.id, true, context)
             }
-            Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => {
                 self.answer_about(&changed.promotion_id, false, context)
             }
-            Record::PromotionClosed { promotion_id, .. } => {
+            FlowRecord::PromotionClosed { promotion_id, .. } => {
                 self.answer_about(promotion_id, false, context)
             }
-            Record::Granted(granted) => Answer::Granted(self.just_granted(granted)),
-            Record::GrantedTogether(record::GrantRecord { order_id, .. }) => self
+            FlowRecord::Granted(granted) => Answer::Granted(self.just_granted(granted)),
+            FlowRecord::GrantedTogether(record::GrantRecord { order_id, .. }) => self
                 .order_slot(order_id)
                 .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
-            Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => self
+            FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => self
                 .order_slot(order_id)
                 .map_or(Answer::Done, |slot| self.order_answer(slot)),
-            Record::OrderChanged(changed) => self
+            FlowRecord::OrderChanged(changed) => self
                 .order_slot(&changed.order_id)
                 .map_or(Answer::Done, |slot| self.order_answer(slot)),
-            Record::Sealed { .. }
-            | Record::Undone { .. }
-            | Record::Told { .. }
-            | Record::Forgotten { .. }
-            | Record::PromotionForgotten { .. }
-            | Record::Checkpoint { .. } => Answer::Done,
+            FlowRecord::Sealed { .. }
+            | FlowRecord::Undone { .. }
+            | FlowRecord::Told { .. }
+            | FlowRecord::Forgotten { .. }
+            | FlowRecord::PromotionForgotten { .. }
+            | FlowRecord::Checkpoint { .. } => Answer::Done,
         }
     }
 
@@ -229,8 +230,8 @@ impl Shard {
         Ok(number)
     }
 
-    /// Whether `grab` is a retry of the order whose primary part is at `slot`: the same pin and the
-    /// same items, in any order. The IP address and the channel may differ, because a buyer may
+    /// Whether `grab` is a retry of the order whose first sub-order is at `slot`: the same pin and
+    /// the same items, in any order. The IP address and the channel may differ, because a buyer may
     /// retry from another network or device.
     pub(crate) fn is_same_grab(&self, slot: u32, grab: &Grab) -> bool {
         let is_same = |pin: &[u8], items: &Items| {
@@ -339,8 +340,8 @@ impl Shard {
         }
     }
 
-    /// The response to a grab: the whole order as it was granted, read from its primary part. The
-    /// caller adds the prices, which are spread over the order's shards.
+    /// The response to a grab: the whole order as it was granted, read from its first sub-order.
+    /// The caller adds the prices, which are spread over the order's shards.
     pub(crate) fn granted_answer(&self, slot: u32, replayed: bool) -> Answer {
         let granted = self.as_granted.get(&slot);
         Answer::Granted(Granted {
@@ -353,10 +354,10 @@ impl Shard {
         })
     }
 
-    /// All items of the order whose primary part is at `slot`, with their remaining stock.
+    /// All items of the order whose first sub-order is at `slot`, with their remaining stock.
     pub(crate) fn granted_items(&self, slot: u32) -> GrantedItems {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Primary { items, .. }) => items.clone(),
+            Some(CartRole::First { items, .. }) => items.clone(),
             _ => self.lines(slot).map(|line| self.item_of(line)).collect(),
         }
     }
@@ -398,10 +399,10 @@ impl Shard {
         self.lines(slot).map(item).collect()
     }
 
-    /// All items of the order whose primary part is at `slot`.
+    /// All items of the order whose first sub-order is at `slot`.
     pub(crate) fn order_items(&self, slot: u32) -> Items {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Primary { items, .. }) => items_of(items),
+            Some(CartRole::First { items, .. }) => items_of(items),
             _ => self.lines_of(slot),
         }
     }

@@ -1,19 +1,19 @@
 //! Decides how an order is closed: it is paid, cancelled, or not paid in time.
 //!
-//! Invariant: all parts of an order are closed in one log entry.
+//! Invariant: all sub-orders of an order are closed in one log entry.
 
 use smallvec::smallvec;
 
 use super::checks::reject;
-use super::parts::OrderPart;
 use super::shard_set::{Decision, Records, ShardSet};
+use super::sub_orders::SubOrderRef;
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::order::{Item, Items, OrderState, ReturnReason};
-use crate::record::{Record, ReturnedFrom};
+use crate::record::{FlowRecord, ReturnedFrom};
 use crate::shard::{DecisionContext, Shard};
 
-/// How an order is closed. It applies to all parts of the order.
+/// How an order is closed. It applies to all sub-orders of the order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Closing {
     Confirmed,
@@ -21,13 +21,18 @@ pub(crate) enum Closing {
 }
 
 impl Shard {
-    /// The record that closes the part at `slot` with `outcome`, or `None` if nothing needs to
+    /// The record that closes the sub-order at `slot` with `outcome`, or `None` if nothing needs to
     /// change.
-    pub(crate) fn closing_record(&self, slot: u32, outcome: Closing, at: UnixMs) -> Option<Record> {
+    pub(crate) fn closing_record(
+        &self,
+        slot: u32,
+        outcome: Closing,
+        at: UnixMs,
+    ) -> Option<FlowRecord> {
         let state = self.orders.get(slot).state();
         match outcome {
             Closing::Confirmed if state.closed_at().is_some() => None,
-            Closing::Confirmed => Some(Record::Confirmed {
+            Closing::Confirmed => Some(FlowRecord::Confirmed {
                 order_id: self.order_id_at(slot),
                 lines: self.lines_of(slot),
                 from: state,
@@ -41,7 +46,7 @@ impl Shard {
                     OrderState::Returned { .. } => return None,
                 };
                 let (order_id, lines) = (self.order_id_at(slot), self.lines_of(slot));
-                Some(Record::Returned {
+                Some(FlowRecord::Returned {
                     order_id,
                     lines,
                     reason,
@@ -54,19 +59,21 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// The records that expire an order because the deadline of one part has passed. All parts
-    /// expire together. After a forced recovery, the primary part may be closed already. Then only
-    /// this part is closed, to match it.
+    /// The records that expire an order because the deadline of one sub-order has passed. All
+    /// sub-orders expire together. After a forced recovery, the first sub-order may be closed
+    /// already. Then only this sub-order is closed, to match it.
     pub fn expiry_records(&self, shard_index: ShardIndex, slot: u32, now: UnixMs) -> Records {
-        let part = OrderPart { shard_index, slot };
-        let primary = self.primary_of(part).unwrap_or(part);
-        let shard = self.shard(primary.shard_index);
+        let sub_order = SubOrderRef { shard_index, slot };
+        let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
+        let shard = self.shard(first.shard_index);
         let expired = Closing::Returned(ReturnReason::Expired);
-        match shard.orders.get(primary.slot).state() {
-            OrderState::Confirmed { .. } => self.close_parts(&[part], Closing::Confirmed, now),
-            OrderState::Returned { .. } => self.close_parts(&[part], expired, now),
+        match shard.orders.get(first.slot).state() {
+            OrderState::Confirmed { .. } => {
+                self.close_sub_orders(&[sub_order], Closing::Confirmed, now)
+            }
+            OrderState::Returned { .. } => self.close_sub_orders(&[sub_order], expired, now),
             OrderState::Held | OrderState::Tentative => {
-                self.close_parts(&self.parts_of(primary), expired, now)
+                self.close_sub_orders(&self.sub_orders_of(first), expired, now)
             }
         }
     }
@@ -77,13 +84,18 @@ impl ShardSet<'_> {
         promotion_hint: Option<&PromotionId>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let part = self.find(order_id, promotion_hint)?;
-        match self.shard(part.shard_index).orders.get(part.slot).state() {
-            OrderState::Confirmed { .. } => Ok(self.answer(part)),
+        let sub_order = self.find(order_id, promotion_hint)?;
+        match self
+            .shard(sub_order.shard_index)
+            .orders
+            .get(sub_order.slot)
+            .state()
+        {
+            OrderState::Confirmed { .. } => Ok(self.answer(sub_order)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
             OrderState::Held | OrderState::Tentative => {
-                let parts = self.parts_of(part);
-                let confirmed = self.close_parts(&parts, Closing::Confirmed, context.now);
+                let sub_orders = self.sub_orders_of(sub_order);
+                let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
                 Ok(Decision::Records(confirmed))
             }
         }
@@ -91,29 +103,30 @@ impl ShardSet<'_> {
 
     pub(crate) fn decide_cancel(
         &self,
-        part: OrderPart,
+        sub_order: SubOrderRef,
         reason: ReturnReason,
         refund: bool,
         promotion_ids: &[PromotionId],
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let shard = self.shard(part.shard_index);
-        let order = shard.orders.get(part.slot);
+        let shard = self.shard(sub_order.shard_index);
+        let order = shard.orders.get(sub_order.slot);
         // A cancel returns the whole order, so reject one that names only some of its promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
             && !promotion_ids.is_empty()
-            && !shard.order_items(part.slot).iter().all(is_named)
+            && !shard.order_items(sub_order.slot).iter().all(is_named)
         {
-            return Err(self.mismatch(part));
+            return Err(self.mismatch(sub_order));
         }
         match order.state() {
             OrderState::Confirmed { .. } if !refund => reject(Code::OrderConfirmed, None),
-            OrderState::Returned { .. } => Ok(self.answer(part)),
+            OrderState::Returned { .. } => Ok(self.answer(sub_order)),
             _ => {
                 let returned = Closing::Returned(reason);
-                let records = self.close_parts(&self.parts_of(part), returned, context.now);
+                let records =
+                    self.close_sub_orders(&self.sub_orders_of(sub_order), returned, context.now);
                 Ok(Decision::Records(records))
             }
         }
@@ -132,8 +145,8 @@ impl ShardSet<'_> {
             return reject(Code::OrderNotFound, None);
         };
         // Order ids are unique. This id belongs to an order with other promotions.
-        if let Some(part) = self.orders(order_id).next() {
-            return Err(self.mismatch(part));
+        if let Some(sub_order) = self.orders(order_id).next() {
+            return Err(self.mismatch(sub_order));
         }
         for id in promotion_ids {
             self.shard(self.shard_index_of(id)).known_promotion(id)?;
@@ -144,7 +157,7 @@ impl ShardSet<'_> {
             promotion_id: first.clone(),
             quantity: 0,
         };
-        let record = Record::Returned {
+        let record = FlowRecord::Returned {
             order_id: order_id.clone(),
             lines: Items::from_iter([nothing]),
             reason,
@@ -156,22 +169,23 @@ impl ShardSet<'_> {
         Ok(Decision::Records(smallvec![(shard_index, record)]))
     }
 
-    /// The records that close these parts with `outcome`. The primary part must come first.
-    pub(crate) fn close_parts(
+    /// The records that close these sub-orders with `outcome`. They must start with the first
+    /// sub-order.
+    pub(crate) fn close_sub_orders(
         &self,
-        parts: &[OrderPart],
+        sub_orders: &[SubOrderRef],
         outcome: Closing,
         now: UnixMs,
     ) -> Records {
-        let primary = parts[0];
-        let record = |part: &OrderPart| {
-            let record = self
-                .shard(part.shard_index)
-                .closing_record(part.slot, outcome, now)?;
-            Some((part.shard_index, record))
+        let first = sub_orders[0];
+        let record = |sub_order: &SubOrderRef| {
+            let record =
+                self.shard(sub_order.shard_index)
+                    .closing_record(sub_order.slot, outcome, now)?;
+            Some((sub_order.shard_index, record))
         };
-        let mut records: Records = parts.iter().filter_map(record).collect();
-        records.extend(self.note_told(primary, outcome, now));
+        let mut records: Records = sub_orders.iter().filter_map(record).collect();
+        records.extend(self.note_told(first, outcome, now));
         records
     }
 }

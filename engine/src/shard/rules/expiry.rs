@@ -3,7 +3,7 @@
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::promotion::CloseReason;
-use crate::record::{PromotionChanged, Record};
+use crate::record::{FlowRecord, PromotionChanged};
 use crate::shard::Shard;
 use crate::shard::state::promotions::PromotionStage;
 
@@ -15,9 +15,9 @@ impl Shard {
     }
 
     /// At most `limit` records that close promotions whose end time has passed.
-    pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<Record> {
+    pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<FlowRecord> {
         let over = self.promotions.due(PromotionStage::Open, now);
-        let close = |promotion_id: &PromotionId| Record::PromotionClosed {
+        let close = |promotion_id: &PromotionId| FlowRecord::PromotionClosed {
             promotion_id: promotion_id.clone(),
             reason: CloseReason::Ended,
             before: None,
@@ -32,7 +32,7 @@ impl Shard {
     /// a promotion has an end time after `latest`, the latest possible current time. A margin for
     /// clock skew keeps leaders with correct clocks from undoing each other's work. After the
     /// record is applied, the next call returns another.
-    pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<Record> {
+    pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<FlowRecord> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
         let promotion = self.promotions.timed_out_after(by_any_clock).next()?;
         let changed = PromotionChanged {
@@ -45,7 +45,7 @@ impl Shard {
             stopped_after: promotion.stopped,
             at: now,
         };
-        Some(Record::PromotionReopened {
+        Some(FlowRecord::PromotionReopened {
             changed: Box::new(changed),
             ended_at: promotion.closed?.1,
         })

@@ -8,7 +8,7 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, QUANTITY_MAX};
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
-use crate::record::{PromotionChanged, Record};
+use crate::record::{FlowRecord, PromotionChanged};
 use crate::shard::state::orders::Line;
 use crate::shard::state::promotions::PromotionStage;
 use crate::shard::{DecisionContext, Shard};
@@ -33,7 +33,7 @@ impl Shard {
                 version: 1,
                 created_at: context.now,
             };
-            return Ok(PromotionDecision::Record(Record::PromotionCreated {
+            return Ok(PromotionDecision::Record(FlowRecord::PromotionCreated {
                 promotion: Box::new(promotion),
             }));
         };
@@ -104,8 +104,8 @@ impl Shard {
             at: context.now,
         });
         Ok(PromotionDecision::Record(match promotion.closed {
-            None => Record::PromotionChanged(changed),
-            Some((_, ended_at)) => Record::PromotionReopened { changed, ended_at },
+            None => FlowRecord::PromotionChanged(changed),
+            Some((_, ended_at)) => FlowRecord::PromotionReopened { changed, ended_at },
         }))
     }
 
@@ -122,7 +122,7 @@ impl Shard {
                 self.promotion_answer(number, false, context),
             ));
         }
-        Ok(PromotionDecision::Record(Record::PromotionChanged(
+        Ok(PromotionDecision::Record(FlowRecord::PromotionChanged(
             Box::new(PromotionChanged {
                 promotion_id: promotion_id.clone(),
                 terms_before: None,
@@ -141,11 +141,11 @@ impl Shard {
         promotion_id: &PromotionId,
         units: i64,
         at: UnixMs,
-    ) -> Record {
+    ) -> FlowRecord {
         let stopped = self
             .promotion(promotion_id)
             .is_some_and(|promotion| promotion.stopped);
-        Record::PromotionChanged(Box::new(PromotionChanged {
+        FlowRecord::PromotionChanged(Box::new(PromotionChanged {
             promotion_id: promotion_id.clone(),
             terms_before: None,
             terms_after: None,
@@ -171,7 +171,7 @@ impl Shard {
             ));
         }
         let promotion_id = promotion_id.clone();
-        Ok(PromotionDecision::Record(Record::PromotionClosed {
+        Ok(PromotionDecision::Record(FlowRecord::PromotionClosed {
             promotion_id,
             reason,
             before,

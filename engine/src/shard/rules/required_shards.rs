@@ -27,8 +27,8 @@ impl<'a> ShardSet<'a> {
                     .iter()
                     .map(|item| self.shard_index_of(&item.promotion_id));
                 let first = shards.next().unwrap_or_default();
-                let primary = sent_to.unwrap_or(first);
-                return (primary, shards.chain([first, primary]).collect());
+                let first_shard = sent_to.unwrap_or(first);
+                return (first_shard, shards.chain([first, first_shard]).collect());
             }
             Command::Cancel {
                 promotion_ids,
@@ -44,7 +44,7 @@ impl<'a> ShardSet<'a> {
         (sent_to.unwrap_or_default(), named)
     }
 
-    /// The shards that hold a command's order, and the shards that the order's parts refer to.
+    /// The shards that hold a command's order, and the shards that the order's sub-orders refer to.
     /// `promotion_hint` is one of the order's promotions, according to the command.
     pub(crate) fn shards_of_order(
         &self,
@@ -55,13 +55,13 @@ impl<'a> ShardSet<'a> {
         if let Some(order) =
             promotion_hint.and_then(|promotion_hint| self.order_with(order_id, promotion_hint))
         {
-            return self.shards_of_part(order.shard_index, order.slot);
+            return self.shards_of_sub_order(order.shard_index, order.slot);
         }
-        let parts = self.shard_indexes().filter_map(|shard| {
+        let sub_orders = self.shard_indexes().filter_map(|shard| {
             let slot = self.shard(shard).order_slot(order_id)?;
-            Some(self.shards_of_part(shard, slot))
+            Some(self.shards_of_sub_order(shard, slot))
         });
-        parts.fold(ShardMask::NONE, |all, shards| all | shards)
+        sub_orders.fold(ShardMask::NONE, |all, shards| all | shards)
     }
 
     /// Adds the memory that [`ShardSet::shards_of_order`] will read to the prefetch list.
@@ -80,13 +80,13 @@ impl<'a> ShardSet<'a> {
         }
     }
 
-    /// The shard of one part of an order, and the shards that this part refers to.
-    fn shards_of_part(&self, shard: ShardIndex, slot: u32) -> ShardMask {
+    /// The shard of one sub-order, and the shards that this sub-order refers to.
+    fn shards_of_sub_order(&self, shard: ShardIndex, slot: u32) -> ShardMask {
         let others = match self.shard(shard).cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Primary { items, .. }) => {
+            Some(CartRole::First { items, .. }) => {
                 self.shards_of(items.iter().map(|item| &item.promotion_id))
             }
-            Some(CartRole::Secondary { primary }) => self.shards_of([primary]),
+            Some(CartRole::Other { first_promotion }) => self.shards_of([first_promotion]),
             None => ShardMask::NONE,
         };
         ShardMask::of(shard) | others

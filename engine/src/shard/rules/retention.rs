@@ -4,13 +4,13 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::parts::OrderPart;
 use super::shard_set::{Records, ShardSet};
+use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::PURGE_SCAN_BUDGET;
 use crate::order::Order;
 use crate::promotion::CloseReason;
-use crate::record::Record;
+use crate::record::FlowRecord;
 use crate::shard::Shard;
 use crate::shard::state::promotions::PromotionStage;
 
@@ -38,11 +38,11 @@ impl Retention {
 impl Shard {
     /// The record that purges one promotion that has no orders and is past its retention. After the
     /// record is applied, the next call returns another.
-    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<Record> {
+    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<FlowRecord> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
         let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
-        Some(Record::PromotionForgotten {
+        Some(FlowRecord::PromotionForgotten {
             promotion: Box::new(promotion.clone()),
             at: now,
         })
@@ -52,7 +52,7 @@ impl Shard {
 impl ShardSet<'_> {
     /// One step of the purge: scans a limited number of a shard's order slots, starting at
     /// `cursor`. Returns the records that purge the orders past their retention, and the next
-    /// cursor. The scan stops early once the records hold `orders_max` parts, counted over all
+    /// cursor. The scan stops early once the records hold `orders_max` sub-orders, counted over all
     /// shards.
     pub fn purge_records(
         &self,
@@ -72,20 +72,20 @@ impl ShardSet<'_> {
             if slot >= end || orders >= orders_max {
                 break;
             }
-            let part = OrderPart { shard_index, slot };
+            let sub_order = SubOrderRef { shard_index, slot };
             if shard.orders.get(slot).taken()
-                && self.is_past_retention(part, now, retention)
-                && self.primary_of(part).is_none()
+                && self.is_past_retention(sub_order, now, retention)
+                && self.first_sub_order(sub_order).is_none()
             {
-                for part in self.parts_of(part) {
+                for sub_order in self.sub_orders_of(sub_order) {
                     orders += 1;
-                    let order = self.shard(part.shard_index).order_at(part.slot);
+                    let order = self.shard(sub_order.shard_index).order_at(sub_order.slot);
                     match purged
                         .iter_mut()
-                        .find(|(shard_index, _)| *shard_index == part.shard_index)
+                        .find(|(shard_index, _)| *shard_index == sub_order.shard_index)
                     {
                         Some((_, orders)) => orders.push(order),
-                        None => purged.push((part.shard_index, vec![order])),
+                        None => purged.push((sub_order.shard_index, vec![order])),
                     }
                 }
             }
@@ -94,7 +94,7 @@ impl ShardSet<'_> {
         purged.retain(|(_, orders)| !orders.is_empty());
         let purge = |(shard_index, orders)| {
             let (tries, at) = (Vec::new(), now);
-            (shard_index, Record::Forgotten { orders, tries, at })
+            (shard_index, FlowRecord::Forgotten { orders, tries, at })
         };
         (purged.into_iter().map(purge).collect(), slot)
     }
@@ -102,9 +102,9 @@ impl ShardSet<'_> {
     /// Whether an order is past its retention. An order is kept while its grab may be retried. A
     /// paid order counts towards its buyer's limits, so it is kept until its promotions have also
     /// been closed for the retention period.
-    fn is_past_retention(&self, part: OrderPart, now: UnixMs, retention: Retention) -> bool {
-        let shard = self.shard(part.shard_index);
-        let state = shard.orders.get(part.slot).state();
+    fn is_past_retention(&self, sub_order: SubOrderRef, now: UnixMs, retention: Retention) -> bool {
+        let shard = self.shard(sub_order.shard_index);
+        let state = shard.orders.get(sub_order.slot).state();
         let is_past = |closed: Option<UnixMs>, ms: u64| {
             closed.is_some_and(|closed| now >= closed.plus_ms(ms))
         };
@@ -116,7 +116,7 @@ impl ShardSet<'_> {
             return true;
         }
         let kept_ms = if state.live() { retention.closed_ms } else { 0 };
-        shard.order_items(part.slot).iter().all(|item| {
+        shard.order_items(sub_order.slot).iter().all(|item| {
             let id = &item.promotion_id;
             let promotion = self.shard(self.shard_index_of(id)).promotion(id);
             // After a forced recovery, the promotion may be missing on that shard.

@@ -1,32 +1,33 @@
 //! Decides a command over the shards that it requires. An order is decided atomically on all of
 //! them.
 //!
-//! An order has a part on the shard of each of its promotions. The shard of its first item is the
-//! *primary* and keeps the list of all items. The other shards are *secondaries*, and each refers
-//! to a promotion on the primary. All parts are granted, paid, returned and purged in one log
+//! An order has a sub-order on the shard of each of its promotions. The shard of its first item is
+//! its *first shard*, which keeps the list of all items. Each of the other shards refers to a
+//! promotion on the first shard. All sub-orders are granted, paid, returned and purged in one log
 //! entry.
 //!
 //! Invariants:
-//! - Between two log entries, all parts of an order are in the same state.
+//! - Between two log entries, all sub-orders of an order are in the same state.
 //! - An order id is unique across all promotions. Only legacy orders, from when each shard had its
 //!   own log, may share an id. A promotion id tells those apart.
 
 use smallvec::{SmallVec, smallvec};
 
 use super::checks::PromotionDecision;
-use super::parts::OrderPart;
+use super::sub_orders::SubOrderRef;
 use crate::command::{Answer, Basis, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::{GrantedItem, GrantedItems};
-use crate::record::Record;
+use crate::record::FlowRecord;
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::ShardMask;
 use crate::shard::state::prefetch::Prefetcher;
 use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
-/// The records of one decision, usually just one. For an order, the primary's record comes first.
-pub type Records = SmallVec<[(ShardIndex, Record); 1]>;
+/// The records of one decision, usually just one. For an order, they start with the record of its
+/// first shard.
+pub type Records = SmallVec<[(ShardIndex, FlowRecord); 1]>;
 
 /// The decision on a command that was not rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,7 +96,9 @@ impl<'a> ShardSet<'a> {
                 promotion_ids,
                 promotion_hint,
             } => match self.find(order_id, promotion_hint.as_ref()) {
-                Ok(part) => self.decide_cancel(part, *reason, *refund, promotion_ids, context),
+                Ok(sub_order) => {
+                    self.decide_cancel(sub_order, *reason, *refund, promotion_ids, context)
+                }
                 Err(Rejection {
                     code: Code::OrderNotFound,
                     ..
@@ -108,8 +111,8 @@ impl<'a> ShardSet<'a> {
                 order_id,
                 promotion_hint,
             } => {
-                let part = self.find(order_id, promotion_hint.as_ref());
-                part.map(|part| self.answer(part))
+                let sub_order = self.find(order_id, promotion_hint.as_ref());
+                sub_order.map(|sub_order| self.answer(sub_order))
             }
             _ => match self
                 .shard(shard_index)
@@ -124,10 +127,10 @@ impl<'a> ShardSet<'a> {
     }
 
     /// Loads the memory that deciding a command over several shards will read.
-    pub(crate) fn prefetch(&self, primary: ShardIndex, command: &Command) {
+    pub(crate) fn prefetch(&self, first_shard: ShardIndex, command: &Command) {
         let mut prefetcher = Prefetcher::default();
         if let Command::Grab(grab) = command {
-            for (shard, item) in self.items_with_shards(primary, grab) {
+            for (shard, item) in self.items_with_shards(first_shard, grab) {
                 prefetcher.item(self.shard(shard), grab, item);
             }
         } else {
@@ -153,25 +156,32 @@ impl<'a> ShardSet<'a> {
         ShardIndex(u8::try_from(shard).expect("there are few shards"))
     }
 
-    /// The rejection of a command that does not match the order with this primary part.
-    pub(crate) fn mismatch(&self, part: OrderPart) -> Rejection {
+    /// The rejection of a command that does not match the order with this first sub-order.
+    pub(crate) fn mismatch(&self, sub_order: SubOrderRef) -> Rejection {
         Rejection {
             code: Code::OrderMismatch,
             promotion_id: None,
-            basis: Basis::Order(Box::new(self.order_of(part))),
+            basis: Basis::Order(Box::new(self.order_of(sub_order))),
         }
     }
 
-    pub(crate) fn answer(&self, part: OrderPart) -> Decision {
-        let answer = self.shard(part.shard_index).order_answer(part.slot);
+    pub(crate) fn answer(&self, sub_order: SubOrderRef) -> Decision {
+        let answer = self
+            .shard(sub_order.shard_index)
+            .order_answer(sub_order.slot);
         Decision::Answer(self.with_prices(answer))
     }
 
-    /// The response for these records, which must be applied already. The primary's comes first.
-    pub fn answer_to(&self, records: &[(ShardIndex, Record)], context: &DecisionContext) -> Answer {
-        let (primary, record) = &records[0];
-        let answer = self.shard(*primary).answer(record, context);
-        if matches!(record, Record::Granted(_)) {
+    /// The response for these records, which must be applied already. They start with the first
+    /// shard's record.
+    pub fn answer_to(
+        &self,
+        records: &[(ShardIndex, FlowRecord)],
+        context: &DecisionContext,
+    ) -> Answer {
+        let (first_shard, record) = &records[0];
+        let answer = self.shard(*first_shard).answer(record, context);
+        if matches!(record, FlowRecord::Granted(_)) {
             return answer;
         }
         self.with_prices(answer)

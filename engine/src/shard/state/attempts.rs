@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::ids::{ShardIndex, UnixMs};
 use crate::promotion::{Rate, Terms};
 use crate::protocol;
-use crate::record::Record;
+use crate::record::FlowRecord;
 
 /// The inputs of a decision other than the command and the shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecisionContext {
-    /// The time, read once for a whole turn.
+    /// The time, read once for a whole batch.
     pub now: UnixMs,
     /// The rate limit for promotions without their own, from the cluster's configuration.
     pub default_rate: Option<Rate>,
     /// The percentage of each rate limit that applies. It is below 100 in degraded mode.
     pub rate_percent: u32,
-    /// The protocol that the cluster uses. Records of a later protocol are not written.
-    pub protocol: u16,
+    /// The protocol version that all nodes support. Records of a later version are not written.
+    pub protocol_version: u16,
 }
 
 impl DecisionContext {
@@ -29,15 +29,15 @@ impl DecisionContext {
             now,
             default_rate: None,
             rate_percent: 100,
-            protocol: protocol::NEWEST,
+            protocol_version: protocol::NEWEST,
         }
     }
 
     /// Whether every node of the cluster can read these records.
-    pub(crate) fn allows(&self, records: &[(ShardIndex, Record)]) -> bool {
+    pub(crate) fn allows(&self, records: &[(ShardIndex, FlowRecord)]) -> bool {
         records
             .iter()
-            .all(|(_, record)| record.protocol() <= self.protocol)
+            .all(|(_, record)| record.min_protocol_version() <= self.protocol_version)
     }
 }
 

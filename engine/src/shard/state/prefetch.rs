@@ -16,7 +16,7 @@ use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::Item;
 use crate::promotion::Promotion;
-use crate::record::Record;
+use crate::record::FlowRecord;
 use crate::shard::{Attempts, Shard, ip_bytes};
 
 /// Commands or records whose memory is fetched together.
@@ -51,17 +51,17 @@ impl<'a> Prefetcher<'a> {
     }
 
     /// Adds what applying `record` to `shard` will read.
-    pub fn record(&mut self, shard: &'a Shard, record: &Record) {
+    pub fn record(&mut self, shard: &'a Shard, record: &FlowRecord) {
         match record {
-            Record::Granted(granted) | Record::GrantedTogether(granted) => {
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
                 let promotions = granted.items.iter().map(|item| &item.promotion_id);
                 let (order_id, pin) = (&granted.order_id, &granted.pin);
                 self.grab(shard, order_id, pin, granted.ip, promotions);
             }
-            Record::Confirmed { order_id, .. } | Record::Returned { order_id, .. } => {
+            FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
                 self.order(shard, order_id);
             }
-            Record::OrderChanged(changed) => self.order(shard, &changed.order_id),
+            FlowRecord::OrderChanged(changed) => self.order(shard, &changed.order_id),
             _ => {}
         }
     }

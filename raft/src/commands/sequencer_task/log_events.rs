@@ -9,7 +9,7 @@ use rand::RngExt;
 use super::{SequencerTask, new_sequencer};
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
-use crate::mailbox::command_batch::ReplySender;
+use crate::mailbox::command_list::ReplySender;
 use crate::runtime::Random;
 
 impl SequencerTask {
@@ -19,19 +19,19 @@ impl SequencerTask {
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, Fatal> {
         let mut had_events = false;
-        // Consecutive batches are passed together, so that the actors get one large job.
-        let mut batches = Vec::new();
+        // Consecutive change sets are passed together, so that the actors get one large job.
+        let mut change_sets = Vec::new();
         for _ in 0..self.events_max {
             let Some(event) = self.group.mailbox.take_log() else {
                 break;
             };
             had_events = true;
             self.group.record_event(&event);
-            if !matches!(event, LogEvent::Batch { .. }) {
-                sequencer.handle_batches(&std::mem::take(&mut batches))?;
+            if !matches!(event, LogEvent::ChangeSet { .. }) {
+                sequencer.handle_change_sets(&std::mem::take(&mut change_sets))?;
             }
             match event {
-                LogEvent::Batch { index, bytes } => batches.push((index, bytes)),
+                LogEvent::ChangeSet { index, bytes } => change_sets.push((index, bytes)),
                 LogEvent::Blank { index, leader } => {
                     self.handle_blank_entry(sequencer, index, leader)?;
                 }
@@ -39,18 +39,18 @@ impl SequencerTask {
                 LogEvent::Snapshot { index, replica } => {
                     sequencer.handle_snapshot(index, *replica)?;
                 }
-                LogEvent::Refused { batch_id } => sequencer.handle_refused(batch_id)?,
-                LogEvent::Unknown { batch_id } => sequencer.handle_unknown(batch_id),
+                LogEvent::Refused { change_set_id } => sequencer.handle_refused(change_set_id)?,
+                LogEvent::Unknown { change_set_id } => sequencer.handle_unknown(change_set_id),
                 LogEvent::Reset => self.reset(sequencer),
             }
         }
-        sequencer.handle_batches(&batches)?;
+        sequencer.handle_change_sets(&change_sets)?;
         Ok(had_events)
     }
 
     /// Handles a committed no-op entry. If this node proposed it as leader, the sequencer starts to
     /// accept writes. If the sequencer already accepts writes in that term, the entry changes
-    /// nothing, because its pending batches can still be committed.
+    /// nothing, because its pending change sets can still be committed.
     pub(super) fn handle_blank_entry(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,
@@ -71,7 +71,7 @@ impl SequencerTask {
     /// that are waiting for a commit get `outcome_unknown`.
     pub(super) fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
         let old = std::mem::replace(sequencer, new_sequencer(&self.group));
-        self.effects.extend(old.abandon());
+        self.actions.extend(old.abandon());
         self.leadership = None;
         self.group.set_stopped(None);
         self.group.read_view_index.store(0, Ordering::Release);

@@ -3,23 +3,23 @@
 //! Each iteration has three steps:
 //!
 //! 1. Pass the log's events to the sequencer (`log_events`).
-//! 2. On the leader, run a turn: decide the queued commands as one batch (`turn`).
-//! 3. Perform the actions that the sequencer requests (its effects): propose, publish and reply.
+//! 2. On the leader, decide the queued commands as one batch (`batch`).
+//! 3. Perform the actions that the sequencer requests: propose, publish and reply.
 //!
-//! A leader period is a span of time in which the leader accepts writes. It starts when a no-op
+//! A write session is a span of time in which the leader accepts writes. It starts when a no-op
 //! entry of that leader is committed.
 
+mod batch;
 mod log_events;
 #[cfg(test)]
 mod tests;
-mod turn;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use qiang_engine::routing::SHARDS;
-use qiang_engine::sequencer::{Effect, Sequencer};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::{Fatal, Refusal, Replica};
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ use crate::group::status::raft_status;
 use crate::lease::liveness::Lease;
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
-use crate::mailbox::command_batch::ReplySender;
+use crate::mailbox::command_list::ReplySender;
 use crate::options::PolicyCell;
 use crate::runtime::{InjectedDelays, capacity, is_simulated, random_u64, sleep_to_tick, spawn};
 
@@ -76,7 +76,7 @@ pub struct SequencerTask {
     sequencer: Option<Sequencer<ReplySender>>,
     /// The no-op entry that started this node's current leadership.
     leadership: Option<LogId>,
-    effects: Vec<Effect<ReplySender>>,
+    actions: Vec<SequencerAction<ReplySender>>,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
     next_maintenance_at: Instant,
@@ -84,7 +84,7 @@ pub struct SequencerTask {
     no_quorum_since: Option<Instant>,
     next_blank_at: Instant,
     /// When this node first became ready to accept writes as the leader.
-    first_period_at: Option<Instant>,
+    first_write_session_at: Option<Instant>,
     /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect: it
     /// yields, so that commands that arrive together are decided together.
     injected_delays: InjectedDelays,
@@ -146,12 +146,12 @@ impl SequencerTask {
             group,
             context,
             leadership: None,
-            effects: Vec::new(),
+            actions: Vec::new(),
             events_max: capacity(ITERATION_EVENTS_MAX),
             next_maintenance_at: now,
             no_quorum_since: None,
             next_blank_at: now + BLANK_INTERVAL,
-            first_period_at: None,
+            first_write_session_at: None,
             injected_delays: InjectedDelays::new(),
         }
     }
@@ -182,36 +182,36 @@ impl SequencerTask {
         if self.context.waits_for_clocks && sequencer.deciding() {
             self.context.waits_for_clocks = self.lacks_clock_readings();
         }
-        let had_commands = if self.should_run_turn(sequencer) {
+        let had_commands = if self.should_run_batch(sequencer) {
             self.no_quorum_since = None;
-            self.run_turn(sequencer)?
+            self.run_batch(sequencer)?
         } else if !sequencer.deciding() {
-            self.seek_leader_period()?;
+            self.seek_write_session()?;
             refuse_queued(&self.group)
         } else {
             // Without a quorum, these commands would be decided long after their callers left.
             self.has_lost_quorum() && refuse_queued(&self.group)
         };
-        sequencer.take_effects(&mut self.effects);
-        let had_effects = !self.effects.is_empty();
+        sequencer.take_actions(&mut self.actions);
+        let had_actions = !self.actions.is_empty();
         // Publish before replying. A client that has its reply must be able to read the flow
         // (change event) of its command.
         self.group.publish(sequencer);
-        if had_effects {
+        if had_actions {
             self.injected_delays.before_acting().await;
         }
-        self.apply_effects();
+        self.apply_actions();
         let read_view_index = &self.group.read_view_index;
         read_view_index.store(sequencer.applied_index(), Ordering::Release);
-        // Publishing the term enables early refusals. Do it only after the effects have updated the
+        // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
         let accepts_writes = sequencer.deciding() && !self.context.waits_for_clocks;
         let leadership = self.leadership.filter(|_| accepts_writes);
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
-        let has_more = self.should_run_turn(sequencer) && !self.group.mailbox.idle();
-        Ok(had_events || had_commands || had_effects || has_more)
+        let has_more = self.should_run_batch(sequencer) && !self.group.mailbox.idle();
+        Ok(had_events || had_commands || had_actions || has_more)
     }
 
     async fn end_iteration(&mut self) {
@@ -223,14 +223,17 @@ impl SequencerTask {
         self.injected_delays.end_round(leads_without_lease).await;
     }
 
-    fn apply_effects(&mut self) {
-        for effect in self.effects.drain(..) {
-            match effect {
-                Effect::Reply { to, outcomes } => to.send(outcomes),
-                Effect::Propose { batch_id, bytes } => {
-                    propose(&self.group, self.leadership, batch_id, bytes);
+    fn apply_actions(&mut self) {
+        for action in self.actions.drain(..) {
+            match action {
+                SequencerAction::Reply { to, outcomes } => to.send(outcomes),
+                SequencerAction::Propose {
+                    change_set_id,
+                    bytes,
+                } => {
+                    propose(&self.group, self.leadership, change_set_id, bytes);
                 }
-                Effect::Publish(changes) => changes
+                SequencerAction::Publish(changes) => changes
                     .into_iter()
                     .for_each(|change| self.context.read_view.publish(change)),
             }
@@ -250,7 +253,7 @@ impl SequencerTask {
     /// If this node is the Raft leader but does not accept writes, proposes a no-op entry. Writes
     /// resume when that entry is committed. This is needed because a refused or lost proposal stops
     /// writes without always causing an election.
-    fn seek_leader_period(&mut self) -> Result<(), StopReason> {
+    fn seek_write_session(&mut self) -> Result<(), StopReason> {
         let Some(raft) = self.group.raft() else {
             return Ok(());
         };
@@ -283,8 +286,8 @@ impl SequencerTask {
             "the shards stopped: restart the node to recover them from their flows"
         );
         self.group.set_stopped(Some(why.to_owned()));
-        self.effects = sequencer.abandon();
-        self.apply_effects();
+        self.actions = sequencer.abandon();
+        self.apply_actions();
         self.group.deciding.store(false, Ordering::Relaxed);
         self.group.publish_leader_term(None);
         self.shut_down_raft();
@@ -320,8 +323,8 @@ impl SequencerTask {
     /// The node is shutting down: replies to every command that is still waiting.
     fn shut_down(&mut self) {
         if let Some(sequencer) = self.sequencer.take() {
-            self.effects = sequencer.abandon();
-            self.apply_effects();
+            self.actions = sequencer.abandon();
+            self.apply_actions();
         }
         refuse_queued(&self.group);
         while self.group.mailbox.take_log().is_some() {}
@@ -346,6 +349,6 @@ fn refuse_queued(group: &ShardGroup) -> bool {
         reply.refuse(&Refusal::Unavailable);
         any = true;
     }
-    mailbox.end_turn();
+    mailbox.end_batch();
     any
 }

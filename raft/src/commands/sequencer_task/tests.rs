@@ -14,9 +14,9 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
-use crate::log::group_id::SALES;
+use crate::log::group_id::SALES_GROUP;
 use crate::mailbox::Mailbox;
-use crate::mailbox::command_batch::{CommandBatch, slices_of};
+use crate::mailbox::command_list::{CommandList, chunks_of};
 use crate::options::{Policy, Timing};
 use crate::runtime::Clock;
 
@@ -45,7 +45,7 @@ async fn a_node_that_cannot_decode_an_entry_at_startup_does_not_lead() {
         group: groups.shards.clone(),
         ..task()
     };
-    let unreadable = LogEvent::Batch {
+    let unreadable = LogEvent::ChangeSet {
         index: 1,
         bytes: Bytes::from_static(b"of a later version"),
     };
@@ -53,7 +53,7 @@ async fn a_node_that_cannot_decode_an_entry_at_startup_does_not_lead() {
     task.run_iteration().await;
     assert!(task.group.stopped().is_some());
     // The Raft instance becomes available only after all committed entries have been read.
-    groups.start(SALES).await.expect("it starts");
+    groups.start(SALES_GROUP).await.expect("it starts");
     let runs = || {
         groups
             .shards
@@ -79,12 +79,12 @@ fn create(id: &str) -> Command {
     }
 }
 
-/// A sequencer whose leader period started at entry 1 of term 1, with one pending batch.
-fn sequencer_with_a_pending_batch(task: &mut SequencerTask) -> Sequencer<ReplySender> {
+/// A sequencer whose write session started at entry 1 of term 1, with one pending change set.
+fn sequencer_with_a_pending_change_set(task: &mut SequencerTask) -> Sequencer<ReplySender> {
     sequencer_with_pending(task, 1)
 }
 
-/// Like `sequencer_with_a_pending_batch`, with `records` records in the pending batch.
+/// Like `sequencer_with_a_pending_change_set`, with `records` records in the pending change set.
 fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
     let mut sequencer = Sequencer::new(
         Replica::new(1, 0),
@@ -94,23 +94,23 @@ fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer
     );
     task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
         .expect("a blank");
-    sequencer.begin_turn(DecisionContext::at(UnixMs(1)));
+    sequencer.begin_batch(DecisionContext::at(UnixMs(1)));
     let creates: Vec<Command> = (0..records)
         .map(|record| create(&format!("A{record}")))
         .collect();
-    for (slice, reply) in slices_of(&CommandBatch::new(creates), Some(ShardIndex(0))) {
-        sequencer.submit(slice, reply);
+    for (chunk, reply) in chunks_of(&CommandList::new(creates), Some(ShardIndex(0))) {
+        sequencer.submit(chunk, reply);
     }
     sequencer.decide().expect("the commands are decided");
-    sequencer.end_turn(true);
+    sequencer.end_batch(true);
     assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 1));
     sequencer
 }
 
 #[tokio::test]
-async fn another_blank_entry_of_the_same_term_keeps_pending_batches() {
+async fn another_blank_entry_of_the_same_term_keeps_pending_change_sets() {
     let mut task = task();
-    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(1, 2)))
         .expect("a blank");
     assert_eq!(
@@ -124,40 +124,40 @@ async fn another_blank_entry_of_the_same_term_keeps_pending_batches() {
 }
 
 #[tokio::test]
-async fn an_own_blank_entry_of_a_later_term_aborts_pending_batches() {
+async fn an_own_blank_entry_of_a_later_term_aborts_pending_change_sets() {
     let mut task = task();
-    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(2, 2)))
         .expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 0));
 }
 
 #[tokio::test]
-async fn another_nodes_blank_entry_aborts_pending_batches_and_the_leader_period() {
+async fn another_nodes_blank_entry_aborts_pending_change_sets_and_the_write_session() {
     let mut task = task();
-    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.handle_blank_entry(&mut sequencer, 2, None)
         .expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (false, 0));
-    // That ended this node's leadership, so its next blank entry starts a new leader period.
+    // That ended this node's leadership, so its next blank entry starts a new write session.
     task.handle_blank_entry(&mut sequencer, 3, Some(own_blank(1, 3)))
         .expect("a blank");
     assert!(sequencer.deciding());
 }
 
-/// The bytes of the only proposal among the sequencer's effects.
+/// The bytes of the only proposal among the sequencer's actions.
 fn proposed(sequencer: &mut Sequencer<ReplySender>) -> Bytes {
-    let mut effects = Vec::new();
-    sequencer.take_effects(&mut effects);
-    let proposed = effects.into_iter().find_map(|effect| match effect {
-        Effect::Propose { bytes, .. } => Some(bytes),
+    let mut actions = Vec::new();
+    sequencer.take_actions(&mut actions);
+    let proposed = actions.into_iter().find_map(|action| match action {
+        SequencerAction::Propose { bytes, .. } => Some(bytes),
         _ => None,
     });
     proposed.expect("a proposal")
 }
 
 #[tokio::test]
-async fn the_read_view_is_current_before_a_leader_period_is_announced() {
+async fn the_read_view_is_current_before_a_write_session_is_announced() {
     const PROMOTIONS: usize = 20_000;
     let mut before = sequencer_with_pending(&mut task(), PROMOTIONS);
     let bytes = proposed(&mut before);
@@ -172,7 +172,7 @@ async fn the_read_view_is_current_before_a_leader_period_is_announced() {
         read_view.get(&last).is_some()
     });
     let mailbox = &task.group.mailbox;
-    mailbox.push_log(LogEvent::Batch { index: 1, bytes });
+    mailbox.push_log(LogEvent::ChangeSet { index: 1, bytes });
     let leader = Some(own_blank(1, 2));
     mailbox.push_log(LogEvent::Blank { index: 2, leader });
     while !reader.is_finished() {
@@ -199,7 +199,7 @@ async fn the_read_view_is_complete_up_to_its_index() {
         read_view.count()
     });
     let mailbox = &task.group.mailbox;
-    mailbox.push_log(LogEvent::Batch { index: 1, bytes });
+    mailbox.push_log(LogEvent::ChangeSet { index: 1, bytes });
     while !reader.is_finished() {
         task.run_iteration().await;
     }
@@ -214,29 +214,29 @@ async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
     let execute = |number: usize| {
         let mailbox = task.group.mailbox.clone();
         let command = create(&format!("B{number}"));
-        let batch = CommandBatch::new([command]);
-        spawn(async move { mailbox.execute(ShardIndex(0), &batch, deadline).await })
+        let list = CommandList::new([command]);
+        spawn(async move { mailbox.execute(ShardIndex(0), &list, deadline).await })
     };
     let callers: Vec<_> = (0..9).map(execute).collect();
     while task.group.mailbox.depth() < callers.len() {
         tokio::task::yield_now().await;
     }
-    assert!(!task.should_run_turn(&sequencer));
+    assert!(!task.should_run_batch(&sequencer));
     let tenth = execute(9);
     while task.group.mailbox.depth() == callers.len() {
         tokio::task::yield_now().await;
     }
-    assert!(task.should_run_turn(&sequencer));
+    assert!(task.should_run_batch(&sequencer));
     // Once nothing is pending, one queued command is enough.
     while task.group.mailbox.depth() > 1 {
         task.group.mailbox.take_commands();
     }
-    assert!(!task.should_run_turn(&sequencer));
+    assert!(!task.should_run_batch(&sequencer));
     let proposed = proposed(&mut sequencer);
     sequencer
-        .handle_batches(&[(2, proposed)])
-        .expect("its own batch");
-    assert!(task.should_run_turn(&sequencer));
+        .handle_change_sets(&[(2, proposed)])
+        .expect("its own change set");
+    assert!(task.should_run_batch(&sequencer));
     // Commands that were taken from the mailbox and dropped get a refusal. The last one is still
     // queued.
     for caller in callers {
@@ -246,9 +246,9 @@ async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
 }
 
 #[tokio::test]
-async fn a_turn_takes_one_search_and_all_other_queued_commands() {
+async fn a_batch_takes_one_search_and_all_other_queued_commands() {
     let mut task = task();
-    let mut sequencer = sequencer_with_a_pending_batch(&mut task);
+    let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
     let search = || {
         Command::FindOrders(Box::new(OrderSearch {
             filter: OrderFilter::default(),
@@ -259,11 +259,11 @@ async fn a_turn_takes_one_search_and_all_other_queued_commands() {
     };
     let mailbox = task.group.mailbox.clone();
     for command in [search(), search(), create("B"), search(), create("C")] {
-        mailbox.submit(ShardIndex(0), &CommandBatch::new([command]));
+        mailbox.submit(ShardIndex(0), &CommandList::new([command]));
     }
     for left in [2, 1, 0] {
         assert!(!mailbox.idle());
-        task.run_turn(&mut sequencer).expect("a turn");
+        task.run_batch(&mut sequencer).expect("a batch");
         assert_eq!(mailbox.depth(), left);
     }
     assert!(mailbox.idle());
@@ -299,9 +299,9 @@ async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
     task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
         .unwrap();
     probe.1.lock().unwrap().clear();
-    mailbox.put(ShardIndex(0), &CommandBatch::new([create("A")]));
-    task.run_turn(&mut sequencer).unwrap();
-    // The three jobs find the shards, decide the commands and end the turn.
+    mailbox.put(ShardIndex(0), &CommandList::new([create("A")]));
+    task.run_batch(&mut sequencer).unwrap();
+    // The three jobs find the shards, decide the commands and end the batch.
     assert_eq!(*probe.1.lock().unwrap(), [true; 3]);
     assert!(!mailbox.has_undecided());
 }

@@ -12,7 +12,7 @@ use super::RecoverError;
 use super::discovery::{Discovery, is_present};
 use crate::cluster::member::WITNESS_DC;
 use crate::group::status::GroupStatus;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES, name};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::{GroupEnd, SurvivorState};
 use crate::peer::{Exclusion, removal_message, rpc};
@@ -35,7 +35,7 @@ impl Node {
             ));
         }
         for id in discovery.nodes.keys() {
-            if let Err(rpc::Error::Refused(why)) = &discovery.answers[id] {
+            if let Err(rpc::RpcError::Refused(why)) = &discovery.answers[id] {
                 let number = node_number(*id);
                 return refused(format!("node {number} cannot report its state: {why}"));
             }
@@ -150,7 +150,7 @@ impl Node {
                 let is_meta = led.group == name(META_GROUP);
                 return refused(format!(
                     "group {} has a quorum, led by node {number}: nothing is lost",
-                    name(if is_meta { META_GROUP } else { SALES })
+                    name(if is_meta { META_GROUP } else { SALES_GROUP })
                 ));
             }
         }

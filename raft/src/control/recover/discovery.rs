@@ -25,7 +25,7 @@ pub(super) struct Discovery {
     pub(super) nodes: BTreeMap<u64, NodeInfo>,
     /// Nodes that any desired state lists as removed. They held no needed data at that point.
     pub(super) removed: BTreeSet<u64>,
-    pub(super) answers: BTreeMap<u64, Result<SurvivorState, rpc::Error>>,
+    pub(super) answers: BTreeMap<u64, Result<SurvivorState, rpc::RpcError>>,
     /// Nodes that are running but cannot communicate with this node, with the reason.
     pub(super) incompatible: BTreeMap<u64, String>,
 }
@@ -93,13 +93,13 @@ impl Node {
                     let state = RecoverRequest::State;
                     let answer = self.call_survivor(id, &state, ALIVE_TIMEOUT).await;
                     let otherwise = match answer {
-                        Err(rpc::Error::Call(_)) => self.incompatibility(id, &address).await,
+                        Err(rpc::RpcError::Call(_)) => self.incompatibility(id, &address).await,
                         _ => None,
                     };
                     (id, answer, otherwise)
                 }
             });
-            let answers: Vec<(u64, Result<SurvivorState, rpc::Error>, _)> =
+            let answers: Vec<(u64, Result<SurvivorState, rpc::RpcError>, _)> =
                 join_all(response).await;
             for (id, answer, otherwise) in answers {
                 if let Ok(state) = &answer {
@@ -138,7 +138,7 @@ impl Node {
 }
 
 /// Whether the response comes from a running node that is not fenced out of the cluster.
-pub(super) fn is_present(answer: &Result<SurvivorState, rpc::Error>) -> bool {
+pub(super) fn is_present(answer: &Result<SurvivorState, rpc::RpcError>) -> bool {
     answer
         .as_ref()
         .is_ok_and(|state| state.report.fenced.is_none())

@@ -189,7 +189,7 @@ impl Node {
         node: u64,
         request: &RecoverRequest,
         timeout: Duration,
-    ) -> Result<T, rpc::Error> {
+    ) -> Result<T, rpc::RpcError> {
         let payload = codec::encode(request);
         let call = self.groups().peers.call(
             node,

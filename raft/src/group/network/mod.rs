@@ -118,8 +118,8 @@ fn response<T: DeserializeOwned>(
     received: Result<Bytes, CallError>,
 ) -> Result<T, RPCError<TypeConfig>> {
     rpc::decode_response(received).map_err(|error| match error {
-        rpc::Error::Call(error) => rpc_error(&error),
-        rpc::Error::Refused(_) | rpc::Error::Malformed(_) => unreachable(&error),
+        rpc::RpcError::Call(error) => rpc_error(&error),
+        rpc::RpcError::Refused(_) | rpc::RpcError::Malformed(_) => unreachable(&error),
     })
 }
 

@@ -7,10 +7,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use qiang_engine::order::{CartPart, CartRole, GrantedItem, Item, Order, OrderState, Told};
+use qiang_engine::order::{CartRole, GrantedItem, Item, Order, OrderState, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
-use qiang_engine::{OrderId, Pin, PromotionId, Record, TryId};
+use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
 
@@ -139,17 +139,17 @@ struct GrantedJson<'a> {
 }
 
 /// One shard's part of an order that spans several shards. The order's first promotion determines
-/// its primary (`home`) shard. In logs of older versions, a part was tentative until the primary
-/// shard committed (`sealed`) the order.
+/// its first (`home`) shard. In logs of older versions, a sub-order was tentative until the first
+/// shard shard committed (`sealed`) the order.
 #[derive(Debug, Serialize)]
 struct CartJson<'a> {
     try_id: Hex,
     tentative_until: Time,
     role: &'static str,
-    /// On the primary (`home`) shard: all items of the order.
+    /// On the first (`home`) shard: all items of the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_items: Option<Vec<FlowItemJson<'a>>>,
-    /// On a secondary (`guest`) shard: the order's first promotion, which determines the primary
+    /// On another (`guest`) shard: the order's first promotion, which determines the first shard
     /// shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     home_promotion_id: Option<&'a PromotionId>,
@@ -166,7 +166,7 @@ struct SealedJson<'a> {
     order_id: &'a OrderId,
     items: &'a [Item],
     pay_by: Time,
-    /// On the primary shard: all items of the order, with the remaining stock of each.
+    /// On the first shard: all items of the order, with the remaining stock of each.
     #[serde(skip_serializing_if = "<[GrantedItem]>::is_empty")]
     order_items: &'a [GrantedItem],
 }
@@ -204,7 +204,7 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         // The API has no flow type for reopening a promotion. It shows a promotion change that
         // lists all terms.
         kind: match &flow.record {
-            Record::PromotionReopened { .. } => "promotion_changed",
+            FlowRecord::PromotionReopened { .. } => "promotion_changed",
             record => record.type_name(),
         },
         body: body_of(&flow.record),
@@ -214,13 +214,13 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-fn body_of(record: &Record) -> FlowBody<'_> {
+fn body_of(record: &FlowRecord) -> FlowBody<'_> {
     match record {
-        Record::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
-        Record::PromotionChanged(changed) | Record::PromotionReopened { changed, .. } => {
+        FlowRecord::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
+        FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
             FlowBody::Changed(changed_json(changed))
         }
-        Record::PromotionClosed {
+        FlowRecord::PromotionClosed {
             promotion_id,
             reason,
             ..
@@ -228,10 +228,10 @@ fn body_of(record: &Record) -> FlowBody<'_> {
             promotion_id,
             reason: *reason,
         },
-        Record::Granted(granted) | Record::GrantedTogether(granted) => {
+        FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
             FlowBody::Granted(granted_json(granted))
         }
-        Record::Sealed {
+        FlowRecord::Sealed {
             order_id,
             lines,
             pay_by,
@@ -243,7 +243,7 @@ fn body_of(record: &Record) -> FlowBody<'_> {
             pay_by: Time(*pay_by),
             order_items: items,
         }),
-        Record::Confirmed {
+        FlowRecord::Confirmed {
             order_id,
             lines,
             from,
@@ -253,7 +253,7 @@ fn body_of(record: &Record) -> FlowBody<'_> {
             from: OrderState::as_str(*from),
             items: lines,
         },
-        Record::Returned {
+        FlowRecord::Returned {
             order_id,
             lines,
             reason,
@@ -269,8 +269,10 @@ fn body_of(record: &Record) -> FlowBody<'_> {
                 _ => None,
             },
         }),
-        Record::Undone { try_id, order, .. } => FlowBody::Undone(undone(*try_id, order.as_deref())),
-        Record::Told {
+        FlowRecord::Undone { try_id, order, .. } => {
+            FlowBody::Undone(undone(*try_id, order.as_deref()))
+        }
+        FlowRecord::Told {
             order_id,
             before,
             after,
@@ -280,17 +282,17 @@ fn body_of(record: &Record) -> FlowBody<'_> {
             before: told_name(*before),
             after: told_name(*after),
         },
-        Record::Forgotten { orders, tries, .. } => FlowBody::Forgotten {
+        FlowRecord::Forgotten { orders, tries, .. } => FlowBody::Forgotten {
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
             try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
         },
-        Record::PromotionForgotten { promotion, .. } => FlowBody::PromotionForgotten {
+        FlowRecord::PromotionForgotten { promotion, .. } => FlowBody::PromotionForgotten {
             promotion_id: &promotion.id,
         },
-        Record::Checkpoint { digest, .. } => FlowBody::Checkpoint {
+        FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint {
             digest: Hex(*digest),
         },
-        Record::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
+        FlowRecord::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
             order_id: &changed.order_id,
             from: OrderState::as_str(changed.state),
             items: &changed.lines,
@@ -329,10 +331,10 @@ fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
     }
 }
 
-fn cart_json(part: &CartPart) -> CartJson<'_> {
+fn cart_json(part: &SubOrderLink) -> CartJson<'_> {
     let (role, order_items, home_promotion_id) = match &part.role {
-        CartRole::Primary { items, .. } => ("home", Some(items_json(items)), None),
-        CartRole::Secondary { primary } => ("guest", None, Some(primary)),
+        CartRole::First { items, .. } => ("home", Some(items_json(items)), None),
+        CartRole::Other { first_promotion } => ("guest", None, Some(first_promotion)),
     };
     CartJson {
         try_id: Hex(part.try_id.0),

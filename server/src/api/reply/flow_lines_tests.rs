@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const AT: UnixMs = UnixMs(1000);
 
-fn line(record: Record) -> Value {
+fn line(record: FlowRecord) -> Value {
     let flow = Flow {
         cursor: 3 << 16,
         shard: ShardId(5),
@@ -25,7 +25,7 @@ fn line(record: Record) -> Value {
 }
 
 /// Checks the fields common to all lines, and returns the other fields.
-fn body(record: Record) -> Value {
+fn body(record: FlowRecord) -> Value {
     let mut line = line(record);
     assert_eq!(line["cursor"], "00000000000000196608");
     assert_eq!((&line["shard"], &line["index"]), (&json!(5), &json!(3)));
@@ -56,16 +56,16 @@ fn granted_item(quantity: u32, remaining: u64) -> GrantedItem {
     }
 }
 
-fn part(role: CartRole) -> CartPart {
-    CartPart {
+fn part(role: CartRole) -> SubOrderLink {
+    SubOrderLink {
         try_id: TryId(0xab),
         tentative_until: UnixMs(2000),
         role,
     }
 }
 
-fn granted(cart: Option<CartPart>) -> Record {
-    Record::Granted(GrantRecord {
+fn granted(cart: Option<SubOrderLink>) -> FlowRecord {
+    FlowRecord::Granted(GrantRecord {
         order_id: id("o-1"),
         pin: id("alice"),
         ip: "203.0.113.9".parse().unwrap(),
@@ -116,7 +116,7 @@ fn a_creation_shows_quantity_and_terms() {
         version: 1,
         created_at: AT,
     };
-    let line = body(Record::PromotionCreated {
+    let line = body(FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),
     });
     assert_eq!(line["type"], "promotion_created");
@@ -143,7 +143,7 @@ fn a_change_shows_terms_only_where_they_changed() {
             stopped_after: true,
             at: AT,
         };
-        body(Record::PromotionChanged(Box::new(changed)))
+        body(FlowRecord::PromotionChanged(Box::new(changed)))
     };
     let quantity = json!({"type": "promotion_changed", "promotion_id": "A", "add_quantity": -3, "stopped": true});
     assert_eq!(changed(None), quantity);
@@ -159,14 +159,14 @@ fn grants_show_the_buyer_the_items_and_the_part_in_a_cart() {
         "items": [{"promotion_id": "A", "quantity": 2}], "pay_within_ms": 60000,
     });
     assert_eq!(body(granted(None)), plain);
-    let guest = body(granted(Some(part(CartRole::Secondary {
-        primary: id("B"),
+    let guest = body(granted(Some(part(CartRole::Other {
+        first_promotion: id("B"),
     }))));
     let expected = json!({"try_id": "00000000000000ab", "tentative_until": "1970-01-01T00:00:02.000Z",
                           "role": "guest", "home_promotion_id": "B"});
     assert_eq!(guest["cart"], expected);
     let items = [granted_item(2, 0)].into_iter().collect();
-    let home = body(granted(Some(part(CartRole::Primary {
+    let home = body(granted(Some(part(CartRole::First {
         items,
         told: Told::Nothing,
     }))));
@@ -184,7 +184,7 @@ fn every_other_flow_type_shows_its_changes() {
     let reason = ReturnReason::Expired;
     let cases = [
         (
-            Record::PromotionClosed {
+            FlowRecord::PromotionClosed {
                 promotion_id: id("A"),
                 reason: CloseReason::Ended,
                 before: None,
@@ -193,7 +193,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "promotion_closed", "promotion_id": "A", "reason": "ended"}),
         ),
         (
-            Record::Sealed {
+            FlowRecord::Sealed {
                 order_id: order_id(),
                 lines: lines(),
                 pay_by: UnixMs(2000),
@@ -205,7 +205,7 @@ fn every_other_flow_type_shows_its_changes() {
                    "order_items": [{"promotion_id": "A", "quantity": 2, "remaining": 5}]}),
         ),
         (
-            Record::Confirmed {
+            FlowRecord::Confirmed {
                 order_id: order_id(),
                 lines: lines(),
                 from: OrderState::Held,
@@ -214,7 +214,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "confirmed", "order_id": "o-1", "from": "held", "items": items}),
         ),
         (
-            Record::Returned {
+            FlowRecord::Returned {
                 order_id: order_id(),
                 lines: lines(),
                 reason,
@@ -224,7 +224,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "returned", "order_id": "o-1", "reason": "expired", "from": "held", "items": items}),
         ),
         (
-            Record::Returned {
+            FlowRecord::Returned {
                 order_id: order_id(),
                 lines: std::iter::empty::<Item>().collect(),
                 reason: ReturnReason::User,
@@ -237,7 +237,7 @@ fn every_other_flow_type_shows_its_changes() {
                    "promotion_id": "A"}),
         ),
         (
-            Record::Undone {
+            FlowRecord::Undone {
                 try_id: TryId(1),
                 order: Some(Box::new(order())),
                 at: AT,
@@ -245,7 +245,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "undone", "try_id": "0000000000000001", "order_id": "o-1", "items": items}),
         ),
         (
-            Record::Undone {
+            FlowRecord::Undone {
                 try_id: TryId(u64::MAX),
                 order: None,
                 at: AT,
@@ -253,7 +253,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "undone", "try_id": "ffffffffffffffff"}),
         ),
         (
-            Record::Told {
+            FlowRecord::Told {
                 order_id: order_id(),
                 before: Told::Nothing,
                 after: Told::Sealed,
@@ -262,7 +262,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "told", "order_id": "o-1", "before": "nothing", "after": "sealed"}),
         ),
         (
-            Record::Forgotten {
+            FlowRecord::Forgotten {
                 orders: vec![order()],
                 tries: vec![(TryId(1), AT)],
                 at: AT,
@@ -270,7 +270,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "forgotten", "order_ids": ["o-1"], "try_ids": ["0000000000000001"]}),
         ),
         (
-            Record::OrderChanged(Box::new(OrderChanged {
+            FlowRecord::OrderChanged(Box::new(OrderChanged {
                 order_id: order_id(),
                 lines: lines(),
                 order_lines: lines(),
@@ -283,7 +283,7 @@ fn every_other_flow_type_shows_its_changes() {
                    "pay_by": "1970-01-01T00:00:02.000Z", "pin": "bob"}),
         ),
         (
-            Record::Checkpoint {
+            FlowRecord::Checkpoint {
                 digest: 0xff,
                 at: AT,
             },

@@ -138,7 +138,7 @@ pub(crate) fn write_number(number: u64, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::order::{Buyer, CartPart, CartRole, Prices, ReturnReason, Told};
+    use qiang_engine::order::{Buyer, CartRole, Prices, ReturnReason, SubOrderLink, Told};
     use qiang_engine::promotion::{Channel, Price};
     use qiang_engine::{TryId, UnixMs};
     use serde_json::{Value, json};
@@ -226,11 +226,11 @@ mod tests {
     fn a_cart_shows_the_items_of_every_shard() {
         let mut cart = order(OrderState::Held);
         let items = [item("A", 2, 98), item("B", 1, 0)].into_iter().collect();
-        let role = CartRole::Primary {
+        let role = CartRole::First {
             items,
             told: Told::Sealed,
         };
-        cart.cart = Some(Box::new(CartPart {
+        cart.cart = Some(Box::new(SubOrderLink {
             try_id: TryId(1),
             tentative_until: UnixMs(5),
             role,

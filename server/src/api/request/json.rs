@@ -138,8 +138,8 @@ impl<const MIN: u64, const MAX: u64> BoundedUint<MIN, MAX> {
 
 impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bounds<const MIN: u64, const MAX: u64>;
-        impl<const MIN: u64, const MAX: u64> Visitor<'_> for Bounds<MIN, MAX> {
+        struct UintVisitor<const MIN: u64, const MAX: u64>;
+        impl<const MIN: u64, const MAX: u64> Visitor<'_> for UintVisitor<MIN, MAX> {
             type Value = BoundedUint<MIN, MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from {MIN} to {MAX}")
@@ -164,7 +164,7 @@ impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for BoundedUint<MIN, 
                 }
             }
         }
-        deserializer.deserialize_u64(Bounds::<MIN, MAX>)
+        deserializer.deserialize_u64(UintVisitor::<MIN, MAX>)
     }
 }
 
@@ -174,8 +174,8 @@ pub(crate) struct BoundedInt<const MAX: u64>(pub(crate) i64);
 
 impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bounds<const MAX: u64>;
-        impl<const MAX: u64> Visitor<'_> for Bounds<MAX> {
+        struct IntVisitor<const MAX: u64>;
+        impl<const MAX: u64> Visitor<'_> for IntVisitor<MAX> {
             type Value = BoundedInt<MAX>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from -{MAX} to {MAX}")
@@ -200,7 +200,7 @@ impl<'de, const MAX: u64> Deserialize<'de> for BoundedInt<MAX> {
                 }
             }
         }
-        deserializer.deserialize_i64(Bounds::<MAX>)
+        deserializer.deserialize_i64(IntVisitor::<MAX>)
     }
 }
 

@@ -14,7 +14,7 @@ use super::rebuild::report_missing;
 use super::{ExportArgs, shards};
 use crate::cli::output::Output;
 use crate::client::Client;
-use crate::client::flow_reader::{FlowReader, committed_indexes};
+use crate::client::flow_reader::{HttpFlowReader, committed_indexes};
 use crate::program::terminal::{escape_controls, print_stderr};
 use crate::program::{AtomicFile, Failure, means_stdout};
 use crate::verify::offline;
@@ -107,7 +107,7 @@ async fn from_node(
     for shard in shards(args.shard) {
         let end = ends.get(usize::from(shard)).copied().unwrap_or(u64::MAX);
         let is_whole = args.after.is_some() || has_all_flows(client, shard).await?;
-        let mut reader = FlowReader::new(client, shard, args.after);
+        let mut reader = HttpFlowReader::new(client, shard, args.after);
         writer.begins_at = None;
         loop {
             let page = reader.next(Duration::ZERO).await?;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{TailArgs, line, shards};
 use crate::cli::output::Output;
 use crate::client::Client;
-use crate::client::flow_reader::{FlowPage, FlowReader, committed_indexes};
+use crate::client::flow_reader::{FlowPage, HttpFlowReader, committed_indexes};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
@@ -36,10 +36,10 @@ pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> R
     }
     let reader = |shard| {
         let promotion = args.promotion.as_ref().map(ToString::to_string);
-        FlowReader::new(client, shard, args.after)
+        HttpFlowReader::new(client, shard, args.after)
             .filtered(promotion, args.order.as_ref().map(ToString::to_string))
     };
-    let mut readers: Vec<FlowReader> = shards(shard).map(reader).collect();
+    let mut readers: Vec<HttpFlowReader> = shards(shard).map(reader).collect();
     let mut printer = Printer {
         left: args.limit.unwrap_or(u64::MAX),
         out,
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &TailArgs, client: &Client, out: &mut Output) -> R
 }
 
 /// Long-polls all shards concurrently. Failed requests are retried from the same cursor.
-async fn follow(readers: Vec<FlowReader>, printer: &mut Printer<'_>) -> Result<(), Failure> {
+async fn follow(readers: Vec<HttpFlowReader>, printer: &mut Printer<'_>) -> Result<(), Failure> {
     let mut waiting: FuturesUnordered<_> = readers.into_iter().map(next).collect();
     let mut silent = BTreeSet::new();
     while printer.left > 0 {
@@ -89,7 +89,7 @@ async fn follow(readers: Vec<FlowReader>, printer: &mut Printer<'_>) -> Result<(
     Ok(())
 }
 
-async fn next(mut reader: FlowReader) -> (FlowReader, Result<FlowPage, Failure>) {
+async fn next(mut reader: HttpFlowReader) -> (HttpFlowReader, Result<FlowPage, Failure>) {
     let page = reader.next(FOLLOW_WAIT).await;
     if matches!(page, Err(Failure::Connect(_) | Failure::Server(_))) {
         tokio::time::sleep(RETRY_AFTER).await;

@@ -24,7 +24,9 @@ use crate::program::terminal::{print_stderr, printable};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::{FileBounds, has_json_lines};
 use crate::sheets::warnings::Warning;
-use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Outcome, Row, Sheet};
+use crate::sheets::{
+    self, Assignment, Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions,
+};
 
 /// The maximum size of a file that is read into memory. Only JSON lines can be longer.
 const FILE_BYTES_MAX: usize = 64 << 20;
@@ -87,7 +89,7 @@ pub(super) async fn run(
     let tally = if start.len() > FILE_BYTES_MAX {
         if !has_json_lines(&start) {
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
-            return Err(args.refusal(&Error::TooLarge(size)));
+            return Err(args.refusal(&SheetError::TooLarge(size)));
         }
         let whole = BufReader::new(start.as_slice().chain(rest));
         lines::import(whole, args.dry_run, client, out).await?
@@ -100,7 +102,7 @@ pub(super) async fn run(
                 }
                 lines::import(text.as_slice(), args.dry_run, client, out).await?
             }
-            Err(error @ Error::Empty) => {
+            Err(error @ SheetError::Empty) => {
                 print_stderr(format_args!("{}: {error}", args.name()));
                 Tally::default()
             }
@@ -137,8 +139,8 @@ impl ImportArgs {
         Ok((start, file))
     }
 
-    fn options(&self) -> Options {
-        Options {
+    fn options(&self) -> SheetOptions {
+        SheetOptions {
             time_zone: self.time_zone.clone(),
             currency: self.currency.clone(),
             sheet: self.sheet.clone(),
@@ -151,7 +153,7 @@ impl ImportArgs {
         }
     }
 
-    fn refusal(&self, error: &Error) -> Failure {
+    fn refusal(&self, error: &SheetError) -> Failure {
         Failure::Usage(explain(&self.name(), error))
     }
 }

@@ -9,7 +9,7 @@ use super::shown::{self, start_and_end};
 use crate::cli::output::Output;
 use crate::program::Failure;
 use crate::program::terminal::{cell, print_stderr, printable};
-use crate::sheets::{Error, Layout, Row, Sheet};
+use crate::sheets::{Layout, Row, Sheet, SheetError};
 
 /// Prints the rows as a table, followed by their warnings and problems.
 pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
@@ -90,16 +90,16 @@ pub(super) fn print_left_out(sheet: &Sheet) {
 }
 
 /// The message for a file that cannot be imported, with the flags that resolve the error.
-pub(super) fn explain(file: &str, error: &Error) -> String {
+pub(super) fn explain(file: &str, error: &SheetError) -> String {
     let summary = match error {
-        Error::MappingNeeded(_) => "parts of it are not understood".to_owned(),
-        Error::ZoneNeeded { .. } => {
+        SheetError::MappingNeeded(_) => "parts of it are not understood".to_owned(),
+        SheetError::ZoneNeeded { .. } => {
             let now = jiff::Zoned::now();
             let offset = now.strftime("%:z").to_string();
             let own = now.time_zone().iana_name().unwrap_or(&offset);
             format!("{error}: add --time-zone {own} to use this machine's zone")
         }
-        Error::SeveralSheets(_) => format!("{error}; choose one with --sheet"),
+        SheetError::SeveralSheets(_) => format!("{error}; choose one with --sheet"),
         _ => error.to_string(),
     };
     let mut lines = vec![format!("cannot import {file}: {summary}")];

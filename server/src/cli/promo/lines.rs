@@ -65,7 +65,7 @@ struct Parts<R> {
 
 /// A chunk of complete lines.
 #[derive(Debug, PartialEq, Eq)]
-struct Part {
+struct LineChunk {
     first_line: u64,
     text: Vec<u8>,
 }
@@ -79,7 +79,7 @@ impl<R: BufRead> Parts<R> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Part>, Failure> {
+    fn next(&mut self) -> Result<Option<LineChunk>, Failure> {
         let mut text = std::mem::take(&mut self.kept);
         let mut lines = u64::from(!text.is_empty());
         let first_line = self.line - lines;
@@ -96,7 +96,7 @@ impl<R: BufRead> Parts<R> {
             text.extend_from_slice(&line);
             lines += 1;
         }
-        Ok((lines > 0).then_some(Part { first_line, text }))
+        Ok((lines > 0).then_some(LineChunk { first_line, text }))
     }
 
     /// The next line with its newline; empty at the end of the file.
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn parts_of(text: &str) -> Vec<Part> {
+    fn parts_of(text: &str) -> Vec<LineChunk> {
         let mut parts = Parts::of(text.as_bytes());
         std::iter::from_fn(|| parts.next().unwrap()).collect()
     }
@@ -213,7 +213,7 @@ mod tests {
     fn parts_hold_whole_lines_and_are_as_large_as_a_node_takes() {
         let line = "x".repeat(IMPORT_BYTES_MAX / 4) + "\n";
         let parts = parts_of(&line.repeat(7));
-        let shape = |part: &Part| (part.first_line, part.text.len() / line.len());
+        let shape = |part: &LineChunk| (part.first_line, part.text.len() / line.len());
         assert_eq!(
             parts.iter().map(shape).collect::<Vec<_>>(),
             [(1, 3), (4, 3), (7, 1)]

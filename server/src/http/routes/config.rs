@@ -18,7 +18,7 @@ use crate::api::reply::time::Time;
 use crate::api::request::json::{BoundedUint, Object, parse};
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
-use crate::service::{ConfigRefusal, ConfigVersion};
+use crate::service::{ConfigRefusal, DecodedConfig};
 use crate::settings::cluster_config::{ClusterConfig, UnknownFields};
 
 /// The field that is sent with the configuration but is not part of it.
@@ -111,7 +111,7 @@ pub(crate) async fn rollback(
     put_reply(expected, put.await)
 }
 
-fn put_reply(expected: u64, put: Result<ConfigVersion, ConfigRefusal>) -> ApiResult {
+fn put_reply(expected: u64, put: Result<DecodedConfig, ConfigRefusal>) -> ApiResult {
     put.map(|version| show(&version))
         .map_err(|refusal| match refusal {
             ConfigRefusal::Conflict { current } => Problem::version_conflict(expected, current),
@@ -120,7 +120,7 @@ fn put_reply(expected: u64, put: Result<ConfigVersion, ConfigRefusal>) -> ApiRes
         })
 }
 
-fn show(version: &ConfigVersion) -> Reply {
+fn show(version: &DecodedConfig) -> Reply {
     let shape = VersionJson {
         version: version.version,
         document: &version.document,
@@ -144,7 +144,7 @@ fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u
 }
 
 fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
-    let Versioned { version, document } = parse(body)?;
+    let ConfigWithVersion { version, document } = parse(body)?;
     let wrong = |invalid: crate::settings::cluster_config::InvalidConfig| {
         Problem::invalid(invalid.field, &invalid.detail)
     };
@@ -154,20 +154,20 @@ fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
 
 /// A configuration with an extra `version` field. A derived `flatten` would accept unknown fields.
 #[derive(Debug)]
-struct Versioned {
+struct ConfigWithVersion {
     version: u64,
     document: ClusterConfig,
 }
 
-impl<'de> Deserialize<'de> for Versioned {
+impl<'de> Deserialize<'de> for ConfigWithVersion {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct VersionedVisitor;
         impl<'de> Visitor<'de> for VersionedVisitor {
-            type Value = Versioned;
+            type Value = ConfigWithVersion;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object")
             }
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Versioned, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ConfigWithVersion, A::Error> {
                 let mut version = None;
                 let rest = WithoutVersion {
                     map,
@@ -176,7 +176,7 @@ impl<'de> Deserialize<'de> for Versioned {
                 let document =
                     ClusterConfig::deserialize(serde::de::value::MapAccessDeserializer::new(rest))?;
                 let version = version.ok_or_else(|| A::Error::missing_field(VERSION))?;
-                Ok(Versioned { version, document })
+                Ok(ConfigWithVersion { version, document })
             }
         }
         deserializer.deserialize_map(VersionedVisitor)

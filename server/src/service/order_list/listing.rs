@@ -16,7 +16,7 @@ use std::hash::BuildHasher;
 use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, ShardId, UnixMs};
-use qiang_raft::CommandBatch;
+use qiang_raft::CommandList;
 use tokio::time::Instant;
 
 use super::{ListPosition, ListRefusal, OrderCursor, OrderPage};
@@ -27,7 +27,7 @@ const ANY_SHARD: ShardId = ShardId(0);
 
 /// The sort key of a held order: its deadline and its id. Without an id, a key sorts before all
 /// orders of that deadline.
-type Key = (UnixMs, Option<OrderId>);
+type DeadlineKey = (UnixMs, Option<OrderId>);
 
 /// How far the scan of the held orders is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +46,12 @@ pub(crate) struct Listing {
     /// probability of 3 in 100 million.
     found: HashSet<u64>,
     /// The held orders that the client has not yet paged past, each with its first promotion.
-    queue: BTreeMap<Key, PromotionId>,
+    queue: BTreeMap<DeadlineKey, PromotionId>,
     /// The queue has all held orders whose deadline is before this time.
     complete_before: UnixMs,
     /// Held orders up to this key are skipped. The client already got them from another listing,
     /// such as one on another node.
-    skip_until: Option<Key>,
+    skip_until: Option<DeadlineKey>,
     pass: Pass,
     /// Where the current pass continues. `None` at the start of a pass.
     scan: Option<Position>,
@@ -110,7 +110,7 @@ impl Listing {
 
     /// An estimate of the memory used. B-tree nodes may be half empty.
     pub(super) fn bytes(&self) -> usize {
-        let queued = 2 * size_of::<(Key, PromotionId)>();
+        let queued = 2 * size_of::<(DeadlineKey, PromotionId)>();
         self.found.capacity() * (size_of::<u64>() + 1) + self.queue.len() * queued
     }
 
@@ -201,7 +201,7 @@ impl Listing {
     async fn fill(
         &mut self,
         service: &Service,
-        after: Option<Key>,
+        after: Option<DeadlineKey>,
         orders: &mut Vec<Order>,
         limit: usize,
         budget: ListingBudget,
@@ -235,24 +235,24 @@ impl Listing {
     /// Returns the cursor key for a page that ends with the order `last`. The listing id is
     /// appended to the order id, which makes the cursor unique to this listing. Returns `last`
     /// unchanged if the id would become too long, or if the new key would skip a queued order.
-    fn position_after(&self, last: &Key) -> Key {
+    fn position_after(&self, last: &DeadlineKey) -> DeadlineKey {
         let (time, order_id) = last;
         let with_suffix = |id: &OrderId| OrderId::new(&format!("{id}!{:08x}", self.id as u32)).ok();
         let marked = (*time, order_id.as_ref().and_then(with_suffix));
         let skips_nothing =
-            marked > *last && self.queue.range::<Key, _>(last..=&marked).count() == 1;
+            marked > *last && self.queue.range::<DeadlineKey, _>(last..=&marked).count() == 1;
         if skips_nothing { marked } else { last.clone() }
     }
 
     /// The queued orders whose place in the list is final.
-    fn ready(&self) -> impl Iterator<Item = (&Key, &PromotionId)> {
+    fn ready(&self) -> impl Iterator<Item = (&DeadlineKey, &PromotionId)> {
         self.queue.range(..(self.complete_before, None))
     }
 
     /// Whether the page may end early without stalling the list. If a different node serves each
     /// page, only the cursor carries progress. The cursor must then move past its bucket, or every
     /// node would scan that bucket again.
-    fn may_end_page(&self, after: Option<&Key>) -> bool {
+    fn may_end_page(&self, after: Option<&DeadlineKey>) -> bool {
         !self.may_repeat || after.is_none_or(|(time, _)| *time < self.complete_before)
     }
 
@@ -309,7 +309,7 @@ impl Listing {
     async fn read(
         &self,
         service: &Service,
-        queued: &[(&Key, &PromotionId)],
+        queued: &[(&DeadlineKey, &PromotionId)],
         budget: ListingBudget,
     ) -> Result<Vec<Order>, ListRefusal> {
         let mut commands = Vec::with_capacity(queued.len());
@@ -323,10 +323,8 @@ impl Listing {
         if commands.is_empty() {
             return Ok(orders);
         }
-        let batch = CommandBatch::new(commands);
-        let results = service
-            .node
-            .execute_batch(ANY_SHARD, &batch, budget.deadline);
+        let list = CommandList::new(commands);
+        let results = service.node.execute_list(ANY_SHARD, &list, budget.deadline);
         for result in results.await {
             match result {
                 Ok(Answer::Order(order)) if is_match(&self.filter, &order) => orders.push(*order),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use qiang_engine::routing::{LogLayout, SHARDS};
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
-use super::effective::{EffectiveConfig, Error};
+use super::effective::{EffectiveConfig, NodeConfigError};
 use super::{LogSection, NodeConfig};
 
 /// Minimum election timeout in milliseconds. It allows a heartbeat on every tick and still
@@ -25,7 +25,7 @@ const MEMTABLE_BYTES_MAX: usize = 1 << 30;
 
 impl EffectiveConfig {
     /// Validates all settings.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check(&self) -> Result<(), NodeConfigError> {
         let NodeConfig {
             node,
             http,
@@ -126,14 +126,14 @@ impl EffectiveConfig {
     }
 
     /// Validates the authentication settings. Token files are not read until the node starts.
-    fn check_auth(&self) -> Result<(), Error> {
+    fn check_auth(&self) -> Result<(), NodeConfigError> {
         let http = &self.config.http;
         let roles = [
             ("http.client_tokens", &http.client_tokens),
             ("http.admin_tokens", &http.admin_tokens),
         ];
         for (key, tokens) in roles {
-            tokens.check().map_err(|error| Error::Tokens {
+            tokens.check().map_err(|error| NodeConfigError::Tokens {
                 key,
                 origin: self.source(key),
                 error,
@@ -156,7 +156,11 @@ impl EffectiveConfig {
     }
 
     /// Checks that either all of these related files are set, or none.
-    fn check_files(&self, files: &[(&'static str, &PathBuf)], detail: &str) -> Result<(), Error> {
+    fn check_files(
+        &self,
+        files: &[(&'static str, &PathBuf)],
+        detail: &str,
+    ) -> Result<(), NodeConfigError> {
         let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
         match files.iter().find(|(_, path)| is_empty(path)) {
             Some((key, _)) if !files.iter().all(|(_, path)| is_empty(path)) => {
@@ -166,8 +170,8 @@ impl EffectiveConfig {
         }
     }
 
-    fn wrong(&self, key: &'static str, value: &dyn Display, detail: &str) -> Error {
-        Error::Setting {
+    fn wrong(&self, key: &'static str, value: &dyn Display, detail: &str) -> NodeConfigError {
+        NodeConfigError::Setting {
             key,
             value: value.to_string(),
             origin: self.source(key),

@@ -30,7 +30,7 @@ const PREFIX: &str = "QIANG_";
 
 /// Why a node's settings are not usable.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum NodeConfigError {
     /// The file could not be read.
     #[error("cannot read the configuration file {}: {source}", path.display())]
     Read {
@@ -85,7 +85,7 @@ pub enum Error {
         /// Where they come from.
         origin: SettingSource,
         /// Why they cannot be used.
-        error: tokens::Error,
+        error: tokens::TokenError,
     },
 }
 
@@ -128,12 +128,12 @@ impl EffectiveConfig {
     /// Merges the file, the environment and the flags, in increasing order of precedence.
     ///
     /// # Errors
-    /// See [`Error`]. The error names the invalid setting and its source.
+    /// See [`NodeConfigError`]. The error names the invalid setting and its source.
     pub fn load(
         file: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
         flags: &[FlagSetting],
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, NodeConfigError> {
         let mut sources = BTreeMap::new();
         let mut given = match file {
             Some(path) => read_file(path, &mut sources)?,
@@ -207,8 +207,8 @@ fn set(
     key: &str,
     text: &str,
     origin: &SettingSource,
-) -> Result<(), Error> {
-    let wrong = |detail: String| Error::Value {
+) -> Result<(), NodeConfigError> {
+    let wrong = |detail: String| NodeConfigError::Value {
         origin: origin.clone(),
         value: text.to_owned(),
         detail,
@@ -262,7 +262,7 @@ fn key_of_variable(name: &str) -> Option<String> {
     (exact && is_setting(&key)).then_some(key)
 }
 
-fn unknown_variable(name: &str) -> Error {
+fn unknown_variable(name: &str) -> NodeConfigError {
     let orchestrated = name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.contains("_PORT_")
@@ -280,7 +280,7 @@ fn unknown_variable(name: &str) -> Error {
         }
         None => "; settings are named QIANG_SECTION__KEY, and `qiang serve --print-config` lists them: unset it".to_owned(),
     };
-    Error::UnknownVariable {
+    NodeConfigError::UnknownVariable {
         name: name.to_owned(),
         hint,
     }
@@ -290,12 +290,12 @@ fn unknown_variable(name: &str) -> Error {
 fn read_file(
     path: &Path,
     sources: &mut BTreeMap<String, SettingSource>,
-) -> Result<toml::Table, Error> {
-    let text = std::fs::read_to_string(path).map_err(|source| Error::Read {
+) -> Result<toml::Table, NodeConfigError> {
+    let text = std::fs::read_to_string(path).map_err(|source| NodeConfigError::Read {
         path: path.to_owned(),
         source,
     })?;
-    let wrong = |error: toml::de::Error| Error::File {
+    let wrong = |error: toml::de::Error| NodeConfigError::File {
         path: path.to_owned(),
         detail: describe_toml_error(error, &text),
     };

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::settings::origins::Origins;
 use crate::settings::tokens::TokenList;
 
-pub use effective::{EffectiveConfig, Error, FlagSetting, SettingSource};
+pub use effective::{EffectiveConfig, FlagSetting, NodeConfigError, SettingSource};
 
 /// Declares a section: its type, its defaults and its documentation in one place.
 macro_rules! section {

@@ -23,7 +23,7 @@ fn load(
     text: &str,
     environment: &[(&str, &str)],
     flags: &[(&'static str, &'static str, &str)],
-) -> Result<EffectiveConfig, Error> {
+) -> Result<EffectiveConfig, NodeConfigError> {
     let file = file(text);
     let flags: Vec<FlagSetting> = flags
         .iter()
@@ -33,7 +33,7 @@ fn load(
 }
 
 #[track_caller]
-fn refused(result: Result<EffectiveConfig, Error>, parts: &[&str]) {
+fn refused(result: Result<EffectiveConfig, NodeConfigError>, parts: &[&str]) {
     let error = result
         .map(|effective| effective.to_toml())
         .unwrap_err()
@@ -215,7 +215,7 @@ fn tokens_allow_any_address_and_survive_later_overrides() {
 #[test]
 fn token_errors_do_not_reveal_tokens() {
     let secret = "0123456789 secret";
-    let assert_error = |result: Result<EffectiveConfig, Error>, parts: &[&str]| {
+    let assert_error = |result: Result<EffectiveConfig, NodeConfigError>, parts: &[&str]| {
         assert!(!result.as_ref().unwrap_err().to_string().contains(secret));
         refused(result, parts);
     };

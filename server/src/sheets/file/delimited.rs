@@ -7,12 +7,12 @@ use csv::{Position, ReaderBuilder, StringRecord};
 
 use super::grid::Budget;
 use super::{FileBounds, Grid, Oddity};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 
 pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 
 /// Splits a text into cells. Its lines must end with `\n`.
-pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid, Error> {
+pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid, SheetError> {
     let mut reader = ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)
@@ -21,7 +21,7 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid
     let (mut grid, mut budget) = (Grid::default(), Budget::new(bounds));
     let (mut row, mut rest, mut spans_lines) = (0, text.as_bytes(), false);
     for record in reader.records() {
-        let record = record.map_err(|error| Error::Damaged(error.to_string()))?;
+        let record = record.map_err(|error| SheetError::Damaged(error.to_string()))?;
         rest = &text.as_bytes()[record.position().map_or(0, Position::byte) as usize..];
         row += 1 + rest.iter().take_while(|byte| **byte == b'\n').count() as u32;
         spans_lines = record.as_slice().contains('\n');
@@ -38,7 +38,7 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid
     }
     // An unclosed quotation mark has put all later rows into one cell.
     if spans_lines && memchr::memchr_iter(b'"', rest).count() % 2 == 1 {
-        return Err(Error::Damaged(format!(
+        return Err(SheetError::Damaged(format!(
             "a quotation mark in row {row} is never closed"
         )));
     }

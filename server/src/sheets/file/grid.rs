@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
 use super::{Confidence, FileBounds};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 
 /// Approximate memory that a cell takes in addition to its text, in bytes.
 const CELL_BYTES: usize = 48;
@@ -134,16 +134,23 @@ impl Budget {
     }
 
     /// Accounts for one cell with `text_bytes` of text.
-    pub(super) fn charge(&mut self, text_bytes: usize) -> Result<(), Error> {
+    pub(super) fn charge(&mut self, text_bytes: usize) -> Result<(), SheetError> {
         self.used += CELL_BYTES + text_bytes;
         if self.used > self.bytes_max {
             let mib = self.bytes_max >> 20;
-            return Err(Error::TooLarge(format!("more than {mib} MiB in its cells")));
+            return Err(SheetError::TooLarge(format!(
+                "more than {mib} MiB in its cells"
+            )));
         }
         Ok(())
     }
 
-    pub(super) fn put(&mut self, cells: &mut Cells, column: u32, text: &str) -> Result<(), Error> {
+    pub(super) fn put(
+        &mut self,
+        cells: &mut Cells,
+        column: u32,
+        text: &str,
+    ) -> Result<(), SheetError> {
         self.charge(text.len())?;
         cells.filled.push((column, text.to_owned()));
         Ok(())

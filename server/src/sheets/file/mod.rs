@@ -15,7 +15,7 @@ pub(crate) use json::has_lines as has_json_lines;
 pub(crate) use text::{BYTE_ORDER_MARK, decode};
 pub(super) use text::{Confidence, OTHER_ENCODING};
 
-use super::error::Error;
+use super::error::SheetError;
 
 /// The first bytes of file types that people mistake for a spreadsheet or pick by accident.
 const OTHER_KINDS: [(&[u8], &str); 10] = [
@@ -45,9 +45,12 @@ pub(crate) struct FileBounds {
 
 impl FileBounds {
     /// Fails if `rows` promotions are too many.
-    pub(crate) fn check_rows(self, rows: usize) -> Result<(), Error> {
+    pub(crate) fn check_rows(self, rows: usize) -> Result<(), SheetError> {
         if rows > self.rows {
-            return Err(Error::TooLarge(format!("more than {} rows", self.rows)));
+            return Err(SheetError::TooLarge(format!(
+                "more than {} rows",
+                self.rows
+            )));
         }
         Ok(())
     }
@@ -70,7 +73,7 @@ pub(super) fn open<Score: Ord>(
     bytes: &[u8],
     bounds: FileBounds,
     score: impl Fn(&Grid) -> (bool, Score),
-) -> Result<Opened, Error> {
+) -> Result<Opened, SheetError> {
     if bytes.starts_with(b"PK\x03\x04") {
         return workbook::read(bytes, bounds);
     }
@@ -78,7 +81,7 @@ pub(super) fn open<Score: Ord>(
         .iter()
         .find(|(start, _)| bytes.starts_with(start))
     {
-        return Err(Error::OtherKind(kind));
+        return Err(SheetError::OtherKind(kind));
     }
     let (text, encoding) = match text::decode_with_confidence(bytes) {
         Ok((text, encoding)) => (text.replace("\r\n", "\n").replace('\r', "\n"), encoding),
@@ -87,7 +90,7 @@ pub(super) fn open<Score: Ord>(
         Err(error) => return Err(error),
     };
     let json_error = match json::to_lines(&text) {
-        Ok(lines) if lines.is_empty() => return Err(Error::Empty),
+        Ok(lines) if lines.is_empty() => return Err(SheetError::Empty),
         Ok(_) if encoding == Confidence::Unlikely => return Err(OTHER_ENCODING),
         Ok(lines) => return Ok(Opened::Lines(lines)),
         Err(error) => error,
@@ -109,11 +112,11 @@ pub(super) fn open<Score: Ord>(
     }
     match (best, text.trim_start().chars().next(), first_error) {
         (Some(((true, _), grid)), ..) => Ok(Opened::Table(grid)),
-        (_, Some('{' | '['), _) => Err(Error::Damaged(format!("not JSON: {json_error}"))),
-        (_, Some('<'), _) => Err(Error::OtherKind("a web page (HTML) or XML")),
+        (_, Some('{' | '['), _) => Err(SheetError::Damaged(format!("not JSON: {json_error}"))),
+        (_, Some('<'), _) => Err(SheetError::OtherKind("a web page (HTML) or XML")),
         (_, _, Some(error)) => Err(error),
         (best, ..) => best
             .map(|(_, grid)| Opened::Table(grid))
-            .ok_or(Error::Empty),
+            .ok_or(SheetError::Empty),
     }
 }

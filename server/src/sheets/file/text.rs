@@ -8,14 +8,14 @@ use std::borrow::Cow;
 
 use encoding_rs::{BIG5, EUC_KR, Encoding, GB18030, UTF_8, UTF_16BE, UTF_16LE};
 
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 
 /// The UTF-8 byte-order mark. Excel needs it to recognise a file as UTF-8.
 pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// The error for text in an encoding that is not supported.
-pub(in crate::sheets) const OTHER_ENCODING: Error =
-    Error::OtherKind("text in an encoding other than UTF-8, UTF-16 or GB18030");
+pub(in crate::sheets) const OTHER_ENCODING: SheetError =
+    SheetError::OtherKind("text in an encoding other than UTF-8, UTF-16 or GB18030");
 
 /// A text with fewer non-ASCII characters than this is too short to prove that it is GB18030.
 const CERTAIN_CHARS_MIN: usize = 8;
@@ -43,21 +43,25 @@ pub(in crate::sheets) enum Confidence {
 }
 
 /// Decodes a file and removes its byte-order mark.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, SheetError> {
     match decode_with_confidence(bytes)? {
         (_, Confidence::Unlikely) => Err(OTHER_ENCODING),
         (text, _) => Ok(text),
     }
 }
 
-pub(super) fn decode_with_confidence(bytes: &[u8]) -> Result<(Cow<'_, str>, Confidence), Error> {
+pub(super) fn decode_with_confidence(
+    bytes: &[u8],
+) -> Result<(Cow<'_, str>, Confidence), SheetError> {
     let ((encoding, confidence), start) = match Encoding::for_bom(bytes) {
         Some((encoding, length)) => ((encoding, Confidence::Certain), length),
         None => (guess(bytes), 0),
     };
     match decode_strictly(encoding, &bytes[start..]) {
         Some(text) if !text.contains('\0') => Ok((text, confidence)),
-        _ if bytes.contains(&0) => Err(Error::OtherKind("binary data, or text with NUL bytes")),
+        _ if bytes.contains(&0) => {
+            Err(SheetError::OtherKind("binary data, or text with NUL bytes"))
+        }
         _ => Err(OTHER_ENCODING),
     }
 }

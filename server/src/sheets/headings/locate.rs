@@ -8,7 +8,7 @@ use super::names::Meaning;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::{Measure, Unit};
 use crate::sheets::cell::{normalized, number, shortened};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use crate::sheets::file::{Cells, Grid};
 
 /// The number of rows that are searched for headings. A title and notes may come first.
@@ -116,7 +116,11 @@ pub(super) struct HeadingRows {
 }
 
 impl HeadingRows {
-    pub(super) fn read(grid: &Grid, first: &Candidate, mapping: &Mapping) -> Result<Self, Error> {
+    pub(super) fn read(
+        grid: &Grid,
+        first: &Candidate,
+        mapping: &Mapping,
+    ) -> Result<Self, SheetError> {
         let mut rows = vec![first.row];
         for (row, cells) in grid.rows.range(first.row + 1..).take(ROWS_SEARCHED) {
             let is_repeated =
@@ -146,7 +150,9 @@ impl HeadingRows {
             .map(|(_, at)| at)
             .collect();
         if columns.len() > COLUMNS_MAX {
-            return Err(Error::TooLarge(format!("more than {COLUMNS_MAX} columns")));
+            return Err(SheetError::TooLarge(format!(
+                "more than {COLUMNS_MAX} columns"
+            )));
         }
         let headings = columns.into_iter().map(|at| heading(grid, &rows, at));
         Ok(HeadingRows {

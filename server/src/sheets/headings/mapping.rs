@@ -2,7 +2,7 @@
 
 use super::names::Meaning;
 use crate::sheets::cell::{normalized, shortened};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 
 /// Overrides the importer's own reading of the headings.
 #[derive(Debug, Clone, Default)]
@@ -16,12 +16,12 @@ pub(crate) struct Mapping {
 
 impl Mapping {
     /// Fails if two columns are mapped to the same field.
-    pub(in crate::sheets) fn check(&self) -> Result<(), Error> {
+    pub(in crate::sheets) fn check(&self) -> Result<(), SheetError> {
         let mut fields = Vec::new();
         for field in self.columns.iter().map(|column| column.meaning.field) {
             if fields.contains(&field) {
                 let reason = format!("two columns are mapped to {}", field.name());
-                return Err(Error::InvalidMapping {
+                return Err(SheetError::InvalidMapping {
                     parameter: "column",
                     reason,
                 });

@@ -27,11 +27,11 @@ pub(super) use unread::is_remark_on_terms;
 
 use std::collections::HashSet;
 
-use super::Options;
+use super::SheetOptions;
 use super::cell::time::shape;
 use super::cell::unit::Unit;
 use super::cell::{is_error, is_none, is_one_of, shortened, trimmed};
-use super::error::Error;
+use super::error::SheetError;
 use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name};
 use field::Topic;
 use layout::{ColumnProblem, ColumnReport, Note};
@@ -89,7 +89,10 @@ pub(super) struct Table<'a> {
 
 impl<'a> Table<'a> {
     /// Identifies the columns. Fails if anything that could change money, time or stock is unclear.
-    pub(super) fn read(grid: &'a Grid, options: &Options) -> Result<(Self, Layout), Error> {
+    pub(super) fn read(
+        grid: &'a Grid,
+        options: &SheetOptions,
+    ) -> Result<(Self, Layout), SheetError> {
         let candidate = Candidate::find(grid, &options.mapping);
         // Known Chinese headings prove that the encoding was guessed correctly.
         let is_proven = candidate.as_ref().is_some_and(|found| {
@@ -105,7 +108,7 @@ impl<'a> Table<'a> {
             return Err(OTHER_ENCODING);
         }
         let Some(candidate) = candidate else {
-            let first = *grid.rows.keys().next().ok_or(Error::Empty)?;
+            let first = *grid.rows.keys().next().ok_or(SheetError::Empty)?;
             let missing = [Field::Id, Field::Quantity].map(Field::name).to_vec();
             return Err(headings_missing(
                 grid,
@@ -119,7 +122,7 @@ impl<'a> Table<'a> {
         let header = HeadingRows::read(grid, &candidate, &options.mapping)?;
         // An export of orders also has a promotion id and a quantity in each row.
         if (header.headings.iter()).any(|heading| is_one_of(&heading.text, "order_id|订单号")) {
-            return Err(Error::OtherKind("a list of orders"));
+            return Err(SheetError::OtherKind("a list of orders"));
         }
         let mut table = Table {
             grid,
@@ -141,19 +144,24 @@ impl<'a> Table<'a> {
         }
         if let Some(&(first, second)) = selection.ties.first() {
             let [first, second] = [first, second].map(|at| cell_name(at, table.heading_row));
-            return Err(Error::HeadingTwice {
+            return Err(SheetError::HeadingTwice {
                 first,
                 second,
                 layout: Box::new(layout),
             });
         }
         if layout.unclear_columns().next().is_some() || !layout.notes.is_empty() {
-            return Err(Error::MappingNeeded(Box::new(layout)));
+            return Err(SheetError::MappingNeeded(Box::new(layout)));
         }
         Ok((table, layout))
     }
 
-    fn layout(&self, header: &HeadingRows, selection: &Selection, options: &Options) -> Layout {
+    fn layout(
+        &self,
+        header: &HeadingRows,
+        selection: &Selection,
+        options: &SheetOptions,
+    ) -> Layout {
         let checker = NoteChecker::new(self, options);
         let report = |heading: &Heading| {
             let read = self.columns.iter().find(|column| column.at == heading.at);
@@ -332,9 +340,9 @@ impl<'a> Table<'a> {
     }
 }
 
-fn headings_missing(grid: &Grid, row: u32, layout: Layout) -> Error {
+fn headings_missing(grid: &Grid, row: u32, layout: Layout) -> SheetError {
     let texts = grid.rows[&row].filled.iter().map(|(_, text)| text.as_str());
-    Error::HeadingsMissing {
+    SheetError::HeadingsMissing {
         row,
         found: shortened(&texts.collect::<Vec<_>>().join(", ")),
         layout: Box::new(layout),

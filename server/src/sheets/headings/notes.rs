@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use super::field::{Field, Topic};
 use super::prose::{self, KnownTimes};
 use super::{Column, Table, statements};
-use crate::sheets::Options;
+use crate::sheets::SheetOptions;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::{Measure, Unit, without_introduction};
 use crate::sheets::cell::{is_one_of, mentions, money, normalized};
@@ -41,7 +41,7 @@ const DOCUMENT_DATES: &str = "制表|填表|填报|导出|更新|创建|生成|�
 /// Compares notes with a table. It scans the rows only once, because every row can be a note.
 pub(super) struct NoteChecker<'a> {
     table: &'a Table<'a>,
-    options: &'a Options,
+    options: &'a SheetOptions,
     /// Each price column, with the currency of its first price.
     prices: Vec<(&'a Column, String)>,
     /// Whether any row has a start.
@@ -51,7 +51,7 @@ pub(super) struct NoteChecker<'a> {
 }
 
 impl<'a> NoteChecker<'a> {
-    pub(super) fn new(table: &'a Table<'a>, options: &'a Options) -> Self {
+    pub(super) fn new(table: &'a Table<'a>, options: &'a SheetOptions) -> Self {
         let with_currency = |column: &'a Column| {
             let first = table.values(column.at).next().unwrap_or("0");
             let currency = options.currency.clone();
@@ -214,7 +214,7 @@ fn words<'a>(text: &'a str, original: &'a str) -> impl Iterator<Item = &'a str> 
 }
 
 /// Whether times are read in the `stated` zone, or in a zone that the table itself names.
-fn zone_agrees(stated: Option<&TimeZone>, table: &Table<'_>, options: &Options) -> bool {
+fn zone_agrees(stated: Option<&TimeZone>, table: &Table<'_>, options: &SheetOptions) -> bool {
     let Some(given) = &options.time_zone else {
         // Without a default zone, every time must name its own.
         return true;

@@ -6,7 +6,7 @@ use super::mapping::{Mapping, is_same_heading};
 use super::names::Meaning;
 use super::{Column, Table};
 use crate::sheets::cell::time::shape;
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use crate::sheets::file::{column_letters, parse_cell_name};
 
 /// The result of [`select`], apart from the columns that it adds to the table.
@@ -24,7 +24,7 @@ pub(super) fn select(
     header: &HeadingRows,
     mapping: &Mapping,
     table: &mut Table<'_>,
-) -> Result<Selection, Error> {
+) -> Result<Selection, SheetError> {
     let mut selection = Selection::default();
     for name in &mapping.ignored_columns {
         let headings = named(header, name, "ignore_column")?;
@@ -82,9 +82,9 @@ fn assign(
     mapping: &Mapping,
     ignored: &[u32],
     table: &mut Table<'_>,
-) -> Result<(), Error> {
+) -> Result<(), SheetError> {
     let invalid = |reason| {
-        Err(Error::InvalidMapping {
+        Err(SheetError::InvalidMapping {
             parameter: "column",
             reason,
         })
@@ -113,7 +113,7 @@ fn named<'a>(
     header: &'a HeadingRows,
     name: &str,
     parameter: &'static str,
-) -> Result<Vec<&'a Heading>, Error> {
+) -> Result<Vec<&'a Heading>, SheetError> {
     let all = header.headings.iter();
     let has_name = |heading: &&Heading| {
         let mut texts = [&heading.text, &heading.own_text].into_iter();
@@ -127,7 +127,7 @@ fn named<'a>(
         let list = all.map(|heading| format!("{} ({})", column_letters(heading.at), heading.text));
         let list = list.collect::<Vec<_>>().join(", ");
         let reason = format!("the table has no column {name:?}; its columns are {list}");
-        return Err(Error::InvalidMapping { parameter, reason });
+        return Err(SheetError::InvalidMapping { parameter, reason });
     }
     Ok(found)
 }

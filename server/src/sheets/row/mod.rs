@@ -13,10 +13,10 @@ use qiang_engine::limits::{PAYMENT_TIMEOUT_MS_MAX, QUANTITY_MAX, WINDOW_MS_MAX};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Options;
+use super::SheetOptions;
 use super::cell::unit::{Measure, Unit};
 use super::cell::{self, CellError, money, number, trimmed};
-use super::error::Error;
+use super::error::SheetError;
 use super::file::{Cells, Shown};
 use super::headings::{Column, Field, Table};
 use super::preview::{Row, RowProblem};
@@ -38,8 +38,8 @@ const LIMITS: [(Field, &str); 4] = [
 /// Reads the rows below the headings. Also returns the numbers of the total rows that it skips.
 pub(super) fn read_all(
     table: &Table<'_>,
-    options: &Options,
-) -> Result<(Vec<Row>, Vec<u32>), Error> {
+    options: &SheetOptions,
+) -> Result<(Vec<Row>, Vec<u32>), SheetError> {
     let (mut rows, mut total_rows, mut totals) = (Vec::new(), Vec::new(), Totals::default());
     let (mut skus, skus_max) = (0, options.bounds.bytes / SKU_BYTES);
     let mut row_of_id: HashMap<String, u32> = HashMap::new();
@@ -75,7 +75,7 @@ pub(super) fn read_all(
         reader.other_terms();
         skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         if skus > skus_max {
-            return Err(Error::TooLarge(format!("more than {skus_max} SKUs")));
+            return Err(SheetError::TooLarge(format!("more than {skus_max} SKUs")));
         }
         rows.push(Row {
             cell_warnings: reader.warnings,
@@ -84,7 +84,7 @@ pub(super) fn read_all(
         options.bounds.check_rows(rows.len())?;
     }
     if rows.is_empty() {
-        return Err(Error::Empty);
+        return Err(SheetError::Empty);
     }
     Ok((rows, total_rows))
 }
@@ -94,7 +94,7 @@ struct RowReader<'a> {
     row: u32,
     cells: &'a Cells,
     table: &'a Table<'a>,
-    options: &'a Options,
+    options: &'a SheetOptions,
     promotion: Value,
     problems: Vec<RowProblem>,
     warnings: Vec<Warning>,

@@ -10,17 +10,17 @@ use super::RowReader;
 use crate::sheets::cell::time::shape;
 use crate::sheets::cell::unit::Unit;
 use crate::sheets::cell::{self, CellError, time, trimmed};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use crate::sheets::file::cell_name;
 use crate::sheets::headings::Field;
 use crate::sheets::warnings::Warning;
 
 /// A time as one text, with the field under which its errors are reported.
-type TimeText = (Field, String);
+type FieldAndTime = (Field, String);
 
 impl RowReader<'_> {
     /// Sets `starts_at` and `ends_at`.
-    pub(super) fn times(&mut self) -> Result<(), Error> {
+    pub(super) fn times(&mut self) -> Result<(), SheetError> {
         let zone = self.read(Field::Zone, |cell, _| {
             let unknown =
                 |_| CellError::new("unknown_zone", "is not a time zone such as Asia/Shanghai");
@@ -28,7 +28,7 @@ impl RowReader<'_> {
         });
         let (start, end) = self.start_and_end();
         // A workbook stores a date and its 0:00 alike, so only the heading tells them apart.
-        let is_day = |(field, text): &TimeText| {
+        let is_day = |(field, text): &FieldAndTime| {
             shape::is_date_only(text) && (*field != Field::End || self.cells.fields > 0)
         };
         if end.as_ref().is_some_and(is_day) {
@@ -51,7 +51,7 @@ impl RowReader<'_> {
     }
 
     /// Refuses `10:00:00-12:00` if the last part could be the missing end instead of an offset.
-    fn check_offset(&mut self, (field, text): &TimeText) {
+    fn check_offset(&mut self, (field, text): &FieldAndTime) {
         let column = self.table.column(*field);
         let may_be_period = column.is_some_and(|column| column.meaning.may_be_period());
         // Nobody lives in a zone that is 12 or more hours behind UTC.
@@ -62,7 +62,7 @@ impl RowReader<'_> {
         }
     }
 
-    fn start_and_end(&mut self) -> (Option<TimeText>, Option<TimeText>) {
+    fn start_and_end(&mut self) -> (Option<FieldAndTime>, Option<FieldAndTime>) {
         let mut start = self.time_text(Field::StartDay, Field::Start);
         let mut end = self.time_text(Field::EndDay, Field::End);
         if let (Some((field, text)), None) = (&mut start, &end)
@@ -80,12 +80,12 @@ impl RowReader<'_> {
     }
 
     /// The cell of the time column, or else the cell of the date column.
-    fn time_text(&self, day: Field, clock: Field) -> Option<TimeText> {
+    fn time_text(&self, day: Field, clock: Field) -> Option<FieldAndTime> {
         let text = |field| Some((field, self.given(field)?.0.to_owned()));
         text(clock).or_else(|| text(day))
     }
 
-    fn on_day(&mut self, day: Field, (field, text): TimeText) -> Option<TimeText> {
+    fn on_day(&mut self, day: Field, (field, text): FieldAndTime) -> Option<FieldAndTime> {
         let Some((day, _)) = self.given(day).filter(|_| field != day) else {
             return Some((field, text));
         };
@@ -95,9 +95,9 @@ impl RowReader<'_> {
 
     fn moment(
         &mut self,
-        time: Option<&TimeText>,
+        time: Option<&FieldAndTime>,
         row_zone: Option<&TimeZone>,
-    ) -> Result<Option<Timestamp>, Error> {
+    ) -> Result<Option<Timestamp>, SheetError> {
         let Some((field, text)) = time else {
             return Ok(None);
         };
@@ -116,7 +116,7 @@ impl RowReader<'_> {
             time::moment(text, named.or(default_zone))
         });
         match (read, self.table.column(*field)) {
-            (Some(None), Some(column)) => Err(Error::ZoneNeeded {
+            (Some(None), Some(column)) => Err(SheetError::ZoneNeeded {
                 cell: cell_name(column.at, self.row),
                 text: cell::shortened(self.cells.at(column.at)),
             }),

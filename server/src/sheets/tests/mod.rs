@@ -15,7 +15,7 @@ const EIGHT: &str = "2127-11-11T12:00:00.000Z";
 const TEN: &str = "2127-11-11T14:00:00.000Z";
 
 /// Reads a file with flags such as `quantity=C`, `-D` (ignore a column) and `!A1` (ignore a note).
-fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, Error> {
+fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, SheetError> {
     let mut mapping = Mapping::default();
     for flag in flags {
         match flag.split_at_checked(1) {
@@ -24,7 +24,7 @@ fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, Error> {
             _ => mapping.columns.push(Assignment::parse(flag).unwrap()),
         }
     }
-    let options = Options {
+    let options = SheetOptions {
         time_zone: Some(cell::time::zone("+08:00").unwrap()),
         currency: None,
         sheet: None,
@@ -380,7 +380,10 @@ fn a_mapping_resolves_what_is_not_understood() {
         &["qty=B", "-B"],
     ] {
         let error = sheet(stock, flags).unwrap_err();
-        assert!(matches!(error, Error::InvalidMapping { .. }), "{error}");
+        assert!(
+            matches!(error, SheetError::InvalidMapping { .. }),
+            "{error}"
+        );
     }
     for flag in ["quantity", "quantity=", "colour=B", "quantity(打)=B"] {
         assert!(Assignment::parse(flag).is_err(), "{flag}");

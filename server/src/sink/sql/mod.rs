@@ -23,7 +23,7 @@ mod writer;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use self::database::{Database, Error, mysql, postgres};
+use self::database::{Database, DatabaseError, mysql, postgres};
 use self::dialect::Dialect;
 use crate::program::Failure;
 use crate::settings::secret_file;
@@ -83,8 +83,8 @@ impl DatabaseUrl {
     }
 
     /// Connects to the database.
-    fn connect(&self, password: Option<&str>) -> Result<Box<dyn Database>, Error> {
-        let connected: Result<Box<dyn Database>, Error> = match self.dialect {
+    fn connect(&self, password: Option<&str>) -> Result<Box<dyn Database>, DatabaseError> {
+        let connected: Result<Box<dyn Database>, DatabaseError> = match self.dialect {
             Dialect::MySql => {
                 mysql::MySql::connect(&self.url, password).map(|database| Box::new(database) as _)
             }

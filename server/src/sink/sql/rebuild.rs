@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use jiff::Timestamp;
 use qiang_engine::order::{
-    ATOMIC_TRY, CartPart, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState,
-    ReturnReason, Told,
+    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason,
+    SubOrderLink, Told,
 };
 use qiang_engine::promotion::{Channel, CloseReason, Counters, Promotion};
 use qiang_engine::record::{GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{OrderId, Pin, PromotionId, Record, Replica, ShardId, UnixMs};
+use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, Replica, ShardId, UnixMs};
 use serde_json::Value;
 
 use super::DatabaseUrl;
@@ -136,7 +136,7 @@ pub(in crate::sink) fn read(
         apply(
             &mut state,
             shard.0,
-            &Record::PromotionCreated {
+            &FlowRecord::PromotionCreated {
                 promotion: Box::new(promotion),
             },
         )?;
@@ -157,7 +157,7 @@ pub(in crate::sink) fn read(
     })
 }
 
-fn apply(state: &mut Replica, shard: u16, record: &Record) -> Result<(), Failure> {
+fn apply(state: &mut Replica, shard: u16, record: &FlowRecord) -> Result<(), Failure> {
     let applied = state.shard_mut(ShardId(shard).shard_index()).apply(record);
     applied.map_err(|error| Failure::Check(format!("the tables contradict themselves: {error}")))
 }
@@ -259,7 +259,7 @@ fn units_of(orders: &[StoredOrder]) -> HashMap<PromotionId, Counters> {
 fn promotion(
     row: &ResultRow,
     units: &HashMap<PromotionId, Counters>,
-) -> Result<(Promotion, Vec<Record>), Failure> {
+) -> Result<(Promotion, Vec<FlowRecord>), Failure> {
     let terms: Option<Value> = text(row, 12).and_then(|text| serde_json::from_str(text).ok());
     let mut body = terms.ok_or_else(|| invalid_column(row, "its terms are not JSON"))?;
     body["promotion_id"] = text(row, 0).into();
@@ -294,7 +294,7 @@ fn promotion(
     };
     let at = time(row, 10)?.unwrap_or(created_at);
     let stopped = matches!(text(row, 8), Some("1" | "t"));
-    let mut then = vec![Record::PromotionChanged(Box::new(PromotionChanged {
+    let mut then = vec![FlowRecord::PromotionChanged(Box::new(PromotionChanged {
         promotion_id: offer.promotion_id.clone(),
         terms_before: None,
         terms_after: None,
@@ -303,7 +303,7 @@ fn promotion(
         stopped_after: stopped,
         at,
     }))];
-    then.extend(reason.map(|reason| Record::PromotionClosed {
+    then.extend(reason.map(|reason| FlowRecord::PromotionClosed {
         promotion_id: offer.promotion_id.clone(),
         reason,
         before: None,
@@ -345,17 +345,17 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
     for (shard, grabbed) in by_shard(&order.grabbed) {
         let is_home = shard == shard_of(home).0;
         let role = if is_home {
-            CartRole::Primary {
+            CartRole::First {
                 items: all_items(state, &order.grabbed),
                 told: Told::Nothing,
             }
         } else {
-            CartRole::Secondary {
-                primary: home.clone(),
+            CartRole::Other {
+                first_promotion: home.clone(),
             }
         };
         let cart = is_cart.then(|| {
-            Box::new(CartPart {
+            Box::new(SubOrderLink {
                 try_id: ATOMIC_TRY,
                 tentative_until: granted_at,
                 role,
@@ -372,9 +372,9 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
             cart,
         };
         let grant = if is_cart {
-            Record::GrantedTogether(granted)
+            FlowRecord::GrantedTogether(granted)
         } else {
-            Record::Granted(granted)
+            FlowRecord::Granted(granted)
         };
         apply(state, shard, &grant)?;
         if is_changed {
@@ -391,7 +391,7 @@ fn put(state: &mut Replica, order: &StoredOrder) -> Result<(), Failure> {
                 pin: (grabbed_by != pin).then(|| (grabbed_by.clone(), pin.clone())),
                 at: granted_at,
             };
-            apply(state, shard, &Record::OrderChanged(Box::new(changed)))?;
+            apply(state, shard, &FlowRecord::OrderChanged(Box::new(changed)))?;
         }
         for record in outcome(order, &items[&shard])? {
             apply(state, shard, &record)?;
@@ -425,12 +425,12 @@ fn all_items(state: &Replica, items: &[Item]) -> GrantedItems {
 }
 
 /// The confirm and return records of an order, for the shard that holds `items`.
-fn outcome(order: &StoredOrder, items: &Items) -> Result<Vec<Record>, Failure> {
+fn outcome(order: &StoredOrder, items: &Items) -> Result<Vec<FlowRecord>, Failure> {
     let row = &order.row;
     let mut records = Vec::new();
     let confirmed_at = time(row, 7)?;
     if let Some(at) = confirmed_at {
-        records.push(Record::Confirmed {
+        records.push(FlowRecord::Confirmed {
             order_id: order.order_id.clone(),
             lines: items.clone(),
             from: OrderState::Held,
@@ -444,7 +444,7 @@ fn outcome(order: &StoredOrder, items: &Items) -> Result<Vec<Record>, Failure> {
             Some("expired") => ReturnReason::Expired,
             _ => ReturnReason::User,
         };
-        records.push(Record::Returned {
+        records.push(FlowRecord::Returned {
             order_id: order.order_id.clone(),
             lines: items.clone(),
             reason,

@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 use super::DatabaseUrl;
 use super::batch::SqlBatch;
 use super::changes::CountedCursors;
-use super::database::{Database, Error, ErrorCause, RowParams, given};
+use super::database::{Database, DatabaseError, ErrorCause, RowParams, given};
 use super::dialect::{Dialect, Statement, Statements};
 use super::rows::PromotionRow;
 use super::tables::TABLES;
@@ -89,15 +89,15 @@ pub(super) enum SessionEnd {
     /// The sink received a stop signal.
     Stopped,
     /// The database failed.
-    Database(Error),
+    Database(DatabaseError),
     /// Another sink has advanced the cursors.
     Overtaken,
     /// A fatal error, which a new session would hit too.
     Failed(Failure),
 }
 
-impl From<Error> for SessionEnd {
-    fn from(error: Error) -> Self {
+impl From<DatabaseError> for SessionEnd {
+    fn from(error: DatabaseError) -> Self {
         SessionEnd::Database(error)
     }
 }
@@ -259,13 +259,13 @@ impl SqlWriter {
     /// tables have no cursors yet.
     pub(super) fn known_cursors(
         database: &mut dyn Database,
-    ) -> Result<Option<StoredCursors>, Error> {
+    ) -> Result<Option<StoredCursors>, DatabaseError> {
         let mut cursors = BTreeMap::new();
         let mut known = None;
         for row in database.read("SELECT shard, flow_cursor, history FROM cursors")? {
             if let [Some(shard), Some(cursor), Some(history)] = &row[..] {
                 let wrong = |_| {
-                    Error::new(
+                    DatabaseError::new(
                         ErrorCause::Other,
                         "the table cursors has a non-numeric value",
                     )
@@ -410,7 +410,7 @@ pub(super) fn set_cursors(
     statements: &Statements,
     history: &str,
     cursors: impl Iterator<Item = (u16, u64)>,
-) -> Result<(), Error> {
+) -> Result<(), DatabaseError> {
     #[derive(Serialize)]
     struct CursorRow<'a> {
         shard: u16,
@@ -430,7 +430,7 @@ pub(super) fn run<R: Serialize>(
     database: &mut dyn Database,
     statement: &Statement,
     rows: impl IntoIterator<Item = R>,
-) -> Result<u64, Error> {
+) -> Result<u64, DatabaseError> {
     run_with_params(database, statement, given(rows)?)
 }
 
@@ -439,7 +439,7 @@ fn run_with_params(
     database: &mut dyn Database,
     statement: &Statement,
     rows: Vec<RowParams>,
-) -> Result<u64, Error> {
+) -> Result<u64, DatabaseError> {
     let (mut changed, mut bytes, mut part) = (0, 0, Vec::new());
     for row in rows {
         let texts = row.values().filter_map(Value::as_str);

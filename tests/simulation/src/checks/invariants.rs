@@ -9,7 +9,7 @@ use qiang_engine::order::{ATOMIC_TRY, Order, OrderState};
 use qiang_engine::record::GrantRecord;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::Shard;
-use qiang_engine::{OrderId, PromotionId, Record, ShardId};
+use qiang_engine::{FlowRecord, OrderId, PromotionId, ShardId};
 use qiang_raft::{Flow, FlowError, FlowQuery};
 use tokio::time::{Instant, sleep};
 
@@ -276,9 +276,9 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 /// Converts a flow's record back to the form that the shard applied. Flows show an attempt id
 /// (`try_id`) for each multi-shard order. An order that was decided atomically has no such id in
 /// the log, so this resets it.
-fn as_decided(record: &Record) -> Record {
+fn as_decided(record: &FlowRecord) -> FlowRecord {
     let mut record = record.clone();
-    if let Record::Granted(GrantRecord {
+    if let FlowRecord::Granted(GrantRecord {
         cart: Some(cart),
         at,
         ..

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use qiang_engine::{Batch, codec, protocol};
+use qiang_engine::{ChangeSet, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
 
@@ -31,7 +31,7 @@ const APPEND: u8 = 1;
 const FORWARD: u8 = 7;
 const QUESTION: u8 = 11;
 
-const SALES: GroupId = GroupId(0);
+const SALES_GROUP: GroupId = GroupId(0);
 
 /// The header sizes of a frame, a message and a log entry.
 const FRAME_HEAD_BYTES: usize = 8;
@@ -124,25 +124,25 @@ pub fn check_log(store: &Store) -> Result<(), String> {
     if store.format() > u64::from(protocol::OLDEST) {
         return Ok(());
     }
-    let log = store.log(SALES).map_err(|error| error.to_string())?;
+    let log = store.log(SALES_GROUP).map_err(|error| error.to_string())?;
     for run in log.runs() {
         let entries = log.read(run.start, run.end, usize::MAX);
         let entries = entries.map_err(|error| error.to_string())?;
         entries
             .iter()
-            .try_for_each(|entry| check_entry(SALES, entry))?;
+            .try_for_each(|entry| check_entry(SALES_GROUP, entry))?;
     }
     Ok(())
 }
 
 fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     let (head, payload) = entry.split_at(ENTRY_HEAD_BYTES);
-    if group != SALES || head.last() != Some(&1) {
-        // The entry is not a batch, so its payload is a versioned value or empty.
+    if group != SALES_GROUP || head.last() != Some(&1) {
+        // The entry is not a change set, so its payload is a versioned value or empty.
         return check_message(0, payload);
     }
-    let batch = Batch::decode(payload).map_err(|error| error.to_string())?;
-    let mut records = batch.records().map(|(_, record)| record);
+    let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
+    let mut records = change_set.records().map(|(_, record)| record);
     let unknown = records.find(|record| codec::encode(record)[1] > LAST_RECORD);
     unknown.map_or(Ok(()), |record| {
         Err(format!("a record {}", record.type_name()))

@@ -3,7 +3,7 @@
 
 use qiang_engine::UnixMs;
 use qiang_engine::order::{Order, OrderState};
-use qiang_engine::record::Record;
+use qiang_engine::record::FlowRecord;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
 use qiang_raft::runtime::Random;
@@ -66,12 +66,12 @@ impl Retention {
     ///
     /// `shards` is the state just before the record. If a shard's state is unknown, its check
     /// passes.
-    pub fn allows(self, record: &Record, shards: &[Option<Shard>]) -> bool {
-        if let Record::PromotionForgotten { promotion, at } = record {
+    pub fn allows(self, record: &FlowRecord, shards: &[Option<Shard>]) -> bool {
+        if let FlowRecord::PromotionForgotten { promotion, at } = record {
             let closed = promotion.closed;
             return closed.is_some_and(|(_, closed)| at.ms_since(closed) >= self.orders_ms);
         }
-        let Record::Forgotten { orders, at, .. } = record else {
+        let FlowRecord::Forgotten { orders, at, .. } = record else {
             return true;
         };
         let is_over = |closed: UnixMs| at.ms_since(closed) >= self.orders_ms;

@@ -53,7 +53,7 @@ pub async fn wait_for_newer_protocol(sim: &Sim) -> Result<(), String> {
     let until = Instant::now() + SWITCHED_WITHIN;
     loop {
         let mut members = sim.members().into_iter();
-        let older = members.find(|(_, process)| process.node.protocol() < protocol::NEWEST);
+        let older = members.find(|(_, process)| process.node.protocol_version() < protocol::NEWEST);
         match older {
             None => break,
             Some((id, _)) if Instant::now() >= until => {
@@ -95,7 +95,7 @@ impl Faults {
         self.operators.push(tokio::spawn(leaving));
         let mut processes = sim.processes().into_iter();
         let is_newer_in_use =
-            processes.any(|(_, process)| process.node.protocol() > protocol::OLDEST);
+            processes.any(|(_, process)| process.node.protocol_version() > protocol::OLDEST);
         let is_raised = is_newer_in_use || sim.binaries().has_refused;
         let ids = || self.machines.iter().map(|(id, _)| *id);
         let left_out = ids().find(|id| sim.binaries().never_upgraded.contains(id));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use qiang_engine::command::{Code, PromotionChange};
 use qiang_engine::promotion::{Limits, Promotion, PromotionView};
-use qiang_engine::record::Record;
+use qiang_engine::record::FlowRecord;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
 use qiang_engine::{Command, PromotionId, Refusal};
@@ -358,7 +358,7 @@ fn promotion_in<'s>(shards: &'s [Shard], promotion: &PromotionId) -> Option<&'s 
 
 /// Records the promotion versions that a committed record produced. `shard` must have just applied
 /// it.
-pub fn note_applied(sim: &Sim, shard: &Shard, record: &Record) {
+pub fn note_applied(sim: &Sim, shard: &Shard, record: &FlowRecord) {
     let shared: Vec<PromotionId> = sim.histories().keys().cloned().collect();
     let concerned = shared.iter().filter(|id| record.concerns_promotion(id));
     let made = concerned.filter_map(|id| shard.promotion(id));

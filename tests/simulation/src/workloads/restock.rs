@@ -12,7 +12,7 @@ use qiang_engine::command::PromotionChange;
 use qiang_engine::promotion::{PromotionView, Terms};
 use qiang_engine::{Command, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
-use qiang_server::service::{ConfigRefusal, ConfigVersion, Service};
+use qiang_server::service::{ConfigRefusal, DecodedConfig, Service};
 use qiang_server::settings::cluster_config::ClusterConfig;
 use rand::RngExt;
 use tokio::time::sleep;
@@ -171,7 +171,7 @@ async fn configure(sim: &Arc<Sim>, number: u32) {
     };
     let trace = &sim.trace;
     trace.note(format_args!("config {number} -> {observed}"));
-    if let Some(Ok(ConfigVersion { version, .. })) = response
+    if let Some(Ok(DecodedConfig { version, .. })) = response
         && let Some(other) = sim.restock_results().versions.insert(version, number)
     {
         trace.violate(format_args!(

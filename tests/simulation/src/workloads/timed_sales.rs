@@ -15,7 +15,7 @@ use futures::future::join;
 use qiang_engine::command::{Code, Granted, PromotionChange};
 use qiang_engine::order::{CartRole, ReturnReason};
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
-use qiang_engine::record::Record;
+use qiang_engine::record::FlowRecord;
 use qiang_engine::shard::Shard;
 use qiang_engine::{Command, PromotionId, Refusal, UnixMs};
 use qiang_raft::runtime::Random;
@@ -303,13 +303,13 @@ fn granted_at(sale: &Sale, granted: &Granted) -> UnixMs {
 /// Checks a log record before it is applied. The record may grant units only of promotions that are
 /// on sale at its timestamp. It may close a promotion or expire an order only if the deadline has
 /// passed.
-pub fn allows(shard: &Shard, record: &Record) -> bool {
+pub fn allows(shard: &Shard, record: &FlowRecord) -> bool {
     match record {
-        Record::Granted(granted) => granted.items.iter().all(|item| {
+        FlowRecord::Granted(granted) => granted.items.iter().all(|item| {
             let promotion = shard.promotion(&item.promotion_id);
             promotion.is_some_and(|promotion| is_on_sale(promotion, granted.at))
         }),
-        Record::PromotionClosed {
+        FlowRecord::PromotionClosed {
             promotion_id,
             reason: CloseReason::Ended,
             at,
@@ -317,19 +317,19 @@ pub fn allows(shard: &Shard, record: &Record) -> bool {
         } => shard.promotion(promotion_id).is_some_and(|promotion| {
             promotion.closed.is_none() && (is_over(promotion, *at) || is_ticket_sale(promotion_id))
         }),
-        Record::PromotionForgotten { promotion, .. } => {
+        FlowRecord::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
         }
         // In a multi-shard order, the shard of the first item decides, and the other shards copy
         // its decision.
-        Record::Returned {
+        FlowRecord::Returned {
             order_id,
             reason: ReturnReason::Expired,
             at,
             ..
         } => shard.order(order_id).is_some_and(|order| {
             let role = order.cart.map(|cart| cart.role);
-            matches!(role, Some(CartRole::Secondary { .. })) || *at >= order.pay_by
+            matches!(role, Some(CartRole::Other { .. })) || *at >= order.pay_by
         }),
         _ => true,
     }

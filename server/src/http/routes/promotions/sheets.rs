@@ -17,7 +17,9 @@ use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::FileBounds;
-use crate::sheets::{self, Assignment, Content, Error, Mapping, Options, Row, RowProblem, Sheet};
+use crate::sheets::{
+    self, Assignment, Content, Mapping, Row, RowProblem, Sheet, SheetError, SheetOptions,
+};
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
 const BOUNDS: FileBounds = FileBounds {
@@ -63,11 +65,11 @@ pub(crate) async fn preview(
     Ok(Reply::json(200, &sheet))
 }
 
-fn parse_query(query: Option<&str>) -> Result<Options, Problem> {
+fn parse_query(query: Option<&str>) -> Result<SheetOptions, Problem> {
     let mut query = Query::parse_with_repeats(query, &["column", "ignore_column", "ignore_note"])?;
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
-    let options = Options {
+    let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
         currency: currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?,
         sheet: query.take("sheet"),
@@ -99,7 +101,7 @@ pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>,
 }
 
 /// Reads the rows, and builds the promotion to create for each row that has no problem.
-fn read(file: &[u8], options: &Options) -> Result<(Sheet, Vec<Offer>), Error> {
+fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Vec<Offer>), SheetError> {
     let mut sheet = match sheets::read(file, options)? {
         Content::Sheet(sheet) => *sheet,
         Content::Lines(lines) => {
@@ -128,21 +130,23 @@ fn row_of_line((at, line): (u64, &[u8])) -> Row {
     Row::new(at as u32 + 1, id, promotion, problem.into_iter().collect())
 }
 
-impl From<Error> for Problem {
-    fn from(error: Error) -> Self {
+impl From<SheetError> for Problem {
+    fn from(error: SheetError) -> Self {
         let title = "The file cannot be read";
         let detail = format!("the file cannot be imported: {error}");
         let problem = match &error {
-            Error::Empty => Problem::new(400, "file_empty", title, detail),
-            Error::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
-            Error::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
-            Error::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
-            Error::HeadingsMissing { .. } => Problem::new(400, "headings_missing", title, detail),
-            Error::HeadingTwice { .. } => Problem::new(400, "heading_twice", title, detail),
-            Error::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
-            Error::InvalidMapping { parameter, reason } => Problem::invalid(parameter, reason),
-            Error::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
-            Error::SeveralSheets(names) | Error::NoSuchSheet(_, names) => {
+            SheetError::Empty => Problem::new(400, "file_empty", title, detail),
+            SheetError::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
+            SheetError::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
+            SheetError::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
+            SheetError::HeadingsMissing { .. } => {
+                Problem::new(400, "headings_missing", title, detail)
+            }
+            SheetError::HeadingTwice { .. } => Problem::new(400, "heading_twice", title, detail),
+            SheetError::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
+            SheetError::InvalidMapping { parameter, reason } => Problem::invalid(parameter, reason),
+            SheetError::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
+            SheetError::SeveralSheets(names) | SheetError::NoSuchSheet(_, names) => {
                 Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
             }
         };

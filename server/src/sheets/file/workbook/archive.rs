@@ -8,7 +8,7 @@ use quick_xml::events::{BytesStart, Event};
 use zip::ZipArchive;
 
 use super::damaged;
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use crate::sheets::file::FileBounds;
 
 /// Approximate memory that calamine uses for one style tag in addition to its strings, in bytes.
@@ -40,14 +40,14 @@ pub(super) struct XmlTag<'a>(&'a BytesStart<'a>);
 
 impl ArchiveParts {
     /// Unpacks every part, because the sizes that an archive declares may be false.
-    pub(super) fn unpack(bytes: &[u8], bounds: FileBounds) -> Result<Self, Error> {
+    pub(super) fn unpack(bytes: &[u8], bounds: FileBounds) -> Result<Self, SheetError> {
         let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         let has = |name| archive.index_for_name(name).is_some();
         if let Some((_, kind)) = OTHER_KINDS.iter().find(|(name, _)| has(name)) {
-            return Err(Error::OtherKind(kind));
+            return Err(SheetError::OtherKind(kind));
         }
         let too_large =
-            || Error::TooLarge(format!("more than {} MiB unpacked", bounds.bytes >> 20));
+            || SheetError::TooLarge(format!("more than {} MiB unpacked", bounds.bytes >> 20));
         let (mut parts, mut left, mut tags, mut longest) = (Vec::new(), bounds.bytes, 0, 0);
         for index in 0..archive.len() {
             let part = archive.by_index(index).map_err(damaged)?;
@@ -65,10 +65,10 @@ impl ArchiveParts {
         }
         // calamine copies a font's name into every style that uses it, and a path into every sheet.
         if tags.saturating_mul(TAG_BYTES + longest) > STYLES_BYTES_MAX {
-            return Err(Error::TooLarge("too many styles".to_owned()));
+            return Err(SheetError::TooLarge("too many styles".to_owned()));
         }
         if !parts.iter().any(|(name, _)| name.ends_with("workbook.xml")) {
-            return Err(Error::OtherKind("a zip archive"));
+            return Err(SheetError::OtherKind("a zip archive"));
         }
         Ok(ArchiveParts(parts))
     }
@@ -77,8 +77,8 @@ impl ArchiveParts {
     pub(super) fn walk(
         &self,
         path: &str,
-        mut visit: impl FnMut(XmlNode<'_>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        mut visit: impl FnMut(XmlNode<'_>) -> Result<(), SheetError>,
+    ) -> Result<(), SheetError> {
         let path = path.trim_start_matches(['.', '/']).to_lowercase();
         let found = self.0.iter().filter(|(name, _)| name.ends_with(&path));
         let Some((_, xml)) = found.min_by_key(|(name, _)| name.len()) else {

@@ -17,7 +17,7 @@ use calamine::{DataRef, Dimensions, ExcelDateTime, Reader, SheetType, SheetVisib
 
 use super::grid::Budget;
 use super::{FileBounds, Grid, Opened, Shown};
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use archive::ArchiveParts;
 use styles::{Formulas, Styles};
 
@@ -30,25 +30,31 @@ const COLUMNS_MAX: u32 = 1 << 14;
 
 type Workbook<'a> = Xlsx<Cursor<&'a [u8]>>;
 
-pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened, Error> {
+pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened, SheetError> {
     let parts = ArchiveParts::unpack(bytes, bounds)?;
     // calamine does arithmetic on numbers from the file, and an overflow panics in all our builds.
     catch_unwind(|| read_sheets(bytes, &parts, bounds))
         .unwrap_or_else(|_| Err(damaged("its content is invalid")))
 }
 
-fn damaged(error: impl Display) -> Error {
-    Error::Damaged(format!("it does not open as an XLSX workbook ({error})"))
+fn damaged(error: impl Display) -> SheetError {
+    SheetError::Damaged(format!("it does not open as an XLSX workbook ({error})"))
 }
 
-fn read_sheets(bytes: &[u8], parts: &ArchiveParts, bounds: FileBounds) -> Result<Opened, Error> {
+fn read_sheets(
+    bytes: &[u8],
+    parts: &ArchiveParts,
+    bounds: FileBounds,
+) -> Result<Opened, SheetError> {
     let mut workbook = Workbook::new(Cursor::new(bytes)).map_err(damaged)?;
     let sheets = workbook.sheets_metadata().iter().cloned();
     let (visible, hidden): (Vec<_>, Vec<_>) = sheets
         .filter(|sheet| sheet.typ == SheetType::WorkSheet)
         .partition(|sheet| sheet.visible == SheetVisible::Visible);
     if visible.len() > SHEETS_MAX {
-        return Err(Error::TooLarge(format!("more than {SHEETS_MAX} sheets")));
+        return Err(SheetError::TooLarge(format!(
+            "more than {SHEETS_MAX} sheets"
+        )));
     }
     let styles = Styles::read(parts)?;
     let mut budget = Budget::new(bounds);
@@ -77,7 +83,7 @@ fn read_cells(
     name: &str,
     formulas: Formulas,
     budget: &mut Budget,
-) -> Result<Grid, Error> {
+) -> Result<Grid, SheetError> {
     let mut grid = Grid::default();
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
@@ -119,7 +125,7 @@ fn is_calculated(value: &DataRef<'_>, formulas: Formulas) -> bool {
 }
 
 /// Copies a merged cell into each row that it spans, and removes the values that it covers.
-fn fill_merged(range: Dimensions, grid: &mut Grid, budget: &mut Budget) -> Result<(), Error> {
+fn fill_merged(range: Dimensions, grid: &mut Grid, budget: &mut Budget) -> Result<(), SheetError> {
     let (top, left) = (range.start.0.min(ROWS_MAX) + 1, range.start.1);
     let bottom = (range.end.0.min(ROWS_MAX) + 1).max(top);
     let right = range.end.1.clamp(left.min(COLUMNS_MAX), COLUMNS_MAX);

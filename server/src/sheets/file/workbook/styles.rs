@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::archive::{ArchiveParts, XmlNode, XmlTag};
 use super::number_format;
-use crate::sheets::error::Error;
+use crate::sheets::error::SheetError;
 use crate::sheets::file::grid::{Budget, Style};
 use crate::sheets::file::{Grid, Oddity, Shown, Strike, parse_cell_name};
 
@@ -37,7 +37,7 @@ pub(super) struct Styles {
 }
 
 impl Styles {
-    pub(super) fn read(parts: &ArchiveParts) -> Result<Self, Error> {
+    pub(super) fn read(parts: &ArchiveParts) -> Result<Self, SheetError> {
         let mut styles = Styles::default();
         let mut targets = HashMap::new();
         walk_tags(parts, "workbook.xml.rels", |_, tag| {
@@ -89,7 +89,7 @@ impl Styles {
         name: &str,
         grid: &mut Grid,
         budget: &mut Budget,
-    ) -> Result<(), Error> {
+    ) -> Result<(), SheetError> {
         let Some(path) = self.sheet_paths.get(name) else {
             return Ok(());
         };
@@ -142,7 +142,7 @@ impl Styles {
         (row, column): (u32, u32),
         grid: &mut Grid,
         budget: &mut Budget,
-    ) -> Result<(), Error> {
+    ) -> Result<(), SheetError> {
         let text = grid.at(row, column);
         let style = self.cell_formats.get(tag.number("s").unwrap_or(0) as usize);
         let Some((format, font)) = style.filter(|_| !text.is_empty()) else {
@@ -171,7 +171,7 @@ fn walk_tags(
     parts: &ArchiveParts,
     path: &str,
     mut visit: impl FnMut(&str, &XmlTag<'_>),
-) -> Result<(), Error> {
+) -> Result<(), SheetError> {
     parts.walk(path, |node| {
         if let XmlNode::Tag(section, tag) = node {
             visit(section, &tag);

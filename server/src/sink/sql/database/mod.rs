@@ -16,7 +16,7 @@ use crate::program::Failure;
 /// A database error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct Error {
+pub(super) struct DatabaseError {
     pub(super) cause: ErrorCause,
     pub(super) message: String,
 }
@@ -39,7 +39,7 @@ pub(super) enum ErrorCause {
     Other,
 }
 
-impl Error {
+impl DatabaseError {
     pub(super) fn new(cause: ErrorCause, message: impl Into<String>) -> Self {
         let message = message.into();
         let advice = match cause {
@@ -76,8 +76,8 @@ impl Error {
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl From<DatabaseError> for Failure {
+    fn from(error: DatabaseError) -> Self {
         match error.cause {
             ErrorCause::Connection => Failure::Connect(error.message),
             ErrorCause::Access => Failure::Unauthorised(error.message),
@@ -98,21 +98,22 @@ pub(super) type RowParams = Map<String, Value>;
 /// Converts structs with one field per column to row parameters.
 pub(super) fn given<R: Serialize>(
     rows: impl IntoIterator<Item = R>,
-) -> Result<Vec<RowParams>, Error> {
+) -> Result<Vec<RowParams>, DatabaseError> {
     let given = |row| match serde_json::to_value(row) {
         Ok(Value::Object(row)) => Ok(row),
-        Ok(other) => Err(Error::new(
+        Ok(other) => Err(DatabaseError::new(
             ErrorCause::Other,
             format!("{other} is not a row"),
         )),
-        Err(error) => Err(Error::new(ErrorCause::Other, error.to_string())),
+        Err(error) => Err(DatabaseError::new(ErrorCause::Other, error.to_string())),
     };
     rows.into_iter().map(given).collect()
 }
 
 /// Rows as a JSON array.
-pub(super) fn in_json(rows: &[RowParams]) -> Result<String, Error> {
-    serde_json::to_string(rows).map_err(|error| Error::new(ErrorCause::Other, error.to_string()))
+pub(super) fn in_json(rows: &[RowParams]) -> Result<String, DatabaseError> {
+    serde_json::to_string(rows)
+        .map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))
 }
 
 /// One result row, with each column as text.
@@ -121,11 +122,15 @@ pub(super) type ResultRow = Vec<Option<String>>;
 /// A connection.
 pub(super) trait Database: Send {
     /// Runs a statement without parameters.
-    fn execute(&mut self, statement: &str) -> Result<(), Error>;
+    fn execute(&mut self, statement: &str) -> Result<(), DatabaseError>;
 
     /// Runs a statement with rows as parameters. Returns the number of affected rows.
-    fn execute_with(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, Error>;
+    fn execute_with(
+        &mut self,
+        statement: &Statement,
+        rows: Vec<RowParams>,
+    ) -> Result<u64, DatabaseError>;
 
     /// Runs a query and returns its rows.
-    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error>;
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError>;
 }

@@ -6,7 +6,7 @@ use mysql::prelude::Queryable;
 use mysql::{Conn, Opts, OptsBuilder, SslOpts, Value};
 use serde_json::Value as Json;
 
-use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
+use super::{Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
 use crate::client::trust;
 use crate::sink::sql::dialect::Statement;
 
@@ -38,10 +38,10 @@ pub(crate) struct MySql(Conn);
 
 impl MySql {
     /// Connects to the database at `url`.
-    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, Error> {
+    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, DatabaseError> {
         let opts = Opts::from_url(url).map_err(|error| classify(&error.into()))?;
         if opts.get_db_name().is_none() {
-            return Err(Error::new(
+            return Err(DatabaseError::new(
                 ErrorCause::NoDatabase,
                 "the address names no database",
             ));
@@ -49,7 +49,8 @@ impl MySql {
         // Check the CA file here, because the driver's error would not name it.
         if let Some(authority) = opts.get_ssl_opts().and_then(SslOpts::root_cert_path) {
             let trusted = trust::with_roots(Some(authority));
-            trusted.map_err(|error| Error::new(ErrorCause::DatabaseUrl, error.to_string()))?;
+            trusted
+                .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
         let opts = OptsBuilder::from_opts(opts)
             .pass(password)
@@ -63,13 +64,17 @@ impl MySql {
 }
 
 impl Database for MySql {
-    fn execute(&mut self, statement: &str) -> Result<(), Error> {
+    fn execute(&mut self, statement: &str) -> Result<(), DatabaseError> {
         self.0
             .query_drop(statement)
             .map_err(|error| classify(&error))
     }
 
-    fn execute_with(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, Error> {
+    fn execute_with(
+        &mut self,
+        statement: &Statement,
+        rows: Vec<RowParams>,
+    ) -> Result<u64, DatabaseError> {
         let values = match statement {
             Statement::OfArray(statement) => {
                 let run = self.0.exec_drop(statement, (in_json(&rows)?,));
@@ -94,7 +99,7 @@ impl Database for MySql {
         Ok(changed)
     }
 
-    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error> {
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
         let rows: Vec<mysql::Row> = self.0.query(statement).map_err(|error| classify(&error))?;
         let text = |value: Value| match value {
             Value::NULL => None,
@@ -117,7 +122,7 @@ fn value(given: Option<Json>) -> Value {
 }
 
 /// Classifies an error by its MySQL error code.
-fn classify(error: &mysql::Error) -> Error {
+fn classify(error: &mysql::Error) -> DatabaseError {
     let mysql::Error::MySqlError(refused) = error else {
         let cause = match error {
             mysql::Error::UrlError(_) => ErrorCause::DatabaseUrl,
@@ -129,7 +134,7 @@ fn classify(error: &mysql::Error) -> Error {
             mysql::Error::TlsError(error) => error.to_string(),
             error => error.to_string(),
         };
-        return Error::new(cause, message);
+        return DatabaseError::new(cause, message);
     };
     let message = &refused.message;
     let cause = match refused.code {
@@ -144,5 +149,5 @@ fn classify(error: &mysql::Error) -> Error {
         1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1290 | 1927 | 3024 => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };
-    Error::new(cause, format!("{message} ({})", refused.code))
+    DatabaseError::new(cause, format!("{message} ({})", refused.code))
 }

@@ -9,7 +9,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Config, SimpleQueryMessage, Statement};
 
 use super::postgres_tls::MakeTls;
-use super::{Database, Error, ErrorCause, ResultRow, RowParams, in_json};
+use super::{Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
 use crate::sink::sql::dialect::Statement as OnRows;
 
 /// The connect timeout.
@@ -31,7 +31,7 @@ pub(crate) struct Postgres {
 
 impl Postgres {
     /// Connects to the database at `url`.
-    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, Error> {
+    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, DatabaseError> {
         let (url, authority) = split_ca_parameter(url);
         let mut config: Config = url.parse().map_err(|error| classify(&error))?;
         config.connect_timeout(CONNECT_TIMEOUT);
@@ -42,7 +42,7 @@ impl Postgres {
         let tls = if authority.is_some() || config.get_ssl_mode() == SslMode::Require {
             config.ssl_mode(SslMode::Require);
             let tls = MakeTls::trusting(authority.as_deref());
-            tls.map_err(|why| Error::new(ErrorCause::DatabaseUrl, why))?
+            tls.map_err(|why| DatabaseError::new(ErrorCause::DatabaseUrl, why))?
         } else {
             config.ssl_mode(SslMode::Disable);
             MakeTls::no_roots()
@@ -57,7 +57,7 @@ impl Postgres {
         })
     }
 
-    fn prepared(&mut self, statement: &str) -> Result<Statement, Error> {
+    fn prepared(&mut self, statement: &str) -> Result<Statement, DatabaseError> {
         if let Some(known) = self.statements.get(statement) {
             return Ok(known.clone());
         }
@@ -84,12 +84,16 @@ fn split_ca_parameter(url: &str) -> (String, Option<PathBuf>) {
 }
 
 impl Database for Postgres {
-    fn execute(&mut self, statement: &str) -> Result<(), Error> {
+    fn execute(&mut self, statement: &str) -> Result<(), DatabaseError> {
         let run = self.client.batch_execute(statement);
         run.map_err(|error| classify(&error))
     }
 
-    fn execute_with(&mut self, statement: &OnRows, rows: Vec<RowParams>) -> Result<u64, Error> {
+    fn execute_with(
+        &mut self,
+        statement: &OnRows,
+        rows: Vec<RowParams>,
+    ) -> Result<u64, DatabaseError> {
         let OnRows::OfArray(statement) = statement else {
             unreachable!("PostgreSQL takes rows as an array: see Dialect::add");
         };
@@ -98,7 +102,7 @@ impl Database for Postgres {
         run.map_err(|error| classify(&error))
     }
 
-    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, Error> {
+    fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
         let response = self.client.simple_query(statement);
         let mut rows = Vec::new();
         for message in response.map_err(|error| classify(&error))? {
@@ -112,7 +116,7 @@ impl Database for Postgres {
 }
 
 /// Classifies an error by its SQLSTATE.
-fn classify(error: &postgres::Error) -> Error {
+fn classify(error: &postgres::Error) -> DatabaseError {
     let Some(refused) = error.as_db_error() else {
         // The driver's own message only names the stage that failed, so use the innermost cause.
         let mut cause: &dyn std::error::Error = error;
@@ -126,7 +130,7 @@ fn classify(error: &postgres::Error) -> Error {
         } else {
             ErrorCause::Connection
         };
-        return Error::new(cause_of, cause.to_string());
+        return DatabaseError::new(cause_of, cause.to_string());
     };
     let code = refused.code();
     let cause = match code.code().get(..2) {
@@ -142,7 +146,7 @@ fn classify(error: &postgres::Error) -> Error {
         Some("08" | "40" | "53" | "55" | "57") => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };
-    Error::new(cause, format!("{} ({})", refused.message(), code.code()))
+    DatabaseError::new(cause, format!("{} ({})", refused.message(), code.code()))
 }
 
 #[cfg(test)]

@@ -18,18 +18,18 @@ fn gets(count: usize) -> Vec<Command> {
     (0..count).map(get).collect()
 }
 
-/// Commands in a full slice.
-const FULL: usize = qiang_engine::limits::SLICE_COMMANDS_MAX;
+/// Commands in a full chunk.
+const FULL: usize = qiang_engine::limits::CHUNK_COMMANDS_MAX;
 
-fn replies(batch: &Arc<CommandBatch>) -> Vec<ReplySender> {
-    slices_of(batch, None).map(|(_, reply)| reply).collect()
+fn replies(list: &Arc<CommandList>) -> Vec<ReplySender> {
+    chunks_of(list, None).map(|(_, reply)| reply).collect()
 }
 
 #[tokio::test]
-async fn slices_keep_the_order_of_the_commands_and_get_their_replies_in_any_order() {
-    let batch = CommandBatch::new(gets(2 * FULL + 2));
-    let (slices, mut replies): (Vec<_>, Vec<_>) = slices_of(&batch, Some(ShardIndex(3))).unzip();
-    let commands: Vec<&[Command]> = slices.iter().map(CommandSlice::commands).collect();
+async fn chunks_keep_the_order_of_the_commands_and_get_their_replies_in_any_order() {
+    let list = CommandList::new(gets(2 * FULL + 2));
+    let (chunks, mut replies): (Vec<_>, Vec<_>) = chunks_of(&list, Some(ShardIndex(3))).unzip();
+    let commands: Vec<&[Command]> = chunks.iter().map(CommandChunk::commands).collect();
     assert_eq!(
         commands,
         gets(2 * FULL + 2).chunks(FULL).collect::<Vec<_>>()
@@ -39,31 +39,31 @@ async fn slices_keep_the_order_of_the_commands_and_get_their_replies_in_any_orde
         .pop()
         .expect("three")
         .send(last.iter().cloned().collect());
-    // The second slice is dropped without a reply.
+    // The second chunk is dropped without a reply.
     replies.truncate(1);
     replies.pop().expect("one").refuse(&Refusal::Overloaded);
-    let outcomes = batch.results(Instant::now() + SOON).await;
+    let outcomes = list.results(Instant::now() + SOON).await;
     let expected = [&[OVERLOADED; FULL][..], &[UNKNOWN; FULL], &last].concat();
     assert_eq!(outcomes.as_slice(), expected);
 }
 
 #[test]
-fn a_slice_ends_after_a_command_that_may_write_a_promotions_terms() {
+fn a_chunk_ends_after_a_command_that_may_write_a_promotions_terms() {
     let mut commands = gets(4);
     let promotion_id = PromotionId::new("P").expect("an id");
     commands.insert(1, Command::EndPromotion { promotion_id });
-    let batch = CommandBatch::new(commands);
-    let slices = slices_of(&batch, None).map(|(slice, _)| slice.positions());
-    assert_eq!(slices.collect::<Vec<_>>(), [0..2, 2..5]);
+    let list = CommandList::new(commands);
+    let chunks = chunks_of(&list, None).map(|(chunk, _)| chunk.positions());
+    assert_eq!(chunks.collect::<Vec<_>>(), [0..2, 2..5]);
 }
 
 #[tokio::test]
 async fn a_caller_that_times_out_gets_the_results_so_far() {
-    let batch = CommandBatch::new(gets(FULL + 1));
-    let mut replies = replies(&batch);
+    let list = CommandList::new(gets(FULL + 1));
+    let mut replies = replies(&list);
     let late = replies.pop().expect("two");
     replies.pop().expect("one").refuse(&Refusal::Overloaded);
-    let outcomes = batch.results(Instant::now()).await;
+    let outcomes = list.results(Instant::now()).await;
     assert_eq!(
         outcomes.as_slice(),
         [&[OVERLOADED; FULL][..], &[UNKNOWN]].concat()
@@ -74,10 +74,10 @@ async fn a_caller_that_times_out_gets_the_results_so_far() {
 #[tokio::test]
 async fn a_callback_gets_all_results_once() {
     let (sender, receiver) = oneshot::channel();
-    let batch = CommandBatch::with_callback(PerCommand::from_vec(gets(FULL + 1)), |_, outcomes| {
+    let list = CommandList::with_callback(PerCommand::from_vec(gets(FULL + 1)), |_, outcomes| {
         sender.send(outcomes).expect("the test is waiting");
     });
-    drop(replies(&batch));
+    drop(replies(&list));
     let outcomes = receiver.await.expect("results");
     assert_eq!(outcomes.as_slice(), [UNKNOWN; FULL + 1]);
 }

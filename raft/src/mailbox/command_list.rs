@@ -1,4 +1,4 @@
-//! A batch of commands that a caller submits to the sequencer, and their results.
+//! A list of commands that a caller submits to the sequencer, and their results.
 //!
 //! Invariant: every submitted command gets exactly one result. A dropped [`ReplySender`] sends
 //! `outcome_unknown`, so a caller never waits for ever and never gets a result that may be wrong.
@@ -12,16 +12,16 @@ use std::task::Poll;
 
 use futures::task::AtomicWaker;
 pub use qiang_engine::command::CommandResult;
-use qiang_engine::command::{CommandResults, CommandSlice, Grab};
+use qiang_engine::command::{CommandChunk, CommandResults, Grab};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Refusal, ShardId, ShardIndex};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, timeout_at};
 
-/// One value per command of a batch. The common case of a single command needs no allocation.
+/// One value per command of a list. The common case of a single command needs no allocation.
 pub type PerCommand<T> = SmallVec<[T; 1]>;
 
-/// The result of a batch with one command.
+/// The result of a list with one command.
 ///
 /// # Panics
 /// If there is no result.
@@ -36,7 +36,7 @@ pub fn shard_of_grab(grab: &Grab) -> ShardId {
     first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
 }
 
-/// The shard of a command in a batch that is not addressed to one shard.
+/// The shard of a command in a list that is not addressed to one shard.
 pub fn own_shard(command: &Command) -> ShardId {
     match command {
         Command::Grab(grab) => shard_of_grab(grab),
@@ -44,9 +44,9 @@ pub fn own_shard(command: &Command) -> ShardId {
     }
 }
 
-/// Independent commands that a caller submits together, and their results. A batch can be submitted
+/// Independent commands that a caller submits together, and their results. A list can be submitted
 /// only once.
-pub struct CommandBatch {
+pub struct CommandList {
     commands: PerCommand<Command>,
     results: Mutex<Results>,
     remaining: AtomicUsize,
@@ -62,13 +62,13 @@ struct Results {
 
 type OnComplete = Box<dyn FnOnce(&[Command], PerCommand<CommandResult>) + Send>;
 
-impl CommandBatch {
-    /// A batch whose results the caller awaits.
+impl CommandList {
+    /// A list whose results the caller awaits.
     pub fn new(commands: impl Into<PerCommand<Command>>) -> Arc<Self> {
         Self::with(commands.into(), None)
     }
 
-    /// A batch that calls `on_complete` with its commands and results when all results are set.
+    /// A list that calls `on_complete` with its commands and results when all results are set.
     pub fn with_callback(
         commands: PerCommand<Command>,
         on_complete: impl FnOnce(&[Command], PerCommand<CommandResult>) + Send + 'static,
@@ -78,7 +78,7 @@ impl CommandBatch {
 
     fn with(commands: PerCommand<Command>, on_complete: Option<OnComplete>) -> Arc<Self> {
         let outcomes = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
-        Arc::new(CommandBatch {
+        Arc::new(CommandList {
             results: Mutex::new(Results {
                 outcomes,
                 on_complete,
@@ -142,31 +142,31 @@ impl CommandBatch {
     }
 }
 
-impl AsRef<[Command]> for CommandBatch {
+impl AsRef<[Command]> for CommandList {
     fn as_ref(&self) -> &[Command] {
         &self.commands
     }
 }
 
-/// Splits a batch into slices, which are ranges of consecutive commands that the sequencer takes at
-/// once. Each slice comes with the handle for its reply.
-pub fn slices_of(
-    batch: &Arc<CommandBatch>,
+/// Splits a list into chunks, which are ranges of consecutive commands that the sequencer takes at
+/// once. Each chunk comes with the handle for its reply.
+pub fn chunks_of(
+    list: &Arc<CommandList>,
     shard: Option<ShardIndex>,
-) -> impl Iterator<Item = (CommandSlice, ReplySender)> {
-    CommandSlice::split(batch.clone(), shard).map(|slice| {
+) -> impl Iterator<Item = (CommandChunk, ReplySender)> {
+    CommandChunk::split(list.clone(), shard).map(|chunk| {
         let reply = ReplySender {
-            batch: batch.clone(),
-            positions: slice.positions(),
+            list: list.clone(),
+            positions: chunk.positions(),
         };
-        (slice, reply)
+        (chunk, reply)
     })
 }
 
-/// The handle for replying to one slice of a batch.
+/// The handle for replying to one chunk of a list.
 pub struct ReplySender {
-    batch: Arc<CommandBatch>,
-    /// The positions of the slice's commands. Empty once the reply was sent.
+    list: Arc<CommandList>,
+    /// The positions of the chunk's commands. Empty once the reply was sent.
     positions: Range<usize>,
 }
 
@@ -184,7 +184,7 @@ impl ReplySender {
     fn fill(&mut self, outcomes: impl Iterator<Item = CommandResult>) {
         let positions = std::mem::take(&mut self.positions);
         if !positions.is_empty() {
-            self.batch.set_results(positions, outcomes);
+            self.list.set_results(positions, outcomes);
         }
     }
 }
@@ -201,5 +201,5 @@ pub fn shard_index_of(requested: Option<ShardIndex>, command: &Command) -> Shard
 }
 
 #[cfg(test)]
-#[path = "command_batch_tests.rs"]
+#[path = "command_list_tests.rs"]
 mod tests;

@@ -1,4 +1,4 @@
-//! Runs one turn on the leader. A turn decides the commands in the mailbox, expires orders and runs
+//! Runs one batch on the leader: decides the commands in the mailbox, expires orders and runs
 //! maintenance. Its changes become one log entry.
 
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::SequencerTask;
 use crate::group::status::members;
-use crate::mailbox::command_batch::ReplySender;
+use crate::mailbox::command_list::ReplySender;
 use crate::runtime::spawn;
 
 /// How often the leader checks for ended promotions and data past its retention.
@@ -27,58 +27,58 @@ const MAINTENANCE_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
 const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl SequencerTask {
-    /// Whether to run a turn now. If not, the task sleeps until a log event or a command arrives.
-    pub(super) fn should_run_turn(&self, sequencer: &Sequencer<ReplySender>) -> bool {
+    /// Whether to run a batch now. If not, the task sleeps until a log event or a command arrives.
+    pub(super) fn should_run_batch(&self, sequencer: &Sequencer<ReplySender>) -> bool {
         let is_paused = self.group.paused.load(Ordering::Acquire);
         let must_wait = is_paused || self.context.waits_for_clocks;
         sequencer.ready() && !must_wait && sequencer.should_propose(self.group.mailbox.depth())
     }
 
-    /// Runs one turn. Returns whether it had any command.
-    pub(super) fn run_turn(
+    /// Runs one batch. Returns whether it had any command.
+    pub(super) fn run_batch(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, Fatal> {
         let policy = self.context.policy.get();
         let now = self.context.clock.now();
-        sequencer.begin_turn(DecisionContext {
+        sequencer.begin_batch(DecisionContext {
             now,
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
-            protocol: self.group.protocol(),
+            protocol_version: self.group.protocol_version(),
         });
         let had_commands = sequencer.resolve_legacy_orders()? && self.decide_queued(sequencer)?;
         sequencer.expire_orders(self.context.clock.uncertainty_ms())?;
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
-        // Check the lease only after all commands of the turn have arrived. An earlier check would
+        // Check the lease only after all commands of the batch have arrived. An earlier check would
         // not cover a later command, whose client may already have seen a newer leader's state.
-        sequencer.end_turn(self.has_lease());
-        self.group.mailbox.end_turn();
+        sequencer.end_batch(self.has_lease());
+        self.group.mailbox.end_batch();
         Ok(had_commands)
     }
 
-    /// Decides commands from the mailbox until it is empty or the turn is full. Commands that
-    /// arrive while the actors are running still join this turn.
+    /// Decides commands from the mailbox until it is empty or the batch is full. Commands that
+    /// arrive while the actors are running still join this batch.
     fn decide_queued(&self, sequencer: &mut Sequencer<ReplySender>) -> Result<bool, Fatal> {
         let mut commands = 0;
         loop {
             let before = commands;
             while commands < self.events_max
-                && !sequencer.turn_full()
-                && let Some((slice, reply)) = self.group.mailbox.take_commands()
+                && !sequencer.batch_full()
+                && let Some((chunk, reply)) = self.group.mailbox.take_commands()
             {
-                commands += slice.positions().len();
-                sequencer.submit(slice, reply);
+                commands += chunk.positions().len();
+                sequencer.submit(chunk, reply);
             }
             if commands == before {
                 break;
             }
             sequencer.decide()?;
         }
-        // A turn takes at most one order search. A search costs as much time as many grabs, but it
-        // writes no records, so the turn's size limit would not restrict searches.
+        // A batch takes at most one order search. A search costs as much time as many grabs, but it
+        // writes no records, so the batch's size limit would not restrict searches.
         if let Some((search, reply)) = self.group.mailbox.take_search() {
             commands += 1;
             sequencer.submit(search, reply);
@@ -128,7 +128,7 @@ impl SequencerTask {
     /// Whether to keep waiting for the other voters' clock readings. This node's clock may have
     /// been wrong since its machine booted, and only enough other readings can correct it.
     pub(super) fn lacks_clock_readings(&mut self) -> bool {
-        let since = *self.first_period_at.get_or_insert_with(Instant::now);
+        let since = *self.first_write_session_at.get_or_insert_with(Instant::now);
         let voters = self.group.with_metrics(|metrics| members(metrics).0);
         let voters = voters.unwrap_or_default();
         let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);

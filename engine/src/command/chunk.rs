@@ -1,6 +1,6 @@
-//! A slice: a few consecutive commands of one caller, which the sequencer takes as a unit.
+//! A chunk: a few consecutive commands of one caller, which the sequencer takes as a unit.
 //!
-//! Invariant: a log entry always has room for one more slice, even if its turn is nearly full. So
+//! Invariant: a log entry always has room for one more chunk, even if its batch is nearly full. So
 //! its commands are committed together or not at all, and it gets one reply.
 
 use std::fmt;
@@ -10,16 +10,16 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{Answer, Command, Refusal};
-use crate::batch::BatchSize;
+use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
-    COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, SHARDS, SLICE_COMMANDS_MAX, TERMS_BYTES_MAX,
+    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, SHARDS, TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
 pub type CommandResult = Result<Answer, Refusal>;
 
-/// The outcomes of a slice, in the order of its commands. One outcome needs no allocation.
+/// The outcomes of a chunk, in the order of its commands. One outcome needs no allocation.
 pub type CommandResults = SmallVec<[CommandResult; 1]>;
 
 /// A caller's commands, which the threads that run the actors read in place.
@@ -27,33 +27,33 @@ pub type SharedCommands = Arc<dyn AsRef<[Command]> + Send + Sync>;
 
 /// Consecutive commands of one caller.
 #[derive(Clone)]
-pub struct CommandSlice {
+pub struct CommandChunk {
     all: SharedCommands,
     positions: Range<usize>,
     shard: Option<ShardIndex>,
-    size_max: BatchSize,
+    size_max: ChangeSetSize,
 }
 
-impl CommandSlice {
-    /// Splits a caller's commands into slices. `shard` is the shard that they were sent to.
-    /// Without it, each grab goes to the shard of its first item.
+impl CommandChunk {
+    /// Splits a caller's commands into chunks. `shard` is the shard that they were sent to. Without
+    /// it, each grab goes to the shard of its first item.
     pub fn split(
         all: SharedCommands,
         shard: Option<ShardIndex>,
-    ) -> impl Iterator<Item = CommandSlice> {
+    ) -> impl Iterator<Item = CommandChunk> {
         let mut next = 0;
         std::iter::from_fn(move || {
-            let (first, mut size_max) = (next, BatchSize::default());
-            for command in (*all).as_ref()[first..].iter().take(SLICE_COMMANDS_MAX) {
+            let (first, mut size_max) = (next, ChangeSetSize::default());
+            for command in (*all).as_ref()[first..].iter().take(CHUNK_COMMANDS_MAX) {
                 next += 1;
                 size_max += size_max_of(command);
-                // End the slice here, because a promotion's terms can be large and a search takes
+                // End the chunk here, because a promotion's terms can be large and a search takes
                 // long.
                 if size_max.terms_bytes > 0 || matches!(command, Command::FindOrders(_)) {
                     break;
                 }
             }
-            (next > first).then(|| CommandSlice {
+            (next > first).then(|| CommandChunk {
                 all: all.clone(),
                 positions: first..next,
                 shard,
@@ -78,19 +78,19 @@ impl CommandSlice {
     }
 
     /// The most that its commands can add to a log entry.
-    pub(crate) fn size_max(&self) -> BatchSize {
+    pub(crate) fn size_max(&self) -> ChangeSetSize {
         self.size_max
     }
 }
 
-impl fmt::Debug for CommandSlice {
+impl fmt::Debug for CommandChunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.commands()).finish()
     }
 }
 
 /// The most that a command can add to a log entry.
-fn size_max_of(command: &Command) -> BatchSize {
+fn size_max_of(command: &Command) -> ChangeSetSize {
     let (records, items, terms_bytes) = match command {
         Command::Grab(grab) => (grab.items.len(), grab.items.len(), 0),
         // One record for each shard, plus one if the former two-phase commit created the order.
@@ -109,7 +109,7 @@ fn size_max_of(command: &Command) -> BatchSize {
         | Command::FindHolders { .. }
         | Command::FindOrders(_) => (0, 0, 0),
     };
-    BatchSize {
+    ChangeSetSize {
         records,
         items,
         terms_bytes,

@@ -1,9 +1,9 @@
-//! A turn: the sequencer's task reads the clock once, the queued commands are decided, and all
-//! accepted changes are proposed as one batch.
+//! Decides one batch of commands. The sequencer's task reads the clock once, the queued commands
+//! are decided, and all accepted changes are proposed as one change set.
 
-use super::{Effect, Fatal, HeldReply, Pending, Sequencer};
+use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
 use crate::actor::{ShardActor, for_each};
-use crate::batch::{Batch, BatchId, BatchSize};
+use crate::change_set::{ChangeSet, ChangeSetId, ChangeSetSize};
 use crate::command::Refusal;
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
@@ -11,10 +11,10 @@ use crate::limits::{
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {
-    /// Whether a turn may start: this node is in a leader period, and few enough batches are
+    /// Whether a batch may start: this node is in a write session, and few enough change sets are
     /// pending. Otherwise requests queue up in the mailbox, so batches grow with the load.
     pub fn ready(&self) -> bool {
-        self.period.is_some() && self.pending.len() < ENTRIES_IN_FLIGHT_MAX
+        self.write_session.is_some() && self.pending.len() < ENTRIES_IN_FLIGHT_MAX
     }
 
     /// Whether `queued` commands are worth a log entry of their own now.
@@ -28,114 +28,119 @@ impl<R> Sequencer<R> {
         uncommitted <= UNCOMMITTED_CHANGES_FEW || 2 * queued >= uncommitted
     }
 
-    /// Starts a turn.
+    /// Starts a batch.
     ///
     /// If the clock was set back a little, time pauses until the clock has caught up. If it was set
     /// back a lot, the earlier time is assumed to have been wrong, and the new time is used at
     /// once.
-    pub fn begin_turn(&mut self, context: DecisionContext) {
-        let last = self.turn.context.now;
+    pub fn begin_batch(&mut self, context: DecisionContext) {
+        let last = self.batch.context.now;
         let was_corrected = context.now.plus_ms(CLOCK_PAUSE_MS_MAX) < last;
         let now = if was_corrected {
             context.now
         } else {
             context.now.max(last)
         };
-        self.turn.context = DecisionContext { now, ..context };
+        self.batch.context = DecisionContext { now, ..context };
     }
 
-    /// The time and the settings of the current turn.
+    /// The time and the settings of the current batch.
     pub fn context(&self) -> &DecisionContext {
-        &self.turn.context
+        &self.batch.context
     }
 
-    /// Whether the turn may have reached the size limit of a batch. Undecided commands count with
-    /// their maximum size, so there may be space again after [`Sequencer::decide`].
-    pub fn turn_full(&self) -> bool {
-        let mut size = self.turn.size;
+    /// Whether the batch may have reached the size limit of a change set. Undecided commands count
+    /// with their maximum size, so there may be space again after [`Sequencer::decide`].
+    pub fn batch_full(&self) -> bool {
+        let mut size = self.batch.size;
         size += self.submitted.size_max;
         size.is_full()
     }
 
-    /// Ends the turn. Its accepted changes become one batch, which is pending from now on.
+    /// Ends the batch. Its accepted changes become one change set, which is pending from now on.
     ///
     /// `has_lease` is whether this node holds the leader lease, checked after all commands were
-    /// decided. Without the lease, a reply becomes `unavailable` unless this turn has a record,
+    /// decided. Without the lease, a reply becomes `unavailable` unless this batch has a record,
     /// whose commit proves that this node was still the leader.
-    pub fn end_turn(&mut self, has_lease: bool) {
+    pub fn end_batch(&mut self, has_lease: bool) {
         self.release_awaiting_lease(has_lease);
-        let Some(period) = self.period.filter(|_| !self.turn.is_empty()) else {
+        let Some(write_session) = self.write_session.filter(|_| !self.batch.is_empty()) else {
             debug_assert!(
-                self.turn.replies.is_empty(),
-                "replies wait only for a batch"
+                self.batch.replies.is_empty(),
+                "replies wait only for a change set"
             );
             return;
         };
-        let at = self.turn.context.now;
+        let at = self.batch.context.now;
         for_each(
             &mut self.replica.actors,
             &*self.executor,
-            |actor| actor.shard.touched_count() + usize::from(!actor.records.is_empty()),
+            |actor| actor.shard.dirty_count() + usize::from(!actor.records.is_empty()),
             PROMOTIONS_PER_THREAD_MIN,
-            move |actor: &mut ShardActor| actor.end_turn(at),
+            move |actor: &mut ShardActor| actor.end_batch(at),
         );
         self.seq += 1;
-        let batch_id = BatchId {
-            period,
+        let change_set_id = ChangeSetId {
+            write_session,
             seq: self.seq,
         };
         let previous = self
             .pending
             .back()
-            .map_or(self.replica.last_batch, |pending| pending.batch_id);
+            .map_or(self.replica.last_change_set, |pending| {
+                pending.change_set_id
+            });
         let actors = &mut self.replica.actors;
-        let parts = actors.iter().map(|actor| (actor.index, &actor.records));
-        let bytes = Batch::join(batch_id, previous, parts);
+        let sections = actors.iter().map(|actor| (actor.index, &actor.records));
+        let bytes = ChangeSet::join(change_set_id, previous, sections);
         for actor in actors {
             actor.records.clear();
         }
-        self.turn.size = BatchSize::default();
-        // The next turn is likely to have as many replies as this one.
-        let next_replies = Vec::with_capacity(self.turn.replies.len());
+        self.batch.size = ChangeSetSize::default();
+        // The next batch is likely to have as many replies as this one.
+        let next_replies = Vec::with_capacity(self.batch.replies.len());
         self.pending.push_back(Pending {
-            batch_id,
+            change_set_id,
             bytes: bytes.clone(),
-            changes: std::mem::take(&mut self.turn.changes),
+            changes: std::mem::take(&mut self.batch.changes),
             updates: self.replica.take_updates(),
-            replies: std::mem::replace(&mut self.turn.replies, next_replies),
+            replies: std::mem::replace(&mut self.batch.replies, next_replies),
         });
-        self.effects.push(Effect::Propose { batch_id, bytes });
+        self.actions.push(SequencerAction::Propose {
+            change_set_id,
+            bytes,
+        });
     }
 
     /// Accepts a change that the leader makes without a command, such as an expiry. If some node
     /// could not read its records, the change is postponed until all nodes can.
     pub(super) fn accept(&mut self, records: &Records) -> Result<(), Fatal> {
-        if records.is_empty() || !self.turn.context.allows(records) {
+        if records.is_empty() || !self.batch.context.allows(records) {
             return Ok(());
         }
-        self.turn.changes += 1;
+        self.batch.changes += 1;
         for (shard, record) in records {
             let actor = &mut self.replica.actors[shard.index()];
             actor.accept(record).map_err(Fatal::undecided)?;
-            self.turn.size.add_record(record);
+            self.batch.size.add_record(record);
         }
         Ok(())
     }
 
-    /// Releases the replies that were decided before the turn had a record.
+    /// Releases the replies that were decided before the batch had a record.
     ///
     /// Such a reply is valid only if this node was still the leader. Either the lease or the commit
-    /// of this turn's batch proves that. The commit of an earlier batch does not, because a new
-    /// leader may commit that batch and sell more units.
+    /// of this batch's change set proves that. The commit of an earlier change set does not,
+    /// because a new leader may commit that change set and sell more units.
     fn release_awaiting_lease(&mut self, has_lease: bool) {
-        let replies = self.turn.awaiting_lease.drain(..);
+        let replies = self.batch.awaiting_lease.drain(..);
         match self.pending.back_mut() {
             Some(newest) if has_lease => newest.replies.extend(replies),
-            None if has_lease => self.effects.extend(replies.map(HeldReply::send)),
-            _ if self.turn.size.records > 0 => self.turn.replies.extend(replies),
+            None if has_lease => self.actions.extend(replies.map(DeferredReply::send)),
+            _ if self.batch.size.records > 0 => self.batch.replies.extend(replies),
             _ => {
                 let refused = replies.map(|reply| reply.refuse(&Refusal::Unavailable));
-                self.effects.extend(refused);
+                self.actions.extend(refused);
             }
         }
     }

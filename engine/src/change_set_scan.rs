@@ -1,15 +1,16 @@
-//! A fast scan of an encoded batch, for readers that only count. Nearly all records are grants of
-//! one item. For those, the scan skips the order id and the buyer, which cost the most to decode.
+//! A fast scan of an encoded change set, for readers that only count. Nearly all records are grants
+//! of one item. For those, the scan skips the order id and the buyer, which cost the most to
+//! decode.
 //!
-//! Invariant: the scan reports the same values as [`Batch::decode`].
+//! Invariant: the scan reports the same values as [`ChangeSet::decode`].
 
-use crate::batch::{Batch, parts_in};
+use crate::change_set::{ChangeSet, sections_in};
 use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, UnixMs};
 use crate::order::Item;
-use crate::record::Record;
+use crate::record::FlowRecord;
 
-/// The variant index of [`Record::Granted`] in the stored format.
+/// The variant index of [`FlowRecord::Granted`] in the stored format.
 const GRANTED: u64 = 3;
 
 /// A record, possibly only partly decoded.
@@ -18,17 +19,17 @@ pub enum ScannedRecord<'a> {
     /// An order of this one item was granted at this time.
     Grant(&'a Item, UnixMs),
     /// Any other record.
-    Record(&'a Record),
+    Record(&'a FlowRecord),
 }
 
-/// Calls `visit` for each record of an encoded batch.
-pub fn scan_batch(
-    batch: &[u8],
+/// Calls `visit` for each record of an encoded change set.
+pub fn scan_change_set(
+    change_set: &[u8],
     mut visit: impl FnMut(ScannedRecord<'_>),
 ) -> Result<(), DecodeError> {
-    Batch::peek(batch)?;
-    for part in parts_in(batch) {
-        let (_, mut bytes) = part?;
+    ChangeSet::peek(change_set)?;
+    for section in sections_in(change_set) {
+        let (_, mut bytes) = section?;
         for _ in 0..codec::take::<usize>(&mut bytes)? {
             let mut rest = ByteReader(bytes);
             if let Some((item, at)) = rest.take_grant() {
@@ -87,13 +88,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::batch::BatchId;
+    use crate::change_set::ChangeSetId;
     use crate::ids::{ShardIndex, TryId};
-    use crate::order::{CartPart, CartRole};
+    use crate::order::{CartRole, SubOrderLink};
     use crate::promotion::Channel;
     use crate::record::GrantRecord;
 
-    fn grants() -> impl Strategy<Value = (ShardIndex, Record)> {
+    fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
         let id = "[a-z抢]{1,40}";
         let item = (id, 0..32_u32).prop_map(|(id, bits)| Item {
             promotion_id: id.parse().unwrap(),
@@ -106,11 +107,11 @@ mod tests {
         )
             .prop_map(|(id, items, rest)| {
                 let (ip, at, pay_within_ms, is_cart) = rest;
-                let primary = id.parse().unwrap();
-                let cart = Box::new(CartPart {
+                let first_promotion = id.parse().unwrap();
+                let cart = Box::new(SubOrderLink {
                     try_id: TryId(at),
                     tentative_until: UnixMs(at),
-                    role: CartRole::Secondary { primary },
+                    role: CartRole::Other { first_promotion },
                 });
                 let granted = GrantRecord {
                     order_id: id.parse().unwrap(),
@@ -122,22 +123,22 @@ mod tests {
                     pay_within_ms,
                     cart: is_cart.then_some(cart),
                 };
-                (ShardIndex((at % 3) as u8), Record::Granted(granted))
+                (ShardIndex((at % 3) as u8), FlowRecord::Granted(granted))
             })
     }
 
     proptest! {
         #[test]
         fn the_scan_agrees_with_decoding(decided in vec(grants(), 0..8)) {
-            let bytes = Batch::of(BatchId::default(), BatchId::default(), &decided).encode();
-            let batch = Batch::decode(&bytes).unwrap();
-            let mut expected = batch.records().map(|(_, record)| match record {
-                Record::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {
+            let bytes = ChangeSet::of(ChangeSetId::default(), ChangeSetId::default(), &decided).encode();
+            let change_set = ChangeSet::decode(&bytes).unwrap();
+            let mut expected = change_set.records().map(|(_, record)| match record {
+                FlowRecord::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {
                     ScannedRecord::Grant(&one.items[0], one.at)
                 }
                 other => ScannedRecord::Record(other),
             });
-            scan_batch(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
+            scan_change_set(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
             assert_eq!(expected.next(), None);
         }
     }

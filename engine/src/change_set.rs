@@ -1,0 +1,329 @@
+//! A change set: the records that the sequencer accepted in one batch of commands. It becomes one
+//! log entry.
+//!
+//! Each change set carries its own id and the id of the change set decided just before it. A change
+//! set whose predecessor is not the last applied change set is skipped by every replica. Without
+//! this chain, a rejected proposal followed by an accepted one in the same term would apply records
+//! to a state that never existed.
+//!
+//! The records of each shard are stored together, so a reader of one shard can skip the others.
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, DecodeError};
+use crate::ids::ShardIndex;
+use crate::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES};
+use crate::record::FlowRecord;
+
+/// Identifies one change set. Each write session has a random id, so a change set id never repeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct ChangeSetId {
+    /// The id of the write session. It is 0 only before the first change set has been applied.
+    pub write_session: u64,
+    /// The change set's sequence number within the session, starting at 1.
+    pub seq: u64,
+}
+
+/// The records of one batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangeSet {
+    /// The id of this change set.
+    pub change_set_id: ChangeSetId,
+    /// The id of the change set decided just before it.
+    pub prev_id: ChangeSetId,
+    /// One section for each shard that has records.
+    pub sections: Vec<ShardRecords>,
+}
+
+/// The records of one batch on one shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardRecords {
+    /// The shard.
+    pub shard_index: ShardIndex,
+    /// The records, in the order they were decided.
+    pub records: Vec<FlowRecord>,
+}
+
+/// The records of one shard, encoded by its actor as they are accepted.
+#[derive(Debug, Default)]
+pub(crate) struct EncodedRecords {
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+impl EncodedRecords {
+    /// The largest buffer that is kept for the next batch, in bytes. A larger buffer is freed.
+    const KEPT_BYTES_MAX: usize = 256 << 10;
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(crate) fn push(&mut self, record: &FlowRecord) {
+        self.count += 1;
+        codec::put(record, &mut self.bytes);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.count = 0;
+        self.bytes.clear();
+        self.bytes.shrink_to(Self::KEPT_BYTES_MAX);
+    }
+}
+
+/// The size of a change set, by the three measures that limit it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ChangeSetSize {
+    pub(crate) records: usize,
+    /// Items of orders.
+    pub(crate) items: usize,
+    /// Bytes of promotions' terms, which can be large.
+    pub(crate) terms_bytes: usize,
+}
+
+impl ChangeSetSize {
+    pub(crate) fn add_record(&mut self, record: &FlowRecord) {
+        self.records += 1;
+        self.items += record.item_count();
+        self.terms_bytes += record.terms_bytes();
+    }
+
+    /// Whether a change set of this size should take no more commands.
+    pub(crate) fn is_full(self) -> bool {
+        self.records >= BATCH_RECORDS_MAX
+            || self.items >= BATCH_ITEMS_MAX
+            || self.terms_bytes >= BATCH_TERMS_BYTES
+    }
+}
+
+impl AddAssign for ChangeSetSize {
+    fn add_assign(&mut self, other: Self) {
+        self.records += other.records;
+        self.items += other.items;
+        self.terms_bytes += other.terms_bytes;
+    }
+}
+
+/// The maximum encoded size of a section's record count, in bytes.
+const COUNT_BYTES_MAX: usize = 5;
+
+/// The current encoding: a version byte, both change set ids, then each section as its shard index,
+/// its length and its records.
+const VERSION: u8 = 2;
+
+/// The legacy encoding of a log with one shard: a version byte, both change set ids, then the
+/// records.
+const VERSION_ONE_SHARD: u8 = 1;
+
+/// Size of the change set header: the version and both change set ids, little-endian.
+const HEADER_BYTES: usize = 1 + 32;
+
+/// Size of a section's header: its shard index and the byte length of its records, little-endian.
+const SECTION_HEADER_BYTES: usize = 1 + 4;
+
+impl ChangeSet {
+    /// Encodes the change set.
+    pub fn encode(&self) -> Bytes {
+        let encode = |section: &ShardRecords| {
+            let mut encoded = EncodedRecords::default();
+            section
+                .records
+                .iter()
+                .for_each(|record| encoded.push(record));
+            encoded
+        };
+        let encoded: Vec<EncodedRecords> = self.sections.iter().map(encode).collect();
+        let shards = self.sections.iter().map(|section| section.shard_index);
+        Self::join(self.change_set_id, self.prev_id, shards.zip(&encoded))
+    }
+
+    /// Builds a change set from these records. The records of each shard keep their order.
+    pub fn of(
+        change_set_id: ChangeSetId,
+        prev_id: ChangeSetId,
+        records: &[(ShardIndex, FlowRecord)],
+    ) -> Self {
+        let mut by_shard: BTreeMap<ShardIndex, Vec<FlowRecord>> = BTreeMap::new();
+        for (shard, record) in records {
+            by_shard.entry(*shard).or_default().push(record.clone());
+        }
+        let sections = by_shard.into_iter();
+        let sections = sections
+            .map(|(shard_index, records)| ShardRecords {
+                shard_index,
+                records,
+            })
+            .collect();
+        ChangeSet {
+            change_set_id,
+            prev_id,
+            sections,
+        }
+    }
+
+    /// Joins the records that the shards have encoded into one encoded change set.
+    pub(crate) fn join<'a>(
+        change_set_id: ChangeSetId,
+        prev_id: ChangeSetId,
+        sections: impl Iterator<Item = (ShardIndex, &'a EncodedRecords)> + Clone,
+    ) -> Bytes {
+        let sections = sections.filter(|(_, records)| !records.is_empty());
+        let section_bytes = |(_, records): (_, &EncodedRecords)| {
+            SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len()
+        };
+        let mut out =
+            Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
+        out.push(VERSION);
+        for number in [
+            change_set_id.write_session,
+            change_set_id.seq,
+            prev_id.write_session,
+            prev_id.seq,
+        ] {
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        for (shard, records) in sections {
+            out.push(shard.0);
+            let length_at = out.len();
+            out.extend_from_slice(&[0; SECTION_HEADER_BYTES - 1]);
+            let start = out.len();
+            // The count followed by the records has the same encoding as a `Vec` of records.
+            codec::put(&records.count, &mut out);
+            out.extend_from_slice(&records.bytes);
+            let length = u32::try_from(out.len() - start).expect("a batch is bounded");
+            out[length_at..start].copy_from_slice(&length.to_le_bytes());
+        }
+        out.into()
+    }
+
+    /// Decodes what [`ChangeSet::encode`] wrote.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode_sections(bytes, |_| true)
+    }
+
+    /// Like [`ChangeSet::decode`], but skips the sections of shards that are not `wanted`.
+    pub fn decode_sections(
+        bytes: &[u8],
+        wanted: impl Fn(ShardIndex) -> bool,
+    ) -> Result<Self, DecodeError> {
+        let (change_set_id, prev_id) = Self::peek(bytes)?;
+        let mut sections = Vec::new();
+        for section in sections_in(bytes) {
+            let (shard_index, bytes) = section?;
+            if wanted(shard_index) {
+                let records = decode_records(bytes)?;
+                sections.push(ShardRecords {
+                    shard_index,
+                    records,
+                });
+            }
+        }
+        Ok(ChangeSet {
+            change_set_id,
+            prev_id,
+            sections,
+        })
+    }
+
+    /// All records in the order of the sections, each with its shard.
+    pub fn records(&self) -> impl Iterator<Item = (ShardIndex, &FlowRecord)> {
+        self.sections.iter().flat_map(|section| {
+            let shard_index = section.shard_index;
+            section
+                .records
+                .iter()
+                .map(move |record| (shard_index, record))
+        })
+    }
+
+    /// Decodes the records of one shard from an encoded change set, in order, and skips the other
+    /// shards.
+    pub fn records_of(
+        shard_index: ShardIndex,
+        bytes: &[u8],
+    ) -> Result<Vec<FlowRecord>, DecodeError> {
+        Self::peek(bytes)?;
+        for section in sections_in(bytes) {
+            let (found, bytes) = section?;
+            if found == shard_index {
+                return decode_records(bytes);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// The shards that have records in an encoded change set. Stops at the first damaged section.
+    pub fn shard_indexes_in(bytes: &[u8]) -> impl Iterator<Item = ShardIndex> {
+        let sections = Self::peek(bytes).is_ok().then(|| sections_in(bytes));
+        let sections = sections.into_iter().flatten().flatten();
+        sections.map(|(shard_index, _)| shard_index)
+    }
+
+    /// Reads the id of an encoded change set and the id of its predecessor, without decoding its
+    /// records.
+    pub fn peek(bytes: &[u8]) -> Result<(ChangeSetId, ChangeSetId), DecodeError> {
+        match bytes.first() {
+            None => return Err(DecodeError::Empty),
+            Some(&(VERSION | VERSION_ONE_SHARD)) => {}
+            Some(&found) => return Err(DecodeError::Newer { found }),
+        }
+        let Some((head, _)) = bytes.split_at_checked(HEADER_BYTES) else {
+            return Err(truncated(HEADER_BYTES - bytes.len()));
+        };
+        let number =
+            |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
+        let change_set_id = |at| ChangeSetId {
+            write_session: number(at),
+            seq: number(at + 8),
+        };
+        Ok((change_set_id(1), change_set_id(17)))
+    }
+}
+
+/// The encoded sections of a change set. The change set's header must be intact.
+pub(crate) fn sections_in(
+    bytes: &[u8],
+) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
+    let of_one_shard = bytes[0] == VERSION_ONE_SHARD;
+    let mut rest = &bytes[HEADER_BYTES..];
+    std::iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
+        if of_one_shard {
+            return Some(Ok((ShardIndex(0), std::mem::take(&mut rest))));
+        }
+        let section = take_section(rest);
+        rest = section.as_ref().map_or(&[], |(_, _, rest)| rest);
+        Some(section.map(|(shard_index, section, _)| (shard_index, section)))
+    })
+}
+
+/// Splits off one section. Returns its shard, its bytes and the remaining bytes.
+fn take_section(bytes: &[u8]) -> Result<(ShardIndex, &[u8], &[u8]), DecodeError> {
+    let Some((head, rest)) = bytes.split_at_checked(SECTION_HEADER_BYTES) else {
+        return Err(truncated(SECTION_HEADER_BYTES - bytes.len()));
+    };
+    let length = u32::from_le_bytes(head[1..].try_into().expect("four bytes")) as usize;
+    let Some((section, rest)) = rest.split_at_checked(length) else {
+        return Err(truncated(length - rest.len()));
+    };
+    Ok((ShardIndex(head[0]), section, rest))
+}
+
+/// Decodes the records of one section.
+pub(crate) fn decode_records(mut bytes: &[u8]) -> Result<Vec<FlowRecord>, DecodeError> {
+    let records = codec::take(&mut bytes)?;
+    if !bytes.is_empty() {
+        return Err(DecodeError::Trailing { bytes: bytes.len() });
+    }
+    Ok(records)
+}
+
+fn truncated(additional: usize) -> DecodeError {
+    DecodeError::Malformed(bincode::error::DecodeError::UnexpectedEnd { additional })
+}

@@ -1,0 +1,143 @@
+//! Finds an order by its id, and its sub-orders on other shards.
+//!
+//! Invariant: the sub-orders of two orders with the same id are never mixed up.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::checks::reject;
+use super::shard_set::ShardSet;
+use crate::command::{Code, Rejection};
+use crate::ids::{OrderId, PromotionId, ShardIndex, TryId};
+use crate::order::{CartRole, SubOrderLink};
+use crate::shard::Shard;
+
+/// The location of a sub-order: the items of an order that one shard stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SubOrderRef {
+    pub(crate) shard_index: ShardIndex,
+    pub(crate) slot: u32,
+}
+
+/// The sub-orders of one order; most have one.
+type SubOrders = SmallVec<[SubOrderRef; 1]>;
+
+impl Shard {
+    /// The slot of an order, if the order was granted under this attempt id.
+    fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
+        let slot = self.order_slot(order_id);
+        slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
+    }
+}
+
+impl ShardSet<'_> {
+    /// Finds the order with this id that has the given promotion. If no promotion is given, the id
+    /// must be unambiguous.
+    pub(crate) fn find(
+        &self,
+        order_id: &OrderId,
+        promotion_hint: Option<&PromotionId>,
+    ) -> Result<SubOrderRef, Rejection> {
+        if let Some(promotion_hint) = promotion_hint {
+            let found = self.find_with(order_id, promotion_hint);
+            return found.map_or_else(|| reject(Code::OrderNotFound, None), Ok);
+        }
+        let mut found: Option<SubOrderRef> = None;
+        for sub_order in self.orders(order_id) {
+            // Prefer a real order to a tombstone.
+            match found {
+                Some(known) if !self.is_tombstone(known) && !self.is_tombstone(sub_order) => {
+                    return reject(Code::AmbiguousOrder, None);
+                }
+                Some(_) if self.is_tombstone(sub_order) => {}
+                _ => found = Some(sub_order),
+            }
+        }
+        match found {
+            Some(sub_order) => Ok(sub_order),
+            None => reject(Code::OrderNotFound, None),
+        }
+    }
+
+    /// Finds the order with this id that includes the given promotion. If there is none, finds a
+    /// tombstone with this id (left by a cancel that arrived before its grab), whichever promotion
+    /// it names.
+    fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<SubOrderRef> {
+        let cancelled = || {
+            self.orders(order_id)
+                .find(|sub_order| self.is_tombstone(*sub_order))
+        };
+        self.order_with(order_id, promotion_hint).or_else(cancelled)
+    }
+
+    /// The order with this id, if it has the given promotion.
+    pub(crate) fn order_with(
+        &self,
+        order_id: &OrderId,
+        promotion_hint: &PromotionId,
+    ) -> Option<SubOrderRef> {
+        let shard_index = self.shard_index_of(promotion_hint);
+        let slot = self.shard(shard_index).order_slot(order_id)?;
+        let sub_order = SubOrderRef { shard_index, slot };
+        let order = self.first_sub_order(sub_order).unwrap_or(sub_order);
+        let items = self.shard(order.shard_index).order_items(order.slot);
+        items
+            .iter()
+            .any(|item| item.promotion_id == *promotion_hint)
+            .then_some(order)
+    }
+
+    fn is_tombstone(&self, sub_order: SubOrderRef) -> bool {
+        self.shard(sub_order.shard_index)
+            .orders
+            .get(sub_order.slot)
+            .tombstone()
+    }
+
+    /// The first sub-order of each order with this id.
+    pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = SubOrderRef> {
+        let sub_order = move |shard_index: ShardIndex| {
+            let slot = self.shard(shard_index).order_slot(order_id)?;
+            Some(SubOrderRef { shard_index, slot })
+        };
+        let sub_orders = self.order_shards.iter().filter_map(sub_order);
+        sub_orders.filter(move |sub_order| self.first_sub_order(*sub_order).is_none())
+    }
+
+    /// The first sub-order of the same order. `None` if it is the given one, or no longer exists.
+    pub(crate) fn first_sub_order(&self, sub_order: SubOrderRef) -> Option<SubOrderRef> {
+        let shard = self.shard(sub_order.shard_index);
+        let SubOrderLink { try_id, role, .. } = shard.cart(sub_order.slot)?;
+        let CartRole::Other { first_promotion } = role else {
+            return None;
+        };
+        let shard_index = self.shard_index_of(first_promotion);
+        let order_id = shard.order_id_at(sub_order.slot);
+        let slot = self.shard(shard_index).slot_of_try(&order_id, *try_id)?;
+        Some(SubOrderRef { shard_index, slot })
+    }
+
+    /// All sub-orders of an order, starting with the given first one.
+    pub(crate) fn sub_orders_of(&self, first: SubOrderRef) -> SubOrders {
+        let mut sub_orders: SubOrders = smallvec![first];
+        let shard = self.shard(first.shard_index);
+        let Some(SubOrderLink { try_id, role, .. }) = shard.cart(first.slot) else {
+            return sub_orders;
+        };
+        if let CartRole::First { items, .. } = role {
+            let order_id = shard.order_id_at(first.slot);
+            for shard_index in items
+                .iter()
+                .map(|item| self.shard_index_of(&item.promotion_id))
+            {
+                if sub_orders
+                    .iter()
+                    .all(|sub_order| sub_order.shard_index != shard_index)
+                    && let Some(slot) = self.shard(shard_index).slot_of_try(&order_id, *try_id)
+                {
+                    sub_orders.push(SubOrderRef { shard_index, slot });
+                }
+            }
+        }
+        sub_orders
+    }
+}
