@@ -132,7 +132,7 @@ impl Environment {
 impl Default for Environment {
     fn default() -> Self {
         Environment {
-            dial: Arc::new(Tcp),
+            dial: Arc::new(Tcp::default()),
             tls: None,
             clock: Clock::default(),
             store: None,
@@ -217,6 +217,19 @@ pub enum StartError {
         dir: PathBuf,
         /// The node.
         node_id: u64,
+    },
+    /// The node founded a new cluster, although it is a member of another one.
+    #[error(
+        "this node has founded a second cluster, which could sell the same stock again: {evidence}. It probably lost its data and was restarted with --bootstrap. Empty {}, and start the node with --join instead. If that other cluster is obsolete, stop its nodes and delete {}",
+        .dir.display(), .marker.display()
+    )]
+    SecondCluster {
+        /// The call that exposed it.
+        evidence: String,
+        /// The data directory.
+        dir: PathBuf,
+        /// The file that keeps the node from starting.
+        marker: PathBuf,
     },
     /// The number is too large for the id of a joining node.
     #[error("node number {0} is too large to join a cluster: use a --node-id of at most {max}", max = u32::MAX)]

@@ -50,7 +50,7 @@ pub fn groups() -> (TempDir, Arc<Groups>) {
     let shards = Arc::new(shard_group());
     let identity = store.identity();
     let credentials = Credentials::new(&identity.cluster_id, identity.incarnation, 1);
-    let peers = Peers::new(credentials, Arc::new(Tcp));
+    let peers = Peers::new(credentials, Arc::new(Tcp::default()));
     let (config, timing) = (Arc::new(Config::default()), Timing::default());
     let (info, lease) = (NodeInfo::default(), Lease::of(timing));
     let groups = Groups::new(1, info, store, peers, shards, config, lease);

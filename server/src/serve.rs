@@ -177,24 +177,38 @@ pub async fn run(
     for warning in warnings(&config, &auth) {
         tracing::warn!("{warning}");
     }
-    let draining = node.clone();
-    let shutdown = async move {
-        stop_requested.await;
-        tracing::info!("shutting down: transferring leadership and finishing requests in flight");
-        draining.drain().await;
-        tokio::time::sleep(DRAIN_NOTICE).await;
-    };
+    let mut halted = None;
+    let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
     let handle = fast_path.handle();
     let to_fast_path = |socket, client| handle.serve_http(socket, client);
     let served = http::serve(listener, context, phase, to_fast_path, shutdown).await;
     drop(fast_path);
     recording.end().await;
     node.stop().await;
+    if let Some(error) = halted {
+        return Err(error.into());
+    }
     tracing::info!("stopped");
     served.map_err(|source| ServeError::System {
         doing: "serve HTTP",
         source,
     })
+}
+
+/// Waits for a stop signal and drains the node. Returns early, with the reason, if the node halts
+/// by itself.
+async fn wait_for_shutdown(
+    node: &Node,
+    stop_requested: impl Future<Output = ()>,
+) -> Option<StartError> {
+    tokio::select! {
+        error = node.halted() => return Some(error),
+        () = stop_requested => {}
+    }
+    tracing::info!("shutting down: transferring leadership and finishing requests in flight");
+    node.drain().await;
+    tokio::time::sleep(DRAIN_NOTICE).await;
+    None
 }
 
 /// Startup warnings for operators.

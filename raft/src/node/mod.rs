@@ -58,6 +58,8 @@ pub(crate) struct NodeState {
     pub draining: AtomicBool,
     /// The detected split brain, if any.
     pub split_brain: Mutex<Option<SplitBrain>>,
+    /// The evidence that this node has founded a second cluster, once it has stopped for that.
+    pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,

@@ -19,8 +19,10 @@ mod frame;
 mod handshake;
 mod link;
 mod peers;
+mod resolver;
 pub mod rpc;
 mod serve;
+mod tcp;
 mod tls;
 
 use std::future::Future;
@@ -30,12 +32,13 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
-pub use handshake::{Credentials, Exclusion, PROTOCOLS, PeerIdentity};
+pub use handshake::{Credentials, Exclusion, ForeignCall, PROTOCOLS, PeerIdentity};
 pub(crate) use handshake::{protocol_of, removal_message};
 pub(crate) use link::transfer_time;
 pub use peers::{Call, CallError, Peers};
 pub(crate) use serve::log_dropped;
 pub use serve::{Handler, Incoming, Responder, serve};
+pub use tcp::Tcp;
 pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
 
 /// What a connection is for.
@@ -66,19 +69,4 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub trait Dial: Send + Sync + 'static {
     /// Opens a connection to `address`, `host:port`, for `class`.
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>>;
-}
-
-/// Dials over TCP.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Tcp;
-
-impl Dial for Tcp {
-    fn dial(&self, address: &str, _: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let address = address.to_owned();
-        Box::pin(async move {
-            let stream = tokio::net::TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
-        })
-    }
 }

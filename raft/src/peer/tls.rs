@@ -59,6 +59,7 @@ pub enum TlsError {
 /// A node's TLS configuration. Clones share it.
 #[derive(Clone)]
 pub struct Tls {
+    tcp: Tcp,
     connector: TlsConnector,
     acceptor: TlsAcceptor,
 }
@@ -90,6 +91,7 @@ impl Tls {
             .with_single_cert(certificates, key)
             .map_err(|error| to_error(&error))?;
         Ok(Tls {
+            tcp: Tcp::default(),
             connector: Arc::new(client).into(),
             acceptor: Arc::new(server).into(),
         })
@@ -111,8 +113,9 @@ impl Tls {
 impl Dial for Tls {
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let (connector, address) = (self.connector.clone(), address.to_owned());
+        let connecting = self.tcp.dial(&address, class);
         Box::pin(async move {
-            let stream = Tcp.dial(&address, class).await?;
+            let stream = connecting.await?;
             let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
             let host = host.trim_matches(['[', ']']).to_owned();
             let name = ServerName::try_from(host).map_err(io::Error::other)?;

@@ -2,10 +2,12 @@
 //! every group that has local data.
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
-//! `listener` accepts peer connections.
+//! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
+//! mistake.
 
 mod join;
 mod listener;
+mod second_cluster;
 mod store;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +19,7 @@ use qiang_engine::ShardId;
 use qiang_engine::routing::SHARDS;
 use tokio::task::JoinHandle;
 
+use self::second_cluster::{has_one_node, run_second_cluster_detector};
 use self::store::{known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
@@ -60,6 +63,7 @@ impl Node {
         let store = open_store(&options, &environment).await?;
         migrate_old_logs(&store).await?;
         let known = known_state(&store, &options).await?;
+        let is_new = !store.identity().has_history;
         let policy = PolicyCell::new(policy);
         let read_view = ReadView::default();
         let lease = Lease::of(options.timing);
@@ -136,6 +140,7 @@ impl Node {
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),
             split_brain: Mutex::default(),
+            second_cluster: watch::Sender::new(None),
             stop,
             stopped: watch::Sender::new(false),
             sequencer: Mutex::new(Some(sequencer)),
@@ -149,6 +154,11 @@ impl Node {
         node.add_task(spawn(run_heartbeats(node.clone())));
         node.add_task(spawn(run_backfill(node.clone())));
         node.add_task(spawn(run_split_brain_detector(node.clone())));
+        let may_have_founded =
+            node.options().start_mode == StartMode::Bootstrap && !store.identity().joined;
+        if may_have_founded && has_one_node(&known.cluster) {
+            node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
+        }
         Ok(node)
     }
 

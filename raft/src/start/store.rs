@@ -5,6 +5,7 @@ use std::io;
 use qiang_storage::{Identity, Store, node_number};
 
 use super::join::join;
+use super::second_cluster::check_not_marked;
 use crate::cluster::state::MetaState;
 use crate::group::groups::group_error;
 use crate::legacy::old_logs;
@@ -23,6 +24,7 @@ pub(super) async fn open_store(
         return Ok(store.clone());
     }
     let known = Identity::read(&options.data_dir)?;
+    check_not_marked(&options.data_dir)?;
     if known.as_ref().is_some_and(|known| known.logs > 1) {
         let dir = options.data_dir.clone();
         let checked = blocking(move || old_logs::check(&dir)).await;

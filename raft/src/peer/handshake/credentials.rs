@@ -7,12 +7,13 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::protocol;
 use qiang_storage::{Store, node_number};
 
-use super::{Exclusion, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
+use super::{Exclusion, ForeignCall, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
 use crate::peer::TrafficClass;
-use crate::runtime::blocking;
+use crate::runtime::{blocking, watch};
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
 #[derive(Clone)]
@@ -24,6 +25,8 @@ struct SharedCredentials {
     persist: Box<dyn Fn(u64) + Send + Sync>,
     /// The store that records the active protocol.
     store: Option<Store>,
+    /// The latest call from another cluster.
+    foreign_call: watch::Sender<Option<ForeignCall>>,
 }
 
 struct CredentialsState {
@@ -92,6 +95,7 @@ impl Credentials {
             state,
             persist,
             store,
+            foreign_call: watch::Sender::new(None),
         }))
     }
 
@@ -214,6 +218,18 @@ impl Credentials {
     /// Why this node is excluded from the cluster, if it is.
     pub fn exclusion(&self) -> Option<Exclusion> {
         self.read(|state| Some(state.exclusion.as_ref()?.0))
+    }
+
+    /// Subscribes to the latest call that a member of another cluster meant for one of its nodes.
+    pub(crate) fn foreign_calls(&self) -> watch::Receiver<Option<ForeignCall>> {
+        self.0.foreign_call.subscribe()
+    }
+
+    pub(super) fn record_foreign_call(&self, call: ForeignCall) {
+        self.0.foreign_call.send_if_modified(|latest| {
+            *latest = Some(call);
+            true
+        });
     }
 
     pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {

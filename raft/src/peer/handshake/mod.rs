@@ -86,6 +86,17 @@ pub enum Exclusion {
     Removed,
 }
 
+/// A connection that a member of another cluster meant for one of its own nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignCall {
+    /// The caller's cluster.
+    pub cluster_id: String,
+    /// The caller's id.
+    pub from: u64,
+    /// The id of the node that the caller expected.
+    pub to: u64,
+}
+
 impl HandshakeRequest {
     /// Whether a cluster member connects to a node that it knows. Other connections are probes,
     /// which may use a protocol that is not active yet.
@@ -148,6 +159,16 @@ pub async fn receive_handshake(
         request.protocol = credentials.active_protocol().min(knows);
     }
     let own = credentials.identity();
+    if let Some(to) = request.to
+        && request.is_member_connection()
+        && request.identity.cluster_id != own.cluster_id
+    {
+        credentials.record_foreign_call(ForeignCall {
+            cluster_id: request.identity.cluster_id.clone(),
+            from: request.identity.node_id,
+            to,
+        });
+    }
     if request.identity.cluster_id == own.cluster_id
         && request.identity.incarnation > own.incarnation
         && request.class != TrafficClass::Recovery

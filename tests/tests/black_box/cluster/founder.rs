@@ -63,6 +63,25 @@ fn a_founder_that_lost_its_newest_log_refuses_to_start_and_the_cluster_loses_not
 }
 
 #[test]
+fn a_founder_that_lost_its_volume_does_not_serve_as_a_second_cluster() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.settle();
+    let founder = cluster.node_mut(1);
+    founder.kill();
+    fs::remove_dir_all(founder.data_dir()).expect("deleted");
+    let reason = ["second cluster", "node 2 of cluster", "--join"];
+    founder.serve_and_fail(true).fails_naming(5, &reason);
+
+    // The directory stays unusable, even if no member calls and the flag is gone.
+    cluster.node_mut(2).kill();
+    let founder = cluster.node_mut(1);
+    founder.serve_and_fail(false).fails_naming(5, &reason);
+    fs::remove_file(founder.data_dir().join("second-cluster")).expect("deleted");
+    founder.restart();
+}
+
+#[test]
 fn a_founder_on_an_old_copy_of_its_data_does_not_roll_the_cluster_back() {
     let (mut cluster, copied, promotions) = founded();
     let random = Random::from_environment();
