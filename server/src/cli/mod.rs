@@ -55,16 +55,18 @@ struct Cli {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 struct GlobalArgs {
-    /// The node to connect to, host:port or https://host:port; any node of the cluster works
+    /// The node to connect to, host:port or https://host:port; any node of the cluster works. With
+    /// several nodes, separated by commas, the command fails over between them
     #[arg(
         long,
         global = true,
         env = "QIANG_SERVER",
         hide_env_values = true,
         value_name = "ADDRESS",
+        value_delimiter = ',',
         default_value = "127.0.0.1:7400"
     )]
-    server: ServerAddress,
+    server: Vec<ServerAddress>,
     /// Access token, if the node requires one; @FILE uses the first token in a file, which hides it
     /// from other users of this machine
     #[arg(

@@ -15,6 +15,8 @@ impl FromStr for ServerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // A list may have a space after each comma.
+        let text = text.trim();
         let secured = text.strip_prefix("https://");
         let bare = secured.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
         let bare = bare.strip_suffix('/').unwrap_or(bare);
@@ -75,6 +77,7 @@ mod tests {
         let plain = |text: &str| Ok((text.to_owned(), false));
         assert_eq!(address("127.0.0.1:7400"), plain("127.0.0.1:7400"));
         assert_eq!(address("http://node:1/"), plain("node:1"));
+        assert_eq!(address(" node:1"), plain("node:1"));
         assert_eq!(address("[::1]:7400"), plain("[::1]:7400"));
         let secured = Ok(("https://node:1".to_owned(), true));
         assert_eq!(address("https://node:1/"), secured);

@@ -1,54 +1,46 @@
-//! The CLI's HTTP client. It sends one request at a time and converts error responses to failures.
+//! The HTTP client of the command line, the sinks and the archiver. It fails over between the
+//! given nodes, and converts error responses to failures.
+//!
+//! `transport` sends one request to one node, `nodes` chooses the node, and `failover` decides
+//! whether a failed request is sent to another node.
 //!
 //! Invariant: every error is a [`Failure`] of the matching kind, and transport errors name the
 //! node.
 
 pub(crate) mod address;
+pub(crate) mod backup;
 mod cluster_view;
+mod download;
+mod failover;
 pub(crate) mod flow_reader;
+mod nodes;
+mod transport;
 pub(crate) mod trust;
 pub(crate) mod url;
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HeaderValue};
-use hyper::http::request::Builder;
-use hyper::{Method, Request};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use hyper::Method;
+use hyper::header::HeaderValue;
 use serde_json::Value;
-use tokio_rustls::rustls::ClientConfig;
 
 use self::address::ServerAddress;
-use crate::api::reply::response::HISTORY;
+use self::download::Download;
+use self::nodes::NodeList;
+use self::transport::{ClientRequest, Transport};
 use crate::program::Failure;
 use crate::settings::tokens::TokenSource;
 
 pub(crate) use self::cluster_view::{ClusterView, GroupView, NodeView};
 
-/// The connect timeout. A node on the same network responds in milliseconds or not at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The response timeout, in addition to any wait that the request itself asks for.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A client of one node.
+/// A client of one or more nodes of a cluster. Clones share the connections and the choice of node.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
-    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// The node's address, for messages.
-    server: String,
-    /// The base URL.
-    base: String,
-    /// The `Authorization` header with the token.
-    authorization: Option<HeaderValue>,
+    nodes: Arc<NodeList>,
 }
 
 /// A successful response.
@@ -84,56 +76,52 @@ impl ClientResponse {
 }
 
 impl Client {
-    /// Creates a client of `server` without connecting. It sends `token`, and trusts the CA
+    /// Creates a client of `servers` without connecting. It sends `token`, and trusts the CA
     /// certificates in the file `ca`, or else the system's trust store.
     ///
     /// # Errors
-    /// The token file or the CA file is unreadable or invalid.
+    /// There is no server, or the token file or the CA file is unreadable or invalid.
     pub(crate) fn new(
-        server: &ServerAddress,
+        servers: &[ServerAddress],
         token: Option<&TokenSource>,
         ca: Option<&Path>,
     ) -> Result<Self, Failure> {
-        let tls = if server.uses_tls() {
+        let tls = if servers.iter().any(ServerAddress::uses_tls) {
             trust::with_roots(ca)?
         } else {
             trust::no_roots()
         };
-        let authorization = token.map(authorization).transpose()?;
-        Ok(Self::with_tls(server, tls, authorization))
+        let transport = Transport::new(tls, token.map(authorization).transpose()?);
+        let nodes = NodeList::new(transport, servers).map(Arc::new);
+        let nodes = nodes.ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
+        Ok(Self { nodes })
     }
 
     /// Creates a plain HTTP client of `address`, without a token.
     pub(crate) fn to(address: SocketAddr) -> Self {
-        Self::with_tls(&address.into(), trust::no_roots(), None)
+        Self::new(&[address.into()], None, None).expect("one address needs no files")
     }
 
-    fn with_tls(
-        server: &ServerAddress,
-        tls: ClientConfig,
-        authorization: Option<HeaderValue>,
-    ) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        connector.set_nodelay(true);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(connector);
-        let http = legacy::Client::builder(TokioExecutor::new()).build(connector);
-        Self {
-            http,
-            server: server.to_string(),
-            base: server.url(),
-            authorization,
+    /// The address of the node in use, for messages.
+    pub(crate) fn server(&self) -> &str {
+        self.nodes.name(self.nodes.current())
+    }
+
+    /// Fails if several nodes were given to a `command` that is about one particular node.
+    pub(crate) fn require_one_node(&self, command: &str) -> Result<(), Failure> {
+        match self.nodes.count() {
+            1 => Ok(()),
+            count => Err(Failure::Usage(format!(
+                "`{command}` is about one node, but --server or QIANG_SERVER names {count}: \
+                 choose one with --server"
+            ))),
         }
     }
 
-    /// The node's address, for messages.
-    pub(crate) fn server(&self) -> &str {
-        &self.server
+    /// A client of all nodes except the one in use. `None` if there is no other node.
+    pub(crate) fn without_current_node(&self) -> Option<Self> {
+        let nodes = Arc::new(self.nodes.without(self.nodes.current())?);
+        Some(Self { nodes })
     }
 
     /// `GET`.
@@ -147,19 +135,16 @@ impl Client {
         response.history.ok_or_else(|| {
             Failure::Server(format!(
                 "{} does not report the history id of its flows: it runs an older version",
-                self.server
+                self.server()
             ))
         })
     }
 
     /// Sends a `GET` and returns the body of its error response; `None` if it succeeds.
     pub(crate) async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
-        let request = self.request(Method::GET, path).body(Full::default());
-        let request = request.map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
-        let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(request)).await;
-        let (status, _, body) = exchanged
-            .map_err(|_| Failure::Server(format!("{} did not respond in time", self.server)))??;
-        Ok((!status.is_success()).then(|| serde_json::from_slice(&body).unwrap_or_default()))
+        let reply = failover::send(&self.nodes, &ClientRequest::get(path)).await?;
+        let problem = || serde_json::from_slice(&reply.body).unwrap_or_default();
+        Ok((!reply.status.is_success()).then(problem))
     }
 
     /// A long-polling `GET`, which the node may hold for up to `wait`.
@@ -228,51 +213,22 @@ impl Client {
         self.send(Method::DELETE, path, None, Duration::ZERO).await
     }
 
-    /// `POST` without a body. Returns the response body as a stream, because it may not fit in
-    /// memory.
-    pub(crate) async fn post_streamed(
+    /// Sends a request without a body, whose response may not fit in memory. `wait` is added to the
+    /// timeout for the response's headers.
+    pub(crate) async fn download(
         &self,
+        method: Method,
         path: &str,
         wait: Duration,
-    ) -> Result<Incoming, Failure> {
-        let request = self
-            .request(Method::POST, path)
-            .body(Full::new(Bytes::new()))
-            .map_err(|error| {
-                Failure::Usage(format!("cannot build the request for {path}: {error}"))
-            })?;
-        let within = RESPONSE_TIMEOUT + wait;
-        let sent = tokio::time::timeout(within, self.http.request(request)).await;
-        let response = sent.map_err(|_| {
-            let (server, seconds) = (&self.server, within.as_secs());
-            Failure::Server(format!("{server} did not respond within {seconds} s"))
-        })?;
-        let response = response.map_err(|error| self.send_failure(&error))?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response.into_body());
-        }
-        let body = response.into_body().collect().await;
-        let body = body.map_err(|error| self.interrupted(&error))?;
-        Err(Failure::from_problem(status.as_u16(), &body.to_bytes()))
-    }
-
-    /// The failure for a response that was cut off.
-    pub(crate) fn interrupted(&self, error: &hyper::Error) -> Failure {
-        Failure::Server(format!(
-            "{} closed the connection during its response: {error}",
-            self.server
-        ))
-    }
-
-    fn request(&self, method: Method, path: &str) -> Builder {
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.base));
-        match &self.authorization {
-            Some(value) => request.header(AUTHORIZATION, value),
-            None => request,
-        }
+    ) -> Result<Download, Failure> {
+        let call = ClientRequest {
+            method,
+            wait,
+            is_streamed: true,
+            ..ClientRequest::get(path)
+        };
+        let reply = failover::send(&self.nodes, &call).await?;
+        Download::of(reply, self.nodes.clone())
     }
 
     async fn send(
@@ -294,80 +250,21 @@ impl Client {
         body: Option<(&str, Vec<u8>)>,
         wait: Duration,
     ) -> Result<ClientResponse, Failure> {
-        let changes = method != Method::GET && !path.contains("dry_run=true");
-        let mut request = self.request(method, path);
-        if let Some((media, _)) = &body {
-            request = request.header("content-type", *media);
-        }
-        let body = body.map(|(_, bytes)| bytes).unwrap_or_default();
-        let request = request
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| {
-                Failure::Usage(format!("cannot build the request for {path}: {error}"))
-            })?;
-        let within = RESPONSE_TIMEOUT + wait;
-        let exchanged = tokio::time::timeout(within, self.exchange(request)).await;
-        let exchanged = exchanged.unwrap_or_else(|_| {
-            let (server, seconds) = (&self.server, within.as_secs());
-            Err(Failure::Server(format!(
-                "{server} did not respond within {seconds} s"
-            )))
-        });
-        let (status, history, body) = match exchanged {
-            Err(failure) if changes => return Err(failure.maybe_applied()),
-            exchanged => exchanged?,
+        let call = ClientRequest {
+            method,
+            body: body.map(|(media, bytes)| (media, Bytes::from(bytes))),
+            wait,
+            ..ClientRequest::get(path)
         };
-        if status.is_success() {
-            Ok(ClientResponse {
-                body,
-                history,
-                server: self.server.clone(),
-            })
-        } else {
-            let failure = Failure::from_problem(status.as_u16(), &body);
-            // A 5xx response from a gateway does not reveal whether the node applied the change.
-            let is_of_a_node = || {
-                let problem = serde_json::from_slice::<Value>(&body);
-                problem.is_ok_and(|problem| problem["code"].is_string())
-            };
-            Err(if changes && status.is_server_error() && !is_of_a_node() {
-                failure.maybe_applied()
-            } else {
-                failure
-            })
+        let reply = failover::send(&self.nodes, &call).await?;
+        if !reply.status.is_success() {
+            return Err(reply.failure());
         }
-    }
-
-    async fn exchange(
-        &self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<(hyper::StatusCode, Option<String>, Bytes), Failure> {
-        let response = self
-            .http
-            .request(request)
-            .await
-            .map_err(|error| self.send_failure(&error))?;
-        let status = response.status();
-        let history = response.headers().get(HISTORY);
-        let history = history.and_then(|history| Some(history.to_str().ok()?.to_owned()));
-        let body = response.into_body().collect().await;
-        let body = body.map_err(|error| self.interrupted(&error))?;
-        Ok((status, history, body.to_bytes()))
-    }
-
-    fn send_failure(&self, error: &legacy::Error) -> Failure {
-        let server = &self.server;
-        let cause = root_cause(error);
-        if !error.is_connect() {
-            Failure::Server(format!("{server} sent no response: {cause}"))
-        } else if let Some(why) = trust::handshake_failure(error) {
-            Failure::Connect(format!("TLS handshake with {server} failed: {why}"))
-        } else {
-            Failure::Connect(format!(
-                "cannot connect to {server}: {cause}; is a node running there? \
-                 Name another with --server or QIANG_SERVER"
-            ))
-        }
+        Ok(ClientResponse {
+            body: reply.body,
+            history: reply.history,
+            server: reply.server,
+        })
     }
 }
 
@@ -382,15 +279,6 @@ fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
     })?;
     value.set_sensitive(true);
     Ok(value)
-}
-
-/// The innermost cause of an error. hyper's own messages only name the stage that failed.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    client.require_one_node("qiang health")?;
     let (path, good) = if args.live {
         ("/livez", "live")
     } else {

@@ -123,13 +123,7 @@ pub(super) async fn remove(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let node = args.node;
-    let before = ClusterView::fetch(client, true).await?;
-    if before.told_by == node {
-        return Err(Failure::Usage(format!(
-            "{} is node {node} itself, which cannot observe its own removal: choose another node with --server",
-            client.server()
-        )));
-    }
+    let client = &observer_of_removal(node, client).await?;
     prompt.confirm(&format!(
         "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
     ))?;
@@ -148,6 +142,20 @@ pub(super) async fn remove(
         revision,
         &format!("node {node} has left the cluster; stop it and delete its data"),
     )
+}
+
+/// A client that uses a node other than `node`, which cannot observe its own removal.
+async fn observer_of_removal(node: u64, client: &Client) -> Result<Client, Failure> {
+    let mut client = client.clone();
+    while ClusterView::fetch(&client, true).await?.told_by == node {
+        client = client.without_current_node().ok_or_else(|| {
+            Failure::Usage(format!(
+                "{} is node {node} itself, which cannot observe its own removal: choose another node with --server",
+                client.server()
+            ))
+        })?;
+    }
+    Ok(client)
 }
 
 /// Counts the groups that a node has left. The count is complete only once the desired state no

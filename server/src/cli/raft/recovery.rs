@@ -37,6 +37,7 @@ pub(super) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
+    client.require_one_node("qiang raft recover")?;
     let before = ClusterView::fetch(client, true).await?;
     prompt.confirm(&confirmation_text(&before, args))?;
     let response = client

@@ -5,44 +5,28 @@
 //! failure before that leaves no file behind.
 
 use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{
     BackupError, Contents, GroupContents, Header, RestoreError, RestoreOptions, Restored, inspect,
-    restore, verify,
+    restore,
 };
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use crate::cli::output::Output;
 use crate::cli::progress::{Progress, Stage};
 use crate::cli::values::Prompt;
 use crate::client::Client;
+use crate::client::backup::{SavedBackup, save_backup};
 use crate::program::terminal::{print_stderr, printable};
 use crate::program::{AtomicFile, Failure, means_stdout};
 use crate::settings::node_config::NodeConfig;
-
-/// Time allowed in addition to the usual request timeout, for the node to choose the backup's log
-/// position and verify the snapshots it starts from.
-const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
-
-/// The download fails after this long without data. The node may have to replay a large shard
-/// before it sends the next byte.
-const READ_TIMEOUT: Duration = Duration::from_mins(2);
-
-/// The maximum number of blocks queued between the connection and the disk.
-const BLOCKS_MAX: usize = 16;
 
 /// The subcommands of `qiang raft snapshot`.
 #[derive(Debug, Subcommand)]
@@ -155,7 +139,7 @@ async fn save(
     }
     let atomic_file = AtomicFile::create(file)?;
     let target = atomic_file.file().try_clone()?;
-    let (header, bytes) = receive(target, atomic_file.path(), client).await?;
+    let SavedBackup { header, bytes } = receive(target, atomic_file.path(), client).await?;
     atomic_file.replace(file)?;
     if out.is_json() {
         let mut summary = header_json(&header);
@@ -177,101 +161,22 @@ async fn save_to_stdout(client: &Client) -> Result<(), Failure> {
         return Err(Failure::Usage(message.to_owned()));
     }
     let target = File::from(stdout.as_fd().try_clone_to_owned()?);
-    let (header, bytes) = receive(target, Path::new("stdout"), client).await?;
+    let SavedBackup { header, bytes } = receive(target, Path::new("stdout"), client).await?;
     let backup = describe_backup(&header);
     print_stderr(format_args!("{backup}: {bytes} bytes written to stdout"));
     Ok(())
 }
 
-/// Requests a backup and writes it to `file` while verifying it. Returns its header and size.
-async fn receive(file: File, name: &Path, client: &Client) -> Result<(Header, u64), Failure> {
-    let mut body = client
-        .post_streamed("/v1/cluster/snapshot", BEGIN_TIMEOUT)
-        .await?;
-    let (blocks, incoming) = mpsc::channel(BLOCKS_MAX);
-    let mut copy = TeeReader {
-        incoming,
-        block: Bytes::new(),
-        file: BufWriter::new(file),
-        bytes: 0,
+/// Downloads a backup into `file`, and shows the progress.
+async fn receive(file: File, name: &Path, client: &Client) -> Result<SavedBackup, Failure> {
+    let mut progress = Progress::new("saving the cluster".to_owned(), "groups");
+    let on_progress = move |done, groups| {
+        progress.show(&Stage::of(done, groups));
+        if done == groups {
+            progress.end();
+        }
     };
-    let written = tokio::task::spawn_blocking(move || {
-        let mut progress = Progress::new("saving the cluster".to_owned(), "groups");
-        let mut done = 0;
-        let verified = verify(&mut copy, |_, groups| {
-            done += 1;
-            progress.show(&Stage::of(done, groups));
-        });
-        progress.end();
-        let header = verified?;
-        copy.file.flush()?;
-        Ok::<_, BackupError>((header, copy.bytes))
-    });
-    let sent = forward_body(&mut body, &blocks, client).await;
-    drop(blocks);
-    let written = written
-        .await
-        .map_err(|error| Failure::Server(format!("writing the file failed: {error}")))?;
-    // Report a broken connection first, because it also makes the file look truncated.
-    sent?;
-    written.map_err(|error| {
-        Failure::Server(match error {
-            BackupError::Io(error) => {
-                format!("cannot write {}: {error}", name.display())
-            }
-            error => format!("{} sent an invalid backup: {error}", client.server()),
-        })
-    })
-}
-
-/// Forwards the body's blocks until the body ends or the receiver is dropped.
-async fn forward_body(
-    body: &mut Incoming,
-    blocks: &mpsc::Sender<Bytes>,
-    client: &Client,
-) -> Result<(), Failure> {
-    loop {
-        let Ok(frame) = timeout(READ_TIMEOUT, body.frame()).await else {
-            let (server, seconds) = (client.server(), READ_TIMEOUT.as_secs());
-            return Err(Failure::Server(format!(
-                "{server} sent nothing for {seconds} s"
-            )));
-        };
-        let Some(frame) = frame else {
-            return Ok(());
-        };
-        let frame = frame.map_err(|error| client.interrupted(&error))?;
-        if let Ok(block) = frame.into_data()
-            && blocks.send(block).await.is_err()
-        {
-            // The writer task has failed and returns its own error.
-            return Ok(());
-        }
-    }
-}
-
-/// A reader over the received blocks that also writes them to the file.
-struct TeeReader {
-    incoming: mpsc::Receiver<Bytes>,
-    block: Bytes,
-    file: BufWriter<File>,
-    bytes: u64,
-}
-
-impl Read for TeeReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.block.is_empty() {
-            let Some(block) = self.incoming.blocking_recv() else {
-                return Ok(0);
-            };
-            self.file.write_all(&block)?;
-            self.bytes += block.len() as u64;
-            self.block = block;
-        }
-        let given = buffer.len().min(self.block.len());
-        buffer[..given].copy_from_slice(&self.block.split_to(given));
-        Ok(given)
-    }
+    save_backup(client, file, name, on_progress).await
 }
 
 fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {

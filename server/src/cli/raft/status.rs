@@ -35,6 +35,7 @@ pub(super) async fn run(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let path = if args.stale {
+        client.require_one_node("qiang raft status --stale")?;
         "/v1/cluster?local=true"
     } else {
         "/v1/cluster"

@@ -3,6 +3,7 @@
 mod call_off;
 mod commands;
 mod demo;
+mod failover;
 mod import;
 mod links;
 mod manual;
