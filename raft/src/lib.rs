@@ -40,15 +40,14 @@ pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
 pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
 pub use commands::read_view::ReadView;
+pub use commands::router::CONTIGUOUS_COMMANDS_MAX;
 pub use control::admin::StaleRead;
 pub use control::recover::{RecoverError, Recovered};
 pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
-pub use mailbox::command_list::{
-    CommandList, CommandResult, PerCommand, only_result, shard_of_grab,
-};
+pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result, own_shard};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
 pub use options::{Environment, NodeOptions, Policy, StartError, StartMode, Timing};

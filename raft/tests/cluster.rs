@@ -271,7 +271,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
     cluster.stop(node_number(leader.expect("a leader"))).await;
     // All grabs have the same order id, so only the first to be decided succeeds.
     let grabs = ids.iter().map(|id| grab("o-1", id)).collect();
-    let outcomes = cluster.nodes[&3].execute_grabs(grabs, deadline()).await;
+    let outcomes = cluster.nodes[&3].execute_in_order(grabs, deadline()).await;
     let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
     assert_eq!(granted, [0], "{outcomes:?}");
 }

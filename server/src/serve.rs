@@ -153,7 +153,8 @@ pub async fn run(
         let listener = listen(socket, address)?;
         tracing::info!(redis = %address, "Redis clients are served");
         let handle = fast_path.handle();
-        let to_fast_path = move |accepted| handle.serve_redis(accepted);
+        let to_fast_path =
+            move |stream, client, session| handle.serve_redis(stream, client, session);
         tokio::spawn(redis::serve(listener, context.clone(), to_fast_path));
     }
     let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
@@ -180,7 +181,7 @@ pub async fn run(
     let mut halted = None;
     let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
     let handle = fast_path.handle();
-    let to_fast_path = |socket, client| handle.serve_http(socket, client);
+    let to_fast_path = move |stream, client| handle.serve_http(stream, client);
     let served = http::serve(listener, context, phase, to_fast_path, shutdown).await;
     drop(fast_path);
     recording.end().await;

@@ -36,15 +36,28 @@ pub struct CommandChunk {
 
 impl CommandChunk {
     /// Splits a caller's commands into chunks. `shard` is the shard that they were sent to. Without
-    /// it, each grab goes to the shard of its first item.
+    /// it, each command goes to the shard of its first promotion.
     pub fn split(
         all: SharedCommands,
         shard: Option<ShardIndex>,
     ) -> impl Iterator<Item = CommandChunk> {
+        Self::split_by(all, shard, |_, _| true)
+    }
+
+    /// Like [`CommandChunk::split`], but two neighbours share a chunk only if `may_share` says so.
+    pub fn split_by(
+        all: SharedCommands,
+        shard: Option<ShardIndex>,
+        may_share: impl Fn(&Command, &Command) -> bool,
+    ) -> impl Iterator<Item = CommandChunk> {
         let mut next = 0;
         std::iter::from_fn(move || {
             let (first, mut size_max) = (next, ChangeSetSize::default());
-            for command in (*all).as_ref()[first..].iter().take(CHUNK_COMMANDS_MAX) {
+            let commands = (*all).as_ref();
+            for command in commands[first..].iter().take(CHUNK_COMMANDS_MAX) {
+                if next > first && !may_share(&commands[next - 1], command) {
+                    break;
+                }
                 next += 1;
                 size_max += size_max_of(command);
                 // End the chunk here, because a promotion's terms can be large and a search takes

@@ -9,8 +9,7 @@ use crate::mailbox::command_list::{CommandResult, PerCommand};
 /// nodes treat the result as an unknown shard and respond with `NotLeader`.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
-/// A special shard number: the leader routes each grab in the request to that grab's own shard.
-/// Older nodes treat it as an unknown shard, and the sender then retries one shard at a time.
+/// A special shard number: the leader routes each command in the request to its own shard.
 pub const ANY_SHARD: ShardId = ShardId(1 << 14);
 
 /// Client commands that are forwarded to the leader. `C` is a list of commands, or a reference to

@@ -1,8 +1,7 @@
 //! The path of a command. It is routed to the leader, decided by the leader's sequencer, and
 //! proposed to the Raft log as part of a change set.
 
-mod by_shard;
-pub mod early_refusal;
+pub mod early_response;
 pub mod forward;
 pub mod proposal;
 pub mod read_view;

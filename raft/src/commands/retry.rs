@@ -1,8 +1,11 @@
 //! Tracks the retries of commands, and their results so far.
 //!
-//! Invariant: a command with an unknown outcome is retried only if it is idempotent. If that retry
-//! is refused for any reason, the outcome stays unknown, because the first attempt may still take
-//! effect.
+//! Invariants:
+//! - A command with an unknown outcome is retried only if it is idempotent. If that retry is
+//!   refused for any reason, the outcome stays unknown, because the first attempt may still take
+//!   effect.
+//! - In a list that must keep its order, a retry never follows a later command that was decided,
+//!   unless both are grabs.
 
 use std::iter::zip;
 
@@ -126,14 +129,36 @@ impl<'a> RetryState<'a> {
         self.unknown[position] && !self.commands[position].is_read()
     }
 
-    /// Ends the retries. Each unresolved command fails as unavailable or with an unknown outcome.
+    /// Ends the retries of the commands that a later command has overtaken. Grabs do not depend on
+    /// one another, so a grab is still retried after later grabs.
+    pub fn fail_overtaken(&mut self) {
+        let (mut any_decided, mut other_decided) = (false, false);
+        for position in (0..self.commands.len()).rev() {
+            let is_grab = matches!(self.commands[position], Command::Grab(_));
+            match &self.outcomes[position] {
+                None if other_decided || any_decided && !is_grab => self.fail(position),
+                None | Some(Err(Refusal::Overloaded)) => {}
+                Some(_) => {
+                    any_decided = true;
+                    other_decided |= !is_grab;
+                }
+            }
+        }
+    }
+
+    /// Fails a command as unavailable, or with an unknown outcome.
+    fn fail(&mut self, position: usize) {
+        self.outcomes[position] = Some(Err(if self.may_have_happened(position) {
+            Refusal::OutcomeUnknown
+        } else {
+            Refusal::Unavailable
+        }));
+    }
+
+    /// Ends the retries. Each unresolved command fails.
     pub fn finish(mut self) -> PerCommand<CommandResult> {
         for position in self.unresolved() {
-            self.outcomes[position] = Some(Err(if self.may_have_happened(position) {
-                Refusal::OutcomeUnknown
-            } else {
-                Refusal::Unavailable
-            }));
+            self.fail(position);
         }
         self.outcomes.into_iter().flatten().collect()
     }
@@ -141,8 +166,10 @@ impl<'a> RetryState<'a> {
 
 #[cfg(test)]
 mod tests {
-    use qiang_engine::command::Code;
-    use qiang_engine::{Answer, PromotionId, Rejection};
+    use qiang_engine::command::{CallerLimits, Code, Grab};
+    use qiang_engine::order::Items;
+    use qiang_engine::promotion::Channel;
+    use qiang_engine::{Answer, OrderId, Pin, PromotionId, Rejection};
 
     use super::*;
     use crate::mailbox::command_list::only_result;
@@ -240,6 +267,36 @@ mod tests {
             outcomes[..],
             [Ok(Answer::Done), unknown.clone(), unknown, undone]
         );
+    }
+
+    #[test]
+    fn a_command_is_not_retried_after_a_later_one_unless_both_are_grabs() {
+        let grab = Command::Grab(Grab {
+            order_id: OrderId::new("o-1").expect("an id"),
+            pin: Pin::new("alice").expect("an id"),
+            ip: [203, 0, 113, 9].into(),
+            channel: Channel::App,
+            items: Items::new(),
+            caller_limits: CallerLimits::default(),
+        });
+        let (done, shed) = (Ok(Answer::Done), Err(Refusal::Overloaded));
+        let (missed, rejected) = (Err(Refusal::Unavailable), Err(not_found()));
+        for (first, second, second_result, expected) in [
+            (&grab, &grab, &done, &[0][..]),
+            (&grab, &delete(), &done, &[]),
+            (&grab, &read(), &rejected, &[]),
+            (&delete(), &grab, &done, &[]),
+            (&delete(), &grab, &shed, &[0]),
+            (&grab, &delete(), &missed, &[0, 1]),
+        ] {
+            let commands = [first.clone(), second.clone()];
+            let mut retry = RetryState::new(&commands);
+            let results = smallvec![missed.clone(), second_result.clone()];
+            retry.record_attempt(retry.unresolved(), AttemptResult::Completed(results));
+            retry.fail_overtaken();
+            assert_eq!(retry.unresolved()[..], *expected, "{commands:?}");
+            assert_eq!(retry.finish()[0], missed);
+        }
     }
 
     #[test]

@@ -3,19 +3,20 @@
 //!
 //! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
+use std::iter::zip;
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::RaftMetrics;
-use qiang_engine::command::Grab;
+use qiang_engine::command::Code;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Refusal, Rejection, ShardId, ShardIndex, codec};
+use qiang_engine::{Command, Refusal, ShardId, ShardIndex, codec};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::by_shard::ByShard;
-use crate::commands::early_refusal::EarlyRefusalCheck;
+use crate::commands::early_response::EarlyResponder;
 use crate::commands::forward::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
@@ -23,7 +24,7 @@ use crate::group::groups::Groups;
 use crate::log::group_id::SALES_GROUP;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::{
-    CommandList, CommandResult, PerCommand, shard_index_of, shard_of_grab,
+    CommandList, CommandResult, PerCommand, only_result, own_shard,
 };
 use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{CallError, Responder, TrafficClass};
@@ -37,8 +38,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The maximum number of commands in one forwarded request. All their results must fit in one
-/// frame, and one rejection may include an order of about 15 KB.
-const FORWARDED_MAX: usize = 1024;
+/// frame, and one rejection may include an order of about 15 KB. A longer list is forwarded in
+/// pieces, and other commands can be decided between them.
+pub const CONTIGUOUS_COMMANDS_MAX: usize = 1024;
 
 /// The node to which commands are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,12 +60,12 @@ fn index_of(shard: ShardId) -> Option<ShardIndex> {
 #[derive(Clone)]
 pub struct Router {
     groups: Arc<Groups>,
-    early: EarlyRefusalCheck,
+    early: EarlyResponder,
     relay: Relay,
 }
 
 impl Router {
-    pub fn new(groups: Arc<Groups>, early: EarlyRefusalCheck) -> Self {
+    pub fn new(groups: Arc<Groups>, early: EarlyResponder) -> Self {
         let relay = Relay::default();
         Router {
             groups,
@@ -84,9 +86,9 @@ impl Router {
             return RetryState::new(commands).finish();
         }
         if let [command] = commands
-            && let Some(refused) = self.refuse_command(shard, command)
+            && let Some(result) = self.answer_command(shard, command)
         {
-            return smallvec![refused];
+            return smallvec![result];
         }
         let target = self.target(0);
         let result = self.attempt(target, shard, list, deadline).await;
@@ -96,57 +98,57 @@ impl Router {
         }
     }
 
-    /// Executes grabs for any shards on the leader, in order.
-    pub async fn execute_grabs(
+    /// Executes commands for any shards on the leader, in order.
+    pub async fn execute_in_order(
         &self,
-        grabs: Vec<Command>,
+        commands: Vec<Command>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        if grabs.is_empty() {
+        if commands.is_empty() {
             return PerCommand::new();
         }
-        let (target, list) = (self.target(0), CommandList::new(grabs));
+        let (target, list) = (self.target(0), CommandList::new(commands));
         let result = self.attempt(target, ANY_SHARD, &list, deadline).await;
-        let grabs = list.commands();
+        let commands = list.commands();
         match result {
-            AttemptResult::Completed(outcomes) if are_final(grabs, &outcomes) => outcomes,
-            result => Box::pin(self.retry(ANY_SHARD, grabs, (target, result), deadline)).await,
+            AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
+            result => Box::pin(self.retry(ANY_SHARD, commands, (target, result), deadline)).await,
         }
     }
 
-    /// Like [`Router::execute_grabs`], but without a waiting task. `on_complete` receives all
+    /// Like [`Router::execute_in_order`], but without a waiting task. `on_complete` receives all
     /// outcomes, on the thread that produces the last one.
     ///
     /// If the sequencer never replies, `on_complete` is never called. So the caller must also
     /// enforce the deadline.
     pub fn submit(
         self: &Arc<Self>,
-        grabs: Vec<Command>,
+        commands: Vec<Command>,
         deadline: Instant,
         on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
         let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
             let request_task =
-                async move { on_complete(router.execute_grabs(grabs, deadline).await) };
+                async move { on_complete(router.execute_in_order(commands, deadline).await) };
             return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
         }
-        let on_first_attempt = move |grabs: &[Command], outcomes: PerCommand<CommandResult>| {
-            if are_final(grabs, &outcomes) {
+        let on_first_attempt = move |commands: &[Command], outcomes: PerCommand<CommandResult>| {
+            if are_final(commands, &outcomes) {
                 return on_complete(outcomes);
             }
-            let (grabs, node_runtime) = (grabs.to_vec(), router.groups.node_runtime.clone());
+            let (commands, node_runtime) = (commands.to_vec(), router.groups.node_runtime.clone());
             let request_task = async move {
                 let here = Some(Target::Leader(router.groups.node_id));
                 let result = (here, AttemptResult::Completed(outcomes));
-                on_complete(router.retry(ANY_SHARD, &grabs, result, deadline).await);
+                on_complete(router.retry(ANY_SHARD, &commands, result, deadline).await);
             };
             node_runtime.enter(|| spawn(request_task));
         };
         let mailbox = &self.groups.shards.mailbox;
         mailbox.put(
             None,
-            &CommandList::with_callback(grabs.into(), on_first_attempt),
+            &CommandList::with_callback(commands.into(), on_first_attempt),
         );
         mailbox.wake();
     }
@@ -166,6 +168,9 @@ impl Router {
         loop {
             let unreached = target.filter(|_| matches!(result, AttemptResult::NotSent));
             let hint = retry.record_attempt(unresolved, result);
+            if shard == ANY_SHARD {
+                retry.fail_overtaken();
+            }
             unresolved = retry.unresolved();
             let should_stop =
                 || Instant::now() + backoff >= deadline || self.is_permanently_unavailable();
@@ -209,21 +214,14 @@ impl Router {
         }
     }
 
-    /// Refuses a grab without the sequencer, if this node is the leader and the rejection is
-    /// certain.
-    pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
-        let shard_index = shard_of_grab(grab).shard_index();
-        self.early.refuse(&self.groups.shards, shard_index, grab)
+    /// Answers without the sequencer, if this node is the leader and the result is certain.
+    pub fn answer_early(&self, command: &Command) -> Option<CommandResult> {
+        self.answer_command(ANY_SHARD, command)
     }
 
-    /// Like [`Router::refuse_early`], for any command that is addressed to `shard`.
-    fn refuse_command(&self, shard: ShardId, command: &Command) -> Option<CommandResult> {
-        let Command::Grab(grab) = command else {
-            return None;
-        };
-        let shard_index = shard_index_of(index_of(shard), command);
-        let rejection = self.early.refuse(&self.groups.shards, shard_index, grab)?;
-        Some(Err(Refusal::Rejected(rejection)))
+    fn answer_command(&self, shard: ShardId, command: &Command) -> Option<CommandResult> {
+        self.early
+            .answer(&self.groups.shards, index_of(shard), command)
     }
 
     /// Handles commands from a node that believes this node is the leader, or that requests a
@@ -266,16 +264,16 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        // Early refusal stops at the first command that must go to the sequencer, because the later
-        // commands may depend on that one.
-        let refuse = |command| self.refuse_command(shard, command);
-        let refused: PerCommand<CommandResult> = commands.iter().map_while(refuse).collect();
-        commands.drain(..refused.len());
+        // Early responses stop at the first command that must go to the sequencer, because the
+        // later commands may depend on that one.
+        let answer_early = |command| self.answer_command(shard, command);
+        let answered: PerCommand<_> = commands.iter().map_while(answer_early).collect();
+        commands.drain(..answered.len());
         if commands.is_empty() {
-            return answer(to, ForwardResponse::Decided(refused));
+            return answer(to, ForwardResponse::Decided(answered));
         }
         let on_complete = move |_: &[Command], mut outcomes: PerCommand<CommandResult>| {
-            outcomes.insert_many(0, refused);
+            outcomes.insert_many(0, answered);
             answer(to, ForwardResponse::Decided(outcomes));
         };
         let list = CommandList::with_callback(commands, on_complete);
@@ -367,21 +365,45 @@ impl Router {
         commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
-        let result = if commands.len() <= FORWARDED_MAX {
+        let mut result = if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
             self.forward_chunk(target, shard, commands, deadline).await
         } else {
-            let chunks = commands.chunks(FORWARDED_MAX).map(|chunk| (shard, chunk));
+            let chunks = commands
+                .chunks(CONTIGUOUS_COMMANDS_MAX)
+                .map(|chunk| (shard, chunk));
             self.forward_chunks(target, chunks.collect(), deadline)
                 .await
         };
-        if shard != ANY_SHARD || !matches!(result, AttemptResult::NotLeader { leader: None }) {
-            return result;
+        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result) {
+            self.repeat_missed_reads(target, commands, outcomes, deadline)
+                .await;
         }
-        // A leader that runs an older version does not know `ANY_SHARD` and responds with
-        // `NotLeader`. So send the grabs again, one shard at a time.
-        let grabs = ByShard::of(commands);
-        let chunks = grabs.chunks(FORWARDED_MAX);
-        grabs.in_order(self.forward_chunks(target, chunks, deadline).await)
+        result
+    }
+
+    /// A leader that runs an older version looks for a promotion on shard 0 unless the read is
+    /// addressed to its shard. So the reads that found nothing are repeated with their shards.
+    async fn repeat_missed_reads(
+        &self,
+        target: Target,
+        commands: &[Command],
+        outcomes: &mut [CommandResult],
+        deadline: Instant,
+    ) {
+        let missed = zip(commands, outcomes).filter(|(command, outcome)| {
+            let Err(Refusal::Rejected(rejection)) = outcome else {
+                return false;
+            };
+            command.is_read() && rejection.code == Code::PromotionNotFound
+        });
+        let repeated = missed.map(|(read, outcome)| async move {
+            let sent = self.forward_chunk(target, own_shard(read), from_ref(read), deadline);
+            *outcome = match sent.await {
+                AttemptResult::Completed(outcomes) => only_result(outcomes),
+                _ => Err(Refusal::Unavailable),
+            };
+        });
+        join_all(repeated).await;
     }
 
     async fn forward_chunks(

@@ -343,19 +343,21 @@ impl Groups {
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
-        let (state, follower_acks) = if let Some(shards) = self.shard_group(group) {
+        // The meta group does not answer clients under a lease, so nothing reads these two for it.
+        let shards = self.shard_group(group);
+        let follower_acks = shards.map_or_else(Arc::default, |own| own.follower_acks.clone());
+        let revealed_index = shards.map_or_else(Arc::default, |own| own.revealed_index.clone());
+        let state = if let Some(shards) = shards {
             let to_sequencer = ToSequencer {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
+                revealed_index: revealed_index.clone(),
             };
-            (Machine::Sales(to_sequencer), shards.follower_acks.clone())
+            Machine::Sales(to_sequencer)
         } else {
-            // The meta group does not use leader leases to answer clients, so nothing reads its
-            // follower acknowledgements.
-            let meta = MetaMachine::new(self.meta_state.clone());
-            (Machine::Meta(meta), Arc::default())
+            Machine::Meta(MetaMachine::new(self.meta_state.clone()))
         };
         let machine = StateMachine {
             state,
@@ -370,6 +372,7 @@ impl Groups {
             group,
             peers: self.peers.clone(),
             follower_acks,
+            revealed_index,
         };
         let config = self.config.clone();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;

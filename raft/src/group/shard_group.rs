@@ -49,6 +49,9 @@ pub struct ShardGroup {
     pub applied: watch::Sender<u64>,
     /// The log index up to which the read view is complete. It can briefly be below `applied`.
     pub read_view_index: AtomicU64,
+    /// The highest committed log index that this node has revealed, to its own sequencer or to a
+    /// follower. No client can have seen the effect of a later entry of this leader.
+    pub revealed_index: Arc<AtomicU64>,
     /// Tracks which shards have flows in the applied entries.
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
@@ -106,6 +109,7 @@ impl ShardGroup {
             protocol_version: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
             read_view_index: AtomicU64::new(0),
+            revealed_index: Arc::default(),
             notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
             skipped_entries: RwLock::default(),
@@ -141,6 +145,13 @@ impl ShardGroup {
 
     fn read_raft(&self) -> ShardedLockReadGuard<'_, Option<GroupRaft>> {
         self.raft.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the read view has every committed entry that a client may have seen, for example in
+    /// the change feed of a follower. It is also false while an entry is partly published.
+    pub fn is_read_view_current(&self) -> bool {
+        let revealed = self.revealed_index.load(Ordering::Acquire);
+        revealed <= self.read_view_index.load(Ordering::Acquire)
     }
 
     /// The term in which this node accepts writes, if it does. The lease is not checked. If a term

@@ -55,12 +55,15 @@ pub struct ToSequencer {
     pub inherited_term: u64,
     /// Total bytes of the delivered change sets.
     pub log_bytes: Arc<AtomicU64>,
+    /// Raised to the index of each entry before it is delivered.
+    pub revealed_index: Arc<AtomicU64>,
 }
 
 impl ToSequencer {
     async fn deliver(&self, log_id: LogId, payload: EntryPayload<Payload, u64, NodeInfo>) {
         self.mailbox.wait_for_log_capacity().await;
         let index = log_id.index;
+        self.revealed_index.fetch_max(index, Ordering::AcqRel);
         self.mailbox.push_log(match payload {
             EntryPayload::Normal(Payload(bytes)) => {
                 let length = bytes.len() as u64;

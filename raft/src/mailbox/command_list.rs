@@ -40,6 +40,8 @@ pub fn shard_of_grab(grab: &Grab) -> ShardId {
 pub fn own_shard(command: &Command) -> ShardId {
     match command {
         Command::Grab(grab) => shard_of_grab(grab),
+        Command::GetPromotion { promotion_id } => shard_of(promotion_id),
+        // Any shard will do for an order, because the sequencer finds the shards that hold it.
         _ => ShardId(0),
     }
 }
@@ -153,8 +155,9 @@ impl AsRef<[Command]> for CommandList {
 pub fn chunks_of(
     list: &Arc<CommandList>,
     shard: Option<ShardIndex>,
+    may_share: impl Fn(&Command, &Command) -> bool,
 ) -> impl Iterator<Item = (CommandChunk, ReplySender)> {
-    CommandChunk::split(list.clone(), shard).map(|chunk| {
+    CommandChunk::split_by(list.clone(), shard, may_share).map(|chunk| {
         let reply = ReplySender {
             list: list.clone(),
             positions: chunk.positions(),

@@ -22,13 +22,16 @@ fn gets(count: usize) -> Vec<Command> {
 const FULL: usize = qiang_engine::limits::CHUNK_COMMANDS_MAX;
 
 fn replies(list: &Arc<CommandList>) -> Vec<ReplySender> {
-    chunks_of(list, None).map(|(_, reply)| reply).collect()
+    chunks_of(list, None, |_, _| true)
+        .map(|(_, reply)| reply)
+        .collect()
 }
 
 #[tokio::test]
 async fn chunks_keep_the_order_of_the_commands_and_get_their_replies_in_any_order() {
     let list = CommandList::new(gets(2 * FULL + 2));
-    let (chunks, mut replies): (Vec<_>, Vec<_>) = chunks_of(&list, Some(ShardIndex(3))).unzip();
+    let (chunks, mut replies): (Vec<_>, Vec<_>) =
+        chunks_of(&list, Some(ShardIndex(3)), |_, _| true).unzip();
     let commands: Vec<&[Command]> = chunks.iter().map(CommandChunk::commands).collect();
     assert_eq!(
         commands,
@@ -53,7 +56,7 @@ fn a_chunk_ends_after_a_command_that_may_write_a_promotions_terms() {
     let promotion_id = PromotionId::new("P").expect("an id");
     commands.insert(1, Command::EndPromotion { promotion_id });
     let list = CommandList::new(commands);
-    let chunks = chunks_of(&list, None).map(|(chunk, _)| chunk.positions());
+    let chunks = chunks_of(&list, None, |_, _| true).map(|(chunk, _)| chunk.positions());
     assert_eq!(chunks.collect::<Vec<_>>(), [0..2, 2..5]);
 }
 

@@ -190,3 +190,44 @@ async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
     assert_eq!(read.results(deadline).await[0], Err(Refusal::Overloaded));
     assert_eq!(stop.results(deadline).await[0], Err(Refusal::Unavailable));
 }
+
+fn confirm(id: &str) -> Command {
+    Command::Confirm {
+        order_id: OrderId::new(id).expect("an id"),
+        promotion_hint: None,
+    }
+}
+
+#[tokio::test]
+async fn a_full_mailbox_still_takes_the_confirms_of_a_mixed_list() {
+    let mailbox = Mailbox::new();
+    let filler = vec![get("A"); MAILBOX_COMMANDS_MAX];
+    mailbox.put(None, &CommandList::new(filler));
+    let mixed = CommandList::new(vec![get("A"), confirm("o-1"), get("A"), confirm("o-2")]);
+    mailbox.put(None, &mixed);
+    assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX + 2);
+    let (shed, taken) = (Err(Refusal::Overloaded), Err(Refusal::Unavailable));
+    let results = mixed.results(Instant::now() + SOON).await;
+    assert_eq!(results[..], [shed.clone(), taken.clone(), shed, taken]);
+}
+
+#[test]
+fn no_command_gets_between_the_chunks_of_a_list() {
+    const CHUNKS: usize = 8;
+    let mailbox = Mailbox::new();
+    std::thread::scope(|scope| {
+        for id in ["A", "B", "C", "D"] {
+            let (mailbox, commands) = (&mailbox, vec![get(id); CHUNKS * CHUNK_COMMANDS_MAX]);
+            let put = move |_| mailbox.put(None, &CommandList::new(commands.clone()));
+            scope.spawn(move || (0..50).for_each(put));
+        }
+    });
+    let taken = std::iter::from_fn(|| mailbox.take_commands());
+    let taken: Vec<Command> = taken
+        .map(|(chunk, _)| chunk.commands()[0].clone())
+        .collect();
+    assert_eq!(taken.len(), 4 * 50 * CHUNKS);
+    for list in taken.chunks(CHUNKS) {
+        assert!(list.iter().all(|command| *command == list[0]), "{list:?}");
+    }
+}

@@ -3,13 +3,14 @@
 
 pub mod command_list;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
 use qiang_engine::command::CommandChunk;
 use qiang_engine::{ChangeSetId, Command, Refusal, Replica, ShardIndex};
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -45,8 +46,14 @@ pub enum LogEvent {
     Reset,
 }
 
+/// The queued chunks of one command list.
+type Chunks = smallvec::IntoIter<[(CommandChunk, ReplySender); 1]>;
+
 struct MailboxState {
-    commands: SegQueue<(CommandChunk, ReplySender)>,
+    /// A list is queued as one element, so that no other command gets between its chunks.
+    commands: SegQueue<Chunks>,
+    /// The rest of the list that the sequencer has begun to take. Only the sequencer uses it.
+    begun: Mutex<Chunks>,
     /// Order searches, which are taken one at a time.
     searches: SegQueue<(CommandChunk, ReplySender)>,
     commands_waiting: AtomicUsize,
@@ -102,6 +109,7 @@ impl Mailbox {
     pub(crate) fn new() -> Self {
         Mailbox(Arc::new(MailboxState {
             commands: SegQueue::new(),
+            begun: Mutex::new(SmallVec::new().into_iter()),
             searches: SegQueue::new(),
             commands_waiting: AtomicUsize::new(0),
             commands_max: capacity(MAILBOX_COMMANDS_MAX),
@@ -139,31 +147,33 @@ impl Mailbox {
         }
     }
 
-    /// Queues a list without waking the sequencer. If no shard is given, each grab goes to its own
-    /// shard.
+    /// Queues a list without waking the sequencer. If no shard is given, each command goes to its
+    /// own shard.
     pub fn put(&self, shard_index: impl Into<Option<ShardIndex>>, list: &Arc<CommandList>) {
-        let waiting = &self.0.commands_waiting;
-        let headroom = |command: &Command| match command {
-            Command::GetOrder { .. } => self.0.commands_max / 2,
-            command if command.is_urgent() => self.0.commands_max,
-            _ => 0,
+        let (waiting, commands_max) = (&self.0.commands_waiting, self.0.commands_max);
+        let limit_of = |command: &Command| match command {
+            Command::GetOrder { .. } => commands_max + commands_max / 2,
+            command if command.is_urgent() => 2 * commands_max,
+            _ => commands_max,
         };
-        let headroom = list.commands().iter().map(headroom).min();
-        let most = self.0.commands_max + headroom.unwrap_or(0);
-        let is_search = |command: &Command| matches!(command, Command::FindOrders(_));
-        let queue = if list.commands().iter().any(is_search) {
-            &self.0.searches
-        } else {
-            &self.0.commands
-        };
-        for (chunk, reply) in chunks_of(list, shard_index.into()) {
-            let count = chunk.positions().len();
-            if waiting.fetch_add(count, Ordering::Relaxed) >= most {
+        // A chunk is refused as a whole. Near the limit, confirms and cancels therefore get chunks
+        // of their own, so that they are not refused together with grabs.
+        let has_room = self.depth() + list.commands().len() <= commands_max / 2;
+        let may_share = |a: &Command, b: &Command| has_room || limit_of(a) == limit_of(b);
+        let mut admitted = SmallVec::new();
+        for (chunk, reply) in chunks_of(list, shard_index.into(), may_share) {
+            let (commands, count) = (chunk.commands(), chunk.positions().len());
+            if waiting.fetch_add(count, Ordering::Relaxed) >= limit_of(&commands[0]) {
                 waiting.fetch_sub(count, Ordering::Relaxed);
                 reply.refuse(&Refusal::Overloaded);
+            } else if matches!(commands.last(), Some(Command::FindOrders(_))) {
+                self.0.searches.push((chunk, reply));
             } else {
-                queue.push((chunk, reply));
+                admitted.push((chunk, reply));
             }
+        }
+        if !admitted.is_empty() {
+            self.0.commands.push(admitted.into_iter());
         }
     }
 
@@ -197,25 +207,29 @@ impl Mailbox {
 
     /// Takes the oldest queued commands, excluding searches.
     pub(crate) fn take_commands(&self) -> Option<(CommandChunk, ReplySender)> {
-        self.take(&self.0.commands)
+        let mut begun = self.begun();
+        if begun.len() == 0 {
+            *begun = self.0.commands.pop()?;
+        }
+        begun.next().inspect(|(chunk, _)| self.on_taken(chunk))
     }
 
     /// Takes the oldest queued search.
     pub(crate) fn take_search(&self) -> Option<(CommandChunk, ReplySender)> {
-        self.take(&self.0.searches)
+        let search = self.0.searches.pop();
+        search.inspect(|(chunk, _)| self.on_taken(chunk))
     }
 
-    fn take(
-        &self,
-        queue: &SegQueue<(CommandChunk, ReplySender)>,
-    ) -> Option<(CommandChunk, ReplySender)> {
-        let (chunk, reply) = queue.pop()?;
+    fn begun(&self) -> MutexGuard<'_, Chunks> {
+        self.0.begun.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn on_taken(&self, chunk: &CommandChunk) {
         let count = chunk.positions().len();
         // Set the flag before lowering the count. Otherwise `has_undecided` could miss these
         // commands between the two steps.
         self.0.is_in_batch.store(true, Ordering::Relaxed);
         self.0.commands_waiting.fetch_sub(count, Ordering::Release);
-        Some((chunk, reply))
     }
 
     /// Records that the sequencer has finished with all commands taken so far: each was decided or
@@ -259,7 +273,8 @@ impl Mailbox {
     }
 
     pub(crate) fn idle(&self) -> bool {
-        self.0.commands.is_empty() && self.0.searches.is_empty() && self.0.log.is_empty()
+        let has_commands = !self.0.commands.is_empty() || self.begun().len() > 0;
+        !has_commands && self.0.searches.is_empty() && self.0.log.is_empty()
     }
 }
 

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
-use qiang_engine::command::Grab;
-use qiang_engine::{Answer, Command, Refusal, Rejection, ShardId, UnixMs};
+use qiang_engine::{Answer, Command, Refusal, ShardId, UnixMs};
 use qiang_storage::{GroupId, Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
@@ -98,33 +97,33 @@ impl Node {
         self.inner.router.execute(shard, list, deadline).await
     }
 
-    /// Executes grabs for any shards on the leader, in order.
-    pub async fn execute_grabs(
+    /// Executes commands for any shards on the leader, in order.
+    pub async fn execute_in_order(
         &self,
-        grabs: Vec<Command>,
+        commands: Vec<Command>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        self.inner.router.execute_grabs(grabs, deadline).await
+        self.inner.router.execute_in_order(commands, deadline).await
     }
 
-    /// Like [`Node::execute_grabs`], but without a waiting task. `on_complete` receives all
+    /// Like [`Node::execute_in_order`], but without a waiting task. `on_complete` receives all
     /// results, on the thread that produces the last one.
     ///
     /// If the sequencer never responds, the callback is never called. So the caller must enforce
     /// the deadline too.
     pub fn submit(
         &self,
-        grabs: Vec<Command>,
+        commands: Vec<Command>,
         deadline: Instant,
         on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
-        self.inner.router.submit(grabs, deadline, on_complete);
+        self.inner.router.submit(commands, deadline, on_complete);
     }
 
-    /// Rejects a grab at once if this node is the leader and the rejection is certain. Do not call
-    /// it for a grab that arrived after others which are not [submitted](Node::submit) yet.
-    pub fn refuse_early(&self, grab: &Grab) -> Option<Rejection> {
-        self.inner.router.refuse_early(grab)
+    /// Refuses a grab or reads a promotion at once, if this node is the leader and the result is
+    /// certain. The answer overtakes commands that are not [submitted](Node::submit) yet.
+    pub fn answer_early(&self, command: &Command) -> Option<CommandResult> {
+        self.inner.router.answer_early(command)
     }
 
     /// The HTTP address of the sales leader, if that is known and is another node.

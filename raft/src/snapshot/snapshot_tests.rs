@@ -167,6 +167,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
         mailbox: mailbox.clone(),
         inherited_term: 0,
         log_bytes: Arc::default(),
+        revealed_index: Arc::default(),
     };
     let mut machine = StateMachine {
         executor: std::sync::Arc::new(SingleThread),

@@ -25,7 +25,7 @@ use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
 use crate::cluster::desired_state::Cluster;
-use crate::commands::early_refusal::EarlyRefusalCheck;
+use crate::commands::early_response::EarlyResponder;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::commands::sequencer_task::{
@@ -119,7 +119,7 @@ impl Node {
             time_updater,
         );
         let tasks = vec![spawn(compactor)];
-        let early = EarlyRefusalCheck {
+        let early = EarlyResponder {
             read_view: read_view.clone(),
             policy: policy.clone(),
             clock: clock.clone(),

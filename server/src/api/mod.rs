@@ -10,6 +10,7 @@ pub(crate) mod grabs;
 pub(crate) mod orders;
 pub(crate) mod reply;
 pub(crate) mod request;
+pub(crate) mod sale;
 
 pub use connection::workers::Workers;
 pub(crate) use context::{Phase, ServerContext, ServerLimits, wait_past_phase};

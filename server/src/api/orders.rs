@@ -1,11 +1,7 @@
-//! What the order requests of all protocols share: cancel reasons and the JSON response.
+//! The cancel reasons that all protocols accept.
 
-use qiang_engine::command::{Code, Rejection};
-use qiang_engine::order::{Order, OrderState, ReturnReason};
+use qiang_engine::order::ReturnReason;
 use serde::de::{Deserialize, Deserializer, Error, Unexpected};
-
-use super::reply::order_view::OrderJson;
-use super::reply::response::{ApiResult, Reply};
 
 /// A cancel reason that clients may give. Only the engine sets `expired`.
 #[derive(Debug, Clone, Copy)]
@@ -32,15 +28,4 @@ impl<'de> Deserialize<'de> for CancelReason {
             D::Error::invalid_value(Unexpected::Str(&text), &expected)
         })
     }
-}
-
-/// Builds the JSON response for an order.
-///
-/// # Errors
-/// 404 for an order that an old log left in the tentative state.
-pub(crate) fn order_reply(order: &Order) -> ApiResult {
-    if order.state == OrderState::Tentative {
-        return Err(Rejection::new(Code::OrderNotFound, None).into());
-    }
-    Ok(Reply::json(200, &OrderJson::from(order)))
 }

@@ -1,37 +1,31 @@
-//! One connection on the fast path. Grabs may be pipelined, and responses are sent in request
-//! order.
+//! One connection on the fast path: it reads requests into its pipeline, and writes the responses
+//! in request order.
 //!
 //! Invariants:
-//! - A response is sent only after all earlier ones. A request other than a grab starts only when
-//!   no grab is pending.
-//! - Memory per connection is bounded: reading pauses while too many grabs or responses are queued.
+//! - A request that is not a sale request starts only when the pipeline is empty.
+//! - Memory per connection is bounded: reading pauses while many requests or responses are queued.
 //! - As with Redis, a Redis client may be idle between commands indefinitely. It times out if it
 //!   stalls within a command, does not authenticate when required, or stops reading replies.
 
-use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::Token;
 use mio::net::TcpStream;
-use qiang_engine::Refusal;
-use qiang_engine::command::{Grab, Granted};
 
 use super::http::{self, HeaderCache};
-use super::inbox::{Inbox, NewConnection, ReplyTo};
-use super::protocol::{Parsed, ReplyFormat};
-use super::read_batch::ReadBatch;
+use super::inbox::{Inbox, NewConnection};
+use super::parsed::{Parsed, ResponseFormat};
+use super::pipeline::Pipeline;
 use super::redis::{RedisState, RedisStep};
-use super::stream::ClientStream;
+use super::submission::Submission;
 use crate::api::connection::client::ClientInfo;
-use crate::api::connection::idle::{ConnectionEnd, InFlightRequest};
-use crate::api::{Phase, Problem, ServerContext};
-use crate::redis::write_grab_reply;
-use crate::service::GrabPermit;
-
-/// Maximum number of pending grabs per connection. Reading resumes when some have completed.
-const PENDING_GRABS_MAX: usize = 256;
+use crate::api::connection::idle::ConnectionEnd;
+use crate::api::connection::stream::ClientStream;
+use crate::api::{Phase, ServerContext};
+use crate::redis::Replies;
 
 /// Maximum size of unsent responses. Beyond it, reading pauses until the client reads them.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -41,11 +35,6 @@ const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
 /// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// How long to keep waiting for a grab's result after the request timeout. The router stops
-/// retrying at the timeout and then reports a result, which needs a moment to arrive. A result that
-/// is still missing after this extra time will never arrive.
-const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 
 /// How long a closing connection stays open so that the client can read the last response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,9 +53,9 @@ pub(super) enum NextAction {
 /// The state of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ConnectionState {
-    /// Reading grabs.
-    ReadingGrabs,
-    /// The next request is not a grab.
+    /// Reading sale requests.
+    Pipelining,
+    /// The next request is not a sale request.
     OtherRequest,
     /// Starts no new requests, and closes when all responses are sent.
     Closing,
@@ -91,7 +80,7 @@ enum ReadState {
 pub(super) struct Connection<'a> {
     context: &'a ServerContext,
     token: Token,
-    stream: ClientStream,
+    stream: ClientStream<TcpStream>,
     client: ClientInfo,
     /// `Some` for a Redis connection, `None` for HTTP.
     redis: Option<RedisState<'a>>,
@@ -101,9 +90,7 @@ pub(super) struct Connection<'a> {
     read_buffer: Vec<u8>,
     /// When the first bytes of the incomplete request arrived.
     partial_since: Option<Instant>,
-    pending: VecDeque<PendingGrab<'a>>,
-    /// The sequence number of the first pending grab, counted from 0.
-    first_sequence: u64,
+    pub(super) pipeline: Pipeline<'a>,
     write_buffer: Vec<u8>,
     /// How many bytes of `write_buffer` have been sent.
     sent: usize,
@@ -113,54 +100,24 @@ pub(super) struct Connection<'a> {
     pub(super) is_ready: bool,
 }
 
-/// A grab whose response has not been encoded yet.
-struct PendingGrab<'a> {
-    started_at: Instant,
-    format: ReplyFormat,
-    progress: GrabProgress<'a>,
-}
-
-enum GrabProgress<'a> {
-    InFlight {
-        _permit: GrabPermit<'a>,
-        _in_flight: InFlightRequest,
-    },
-    /// The grab has its result. Its admission permit is already released, so a client that does not
-    /// read its responses cannot block the grabs of other clients.
-    Done(Result<Granted, Problem>),
-}
-
-impl PendingGrab<'_> {
-    fn is_done(&self) -> bool {
-        matches!(self.progress, GrabProgress::Done(_))
-    }
-
-    /// Stores the result, unless the grab already has one.
-    fn complete(&mut self, outcome: Result<Granted, Problem>) {
-        if !self.is_done() {
-            self.progress = GrabProgress::Done(outcome);
-        }
-    }
-}
-
 impl<'a> Connection<'a> {
     pub(super) fn new(
         context: &'a ServerContext,
         token: Token,
         new_connection: NewConnection,
     ) -> Self {
+        let mut client = new_connection.client;
         Connection {
             context,
             token,
-            stream: new_connection.stream,
-            client: new_connection.client,
+            stream: new_connection.stream.map_socket(TcpStream::from_std),
             redis: new_connection.session.map(RedisState::new),
-            state: ConnectionState::ReadingGrabs,
+            state: ConnectionState::Pipelining,
             input: ReadState::Readable,
-            read_buffer: Vec::new(),
+            read_buffer: std::mem::take(&mut client.read).into(),
             partial_since: None,
-            pending: VecDeque::new(),
-            first_sequence: 0,
+            pipeline: Pipeline::new(context, token, client.tracker.clone()),
+            client,
             write_buffer: Vec::new(),
             sent: 0,
             write_blocked_since: None,
@@ -181,44 +138,35 @@ impl<'a> Connection<'a> {
         };
     }
 
-    /// Stores the result of the grab with this sequence number.
-    pub(super) fn on_result(&mut self, sequence: u64, outcome: Result<Granted, Refusal>) {
-        // The grab may have timed out and been removed.
-        let at = sequence.checked_sub(self.first_sequence);
-        let at = at.and_then(|at| usize::try_from(at).ok());
-        if let Some(pending) = at.and_then(|at| self.pending.get_mut(at)) {
-            pending.complete(outcome.map_err(Problem::from));
-        }
-    }
-
-    /// Reads available input and adds its grabs to `batch`.
-    pub(super) fn read_requests(&mut self, batch: &mut ReadBatch<'a>, buffer: &mut [u8]) {
+    /// Reads available input and adds its commands to `submission`.
+    pub(super) fn read_requests(&mut self, submission: &mut Submission<'a>, buffer: &mut [u8]) {
         if matches!(self.state, ConnectionState::Lingering { .. }) {
             self.receive(buffer);
             return;
         }
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
         // First parse the input that backpressure left in the buffer.
-        let mut used = self.parse_grabs(batch, &read_buffer);
-        while self.can_read_grabs()
+        let mut used = self.parse_requests(submission, &read_buffer);
+        while self.can_read_requests()
             && let Some(received) = self.receive(buffer)
         {
             // Usually complete requests arrive, and they are parsed without a copy.
             if used == read_buffer.len() {
                 read_buffer.clear();
-                used = self.parse_grabs(batch, received);
+                used = self.parse_requests(submission, received);
                 read_buffer.extend_from_slice(&received[used..]);
                 used = 0;
             } else {
                 read_buffer.drain(..used);
                 read_buffer.extend_from_slice(received);
-                used = self.parse_grabs(batch, &read_buffer);
+                used = self.parse_requests(submission, &read_buffer);
             }
         }
         read_buffer.drain(..used);
         if !read_buffer.is_empty() {
             self.read_buffer = read_buffer;
         }
+        self.pipeline.end_submission();
     }
 
     fn is_readable(&self) -> bool {
@@ -229,16 +177,13 @@ impl<'a> Connection<'a> {
     fn receive<'b>(&mut self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
         while self.is_readable() {
             match self.stream.read(buffer) {
-                Ok(0) => self.input = ReadState::Eof,
-                Ok(length) => {
-                    // A short read means that the socket is empty. Later data triggers a new event.
-                    if length < buffer.len()
-                        && self.stream.short_read_drains()
-                        && self.input == ReadState::Readable
-                    {
+                Ok(received) if received.length == 0 => self.input = ReadState::Eof,
+                Ok(received) => {
+                    // Later data triggers a new event.
+                    if received.is_drained && self.input == ReadState::Readable {
                         self.input = ReadState::Empty;
                     }
-                    return Some(&buffer[..length]);
+                    return Some(&buffer[..received.length]);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -250,32 +195,34 @@ impl<'a> Connection<'a> {
         None
     }
 
-    /// Whether the connection accepts more grabs.
-    fn can_read_grabs(&self) -> bool {
-        self.state == ConnectionState::ReadingGrabs
-            && self.pending.len() < PENDING_GRABS_MAX
+    /// Whether the connection accepts more sale requests.
+    fn can_read_requests(&self) -> bool {
+        self.state == ConnectionState::Pipelining
+            && self.pipeline.has_room()
             && self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
     }
 
-    /// Enqueues the grabs at the start of `input`. Returns the number of bytes consumed.
-    fn parse_grabs(&mut self, batch: &mut ReadBatch<'a>, input: &[u8]) -> usize {
+    /// Starts the sale requests at the start of `input`. Returns the number of bytes consumed.
+    fn parse_requests(&mut self, submission: &mut Submission<'a>, input: &[u8]) -> usize {
         let mut used = 0;
-        while used < input.len() && self.can_read_grabs() {
+        while used < input.len() && self.can_read_requests() {
             let parsed = match &self.redis {
                 Some(redis) => redis.parse(self.context, &input[used..]),
                 None => http::parse(self.context, &input[used..]),
             };
             match parsed {
-                Parsed::Grab {
+                Parsed::Sale {
                     length,
-                    grab,
+                    command,
                     format,
                 } => {
-                    used += length;
-                    self.enqueue_grab(batch, grab, format);
+                    self.client.has_sent_request = true;
+                    if self.pipeline.start(command, format, submission) {
+                        used += length;
+                    }
                 }
                 Parsed::Incomplete => {
-                    self.partial_since.get_or_insert(batch.started_at);
+                    self.partial_since.get_or_insert(submission.started_at);
                     break;
                 }
                 Parsed::Other => self.state = ConnectionState::OtherRequest,
@@ -283,32 +230,6 @@ impl<'a> Connection<'a> {
             self.partial_since = None;
         }
         used
-    }
-
-    fn enqueue_grab(
-        &mut self,
-        batch: &mut ReadBatch<'a>,
-        grab: Result<Grab, Problem>,
-        format: ReplyFormat,
-    ) {
-        self.client.has_sent_request = true;
-        let in_flight = self.client.tracker.begin();
-        let reply_to = ReplyTo {
-            connection: self.token,
-            sequence: self.first_sequence + self.pending.len() as u64,
-        };
-        let progress = match grab.and_then(|grab| batch.add(grab, reply_to)) {
-            Ok(permit) => GrabProgress::InFlight {
-                _permit: permit,
-                _in_flight: in_flight,
-            },
-            Err(problem) => GrabProgress::Done(Err(problem)),
-        };
-        self.pending.push_back(PendingGrab {
-            started_at: batch.started_at,
-            format,
-            progress,
-        });
     }
 
     /// Sends the completed responses, as far as the socket accepts them, and returns the next
@@ -319,7 +240,7 @@ impl<'a> Connection<'a> {
         headers: &mut HeaderCache,
         inbox: &Arc<Inbox>,
     ) -> NextAction {
-        let could_read_grabs = self.can_read_grabs();
+        let could_read_requests = self.can_read_requests();
         while self.state != ConnectionState::Broken {
             self.encode_responses(now, headers);
             self.run_redis_commands(inbox);
@@ -330,13 +251,15 @@ impl<'a> Connection<'a> {
         let is_http = self.redis.is_none();
         match self.state {
             ConnectionState::Broken => NextAction::Close,
-            ConnectionState::ReadingGrabs if !could_read_grabs && self.can_read_grabs() => {
+            ConnectionState::Pipelining if !could_read_requests && self.can_read_requests() => {
                 NextAction::Continue
             }
             _ if !self.is_idle() => NextAction::Wait,
             ConnectionState::OtherRequest if is_http => NextAction::HandOverToHyper,
             ConnectionState::Closing => {
-                self.stream.end();
+                // Errors are ignored, because the connection is about to close.
+                let _ = self.stream.close_tls();
+                let _ = self.stream.socket.shutdown(Shutdown::Write);
                 self.state = ConnectionState::Lingering { since: now };
                 NextAction::Continue
             }
@@ -344,14 +267,17 @@ impl<'a> Connection<'a> {
             _ if self.input != ReadState::Eof => NextAction::Wait,
             // Let hyper respond to the truncated request.
             _ if is_http && !self.read_buffer.is_empty() => NextAction::HandOverToHyper,
-            _ => NextAction::Close,
+            _ => {
+                let _ = self.stream.close_tls();
+                NextAction::Close
+            }
         }
     }
 
     /// Whether all started requests are complete and their responses are sent.
     fn is_idle(&self) -> bool {
         let is_busy = self.redis.as_ref().is_some_and(RedisState::is_busy);
-        self.pending.is_empty() && self.write_blocked_since.is_none() && !is_busy
+        self.pipeline.is_empty() && self.write_blocked_since.is_none() && !is_busy
     }
 
     /// Encodes completed responses into the write buffer, in request order.
@@ -362,41 +288,31 @@ impl<'a> Connection<'a> {
             self.write_buffer.shrink_to(WRITE_BUFFER_BYTES_KEPT);
         }
         while self.write_buffer.len() < WRITE_BUFFER_BYTES_MAX
-            && let Some(pending) = self.pending.pop_front_if(|head| head.is_done())
-            && let GrabProgress::Done(outcome) = pending.progress
+            && let Some(request) = self.pipeline.take_completed()
         {
-            self.first_sequence += 1;
-            let took = now.saturating_duration_since(pending.started_at);
-            match pending.format {
-                ReplyFormat::Redis(format) => {
-                    write_grab_reply(self.context, &outcome, format, took, &mut self.write_buffer);
-                }
-                ReplyFormat::Http { to_admin } => {
+            let (context, out) = (self.context, &mut self.write_buffer);
+            let took = now.saturating_duration_since(request.started_at);
+            match request.format {
+                ResponseFormat::Redis(format) => Replies::append(out, |replies| {
+                    format.write(context, request.outcome, took, &mut headers.body, replies);
+                }),
+                ResponseFormat::Http(format) => {
                     // Ask the client to reconnect elsewhere before this node closes the connection.
                     // hyper does the closing.
-                    let is_last = self.pending.is_empty() && self.read_buffer.is_empty();
-                    let closes = is_last && self.context.service.draining();
+                    let is_last = self.pipeline.is_empty() && self.read_buffer.is_empty();
+                    let closes = is_last && context.service.draining();
                     if closes {
                         self.state = ConnectionState::OtherRequest;
                     }
-                    let out = &mut self.write_buffer;
-                    http::write_response(
-                        self.context,
-                        outcome,
-                        to_admin,
-                        closes,
-                        took,
-                        headers,
-                        out,
-                    );
+                    format.write(context, request.outcome, closes, took, headers, out);
                 }
             }
         }
     }
 
-    /// Runs the buffered Redis commands up to the next grab, once no grab is pending.
+    /// Runs the buffered Redis commands up to the next sale request, once the pipeline is empty.
     fn run_redis_commands(&mut self, inbox: &Arc<Inbox>) {
-        let can_run = self.state == ConnectionState::OtherRequest && self.pending.is_empty();
+        let can_run = self.state == ConnectionState::OtherRequest && self.pipeline.is_empty();
         let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {
             return;
         };
@@ -412,7 +328,7 @@ impl<'a> Connection<'a> {
             ) {
                 RedisStep::Consumed(length) => used += length,
                 RedisStep::Pending => break,
-                RedisStep::ReadGrabs => self.state = ConnectionState::ReadingGrabs,
+                RedisStep::Pipeline => self.state = ConnectionState::Pipelining,
                 RedisStep::Close => self.state = ConnectionState::Closing,
             }
         }
@@ -449,7 +365,7 @@ impl<'a> Connection<'a> {
     pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
         let before = self.state;
         // An incomplete request must not time out while this node has paused reading.
-        if !self.can_read_grabs() {
+        if !self.can_read_requests() {
             self.partial_since = None;
         }
         let has_elapsed = |since: Option<Instant>, time| {
@@ -474,10 +390,10 @@ impl<'a> Connection<'a> {
                 _ if has_elapsed(stalled_since, self.context.settings.header_timeout) => {
                     ConnectionState::Broken
                 }
-                ConnectionState::ReadingGrabs if is_stopping && self.is_idle() => {
+                ConnectionState::Pipelining if is_stopping && self.is_idle() => {
                     ConnectionState::Broken
                 }
-                ConnectionState::ReadingGrabs | ConnectionState::OtherRequest
+                ConnectionState::Pipelining | ConnectionState::OtherRequest
                     if is_stopping && !redis.is_busy() =>
                 {
                     ConnectionState::Closing
@@ -494,18 +410,12 @@ impl<'a> Connection<'a> {
                 None => self.state,
             };
         }
-        let timeout = self.context.service.request_timeout() + RESPONSE_GRACE;
-        let pending = self.pending.iter_mut();
-        for pending in pending.take_while(|pending| has_elapsed(Some(pending.started_at), timeout))
-        {
-            pending.complete(Err(Problem::outcome_unknown()));
-        }
-        self.state != before || self.pending.front().is_some_and(PendingGrab::is_done)
+        self.pipeline.check_timeouts(now) || self.state != before
     }
 
-    /// Returns the socket and the client state, for the handover to hyper.
-    pub(super) fn into_parts(mut self) -> (TcpStream, ClientInfo) {
+    /// Returns the stream and the client state, for the handover to hyper.
+    pub(super) fn into_parts(mut self) -> (ClientStream<TcpStream>, ClientInfo) {
         self.client.read = self.read_buffer.into();
-        (self.stream.socket, self.client)
+        (self.stream, self.client)
     }
 }

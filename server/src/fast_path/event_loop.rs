@@ -1,7 +1,7 @@
 //! The event loop of a fast-path thread. Each iteration waits for socket events and inbox messages,
 //! then processes all ready connections.
 //!
-//! Invariant: an iteration submits all its grabs before it sends any response.
+//! Invariant: an iteration submits all its commands before it sends any response.
 
 use std::io::ErrorKind;
 use std::iter::zip;
@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 
 use fxhash::FxHashMap;
 use mio::event::Event;
-use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 use super::connection::{Connection, NextAction};
 use super::http::HeaderCache;
 use super::inbox::{Inbox, Message, NewConnection, ReplyTo};
-use super::read_batch::ReadBatch;
+use super::submission::Submission;
 use crate::api::ServerContext;
 use crate::api::connection::client::ClientInfo;
+use crate::api::connection::stream::ClientStream;
 use crate::http::serve_by_hyper;
-use crate::service::GrabResults;
+use crate::service::SaleResults;
 
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
@@ -43,7 +43,7 @@ pub(super) struct EventLoop<'a> {
     connections: FxHashMap<Token, Connection<'a>>,
     /// The connections to process in this iteration.
     ready: Vec<Token>,
-    batch: ReadBatch<'a>,
+    submission: Submission<'a>,
     checked_at: Instant,
     headers: HeaderCache,
 }
@@ -60,7 +60,7 @@ impl<'a> EventLoop<'a> {
             inbox,
             connections: FxHashMap::default(),
             ready: Vec::new(),
-            batch: ReadBatch::new(context, inbox),
+            submission: Submission::new(context, inbox),
             checked_at: Instant::now(),
             headers: HeaderCache::default(),
         }
@@ -102,10 +102,10 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    fn deliver(&mut self, recipients: Vec<ReplyTo>, outcomes: GrabResults) {
+    fn deliver(&mut self, recipients: Vec<ReplyTo>, outcomes: SaleResults) {
         for (reply_to, outcome) in zip(recipients, outcomes) {
             if let Some(connection) = self.connections.get_mut(&reply_to.connection) {
-                connection.on_result(reply_to.sequence, outcome);
+                connection.pipeline.on_result(reply_to.sequence, outcome);
                 if !std::mem::replace(&mut connection.is_ready, true) {
                     self.ready.push(reply_to.connection);
                 }
@@ -158,16 +158,19 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Reads and submits the grabs of all ready connections, then sends the completed responses.
+    /// Reads and submits the requests of all ready connections, then sends the completed responses.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
-        self.batch.started_at = Instant::now();
+        self.submission.started_at = Instant::now();
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
-                connection.read_requests(&mut self.batch, buffer);
+                connection.read_requests(&mut self.submission, buffer);
+            }
+            if self.submission.is_full() {
+                self.submission.submit();
             }
         }
-        self.batch.submit();
+        self.submission.submit();
         self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
@@ -179,23 +182,33 @@ impl<'a> EventLoop<'a> {
                 NextAction::Wait => {}
                 NextAction::Continue => self.on_ready(token),
                 NextAction::Close => drop(self.remove(token)),
-                NextAction::HandOverToHyper => {
-                    if let Some((stream, client)) = self.remove(token) {
-                        serve_by_hyper(self.context, stream.into(), client);
-                    }
-                }
+                NextAction::HandOverToHyper => self.hand_over_to_hyper(token),
             }
         }
     }
 
-    fn remove(&mut self, token: Token) -> Option<(TcpStream, ClientInfo)> {
+    fn hand_over_to_hyper(&mut self, token: Token) {
+        let Some((stream, client)) = self.remove(token) else {
+            return;
+        };
+        let inbox = self.inbox.clone();
+        serve_by_hyper(self.context, stream, client, move |stream, client| {
+            inbox.add_connection(NewConnection {
+                stream,
+                client,
+                session: None,
+            });
+        });
+    }
+
+    fn remove(&mut self, token: Token) -> Option<(ClientStream, ClientInfo)> {
         let (mut stream, client) = self.connections.remove(&token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
-        if let Err(error) = self.poll.registry().deregister(&mut stream) {
+        if let Err(error) = self.poll.registry().deregister(&mut stream.socket) {
             tracing::warn!(%error, "cannot deregister a connection from the fast path; closing it");
             return None;
         }
-        Some((stream, client))
+        Some((stream.map_socket(Into::into), client))
     }
 }
 

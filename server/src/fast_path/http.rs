@@ -1,20 +1,17 @@
-//! HTTP on the fast path. It serves only `POST /v1/grabs`, and leaves unusual requests to hyper.
+//! HTTP on the fast path. It serves only sale requests, and leaves unusual requests to hyper.
 //!
 //! Invariant: clients get the same responses as from hyper. Only the latency differs.
 
 use std::time::Duration;
 
-use hyper::Method;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
-use qiang_engine::command::Granted;
+use qiang_engine::Answer;
 
-use super::http_request;
-use super::protocol::{Parsed, ReplyFormat};
-use crate::api::grabs::reply_to_grab;
-use crate::api::request::grab_body::parse_grab;
-use crate::api::{Problem, Route, ServerContext};
+use super::http_request::{self, HttpParse};
+use super::parsed::{Parsed, ResponseFormat};
+use crate::api::{Problem, Route, ServerContext, sale};
 
 /// Header values shared by all responses of one event-loop iteration.
 #[derive(Debug, Default)]
@@ -25,7 +22,7 @@ pub(super) struct HeaderCache {
     /// The leader's address, if another node is the leader.
     leader: Option<HeaderValue>,
     /// Scratch buffer that holds a body until its length is known.
-    body: Vec<u8>,
+    pub(super) body: Vec<u8>,
 }
 
 impl HeaderCache {
@@ -47,38 +44,54 @@ pub(super) fn parse(context: &ServerContext, input: &[u8]) -> Parsed {
         return Parsed::Other;
     }
     let request = match http_request::parse(input) {
-        http_request::HttpParse::Grab(request) => request,
-        http_request::HttpParse::Incomplete => return Parsed::Incomplete,
-        http_request::HttpParse::Other => return Parsed::Other,
+        HttpParse::Sale(request) => request,
+        HttpParse::Incomplete => return Parsed::Incomplete,
+        HttpParse::Other => return Parsed::Other,
     };
-    let caller = &request.caller;
-    let admitted = context.authorize(Route::Grabs, &Method::POST, caller);
-    let to_admin = context.auth.is_admin(caller);
-    Parsed::Grab {
+    let (route, caller) = (request.route, &request.caller);
+    let admitted = context.authorize(route, &request.method, caller);
+    let is_grab = route == Route::Grabs;
+    let format = HttpFormat {
+        route: route.name(),
+        is_grab,
+        // Only the refusal of a grab shows more to an admin.
+        to_admin: is_grab && context.auth.is_admin(caller),
+    };
+    Parsed::Sale {
         length: request.length,
-        grab: admitted.and_then(|()| parse_grab(request.body)),
-        format: ReplyFormat::Http { to_admin },
+        command: admitted.and_then(|()| sale::parse(route, request.query, request.body)),
+        format: ResponseFormat::Http(format),
     }
 }
 
-/// Appends the response to a grab to `out` and counts it in the metrics. With `closes`, the
-/// response has `Connection: close`.
-pub(super) fn write_response(
-    context: &ServerContext,
-    outcome: Result<Granted, Problem>,
+/// How the result of an HTTP request is written and counted.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HttpFormat {
+    /// The route's name in the metrics.
+    route: &'static str,
+    is_grab: bool,
     to_admin: bool,
-    closes: bool,
-    took: Duration,
-    headers: &mut HeaderCache,
-    out: &mut Vec<u8>,
-) {
-    headers.body.clear();
-    let mut reply = reply_to_grab(context, outcome, || to_admin, &mut headers.body);
-    reply.leader.clone_from(&headers.leader);
-    reply.close |= closes;
-    let route = Route::Grabs.name();
-    context
-        .metrics
-        .on_request(route, reply.status, reply.code, took);
-    reply.write(&headers.date, &headers.body, out);
+}
+
+impl HttpFormat {
+    /// Appends the response to `out` and counts it in the metrics. With `closes`, the response has
+    /// `Connection: close`.
+    pub(super) fn write(
+        self,
+        context: &ServerContext,
+        outcome: Result<Answer, Problem>,
+        closes: bool,
+        took: Duration,
+        headers: &mut HeaderCache,
+        out: &mut Vec<u8>,
+    ) {
+        let body = &mut headers.body;
+        body.clear();
+        let mut reply = sale::reply(context, outcome, self.is_grab, self.to_admin, body);
+        reply.leader.clone_from(&headers.leader);
+        reply.close |= closes;
+        let metrics = &context.metrics;
+        metrics.on_request(self.route, reply.status, reply.code, took);
+        reply.write(&headers.date, body, out);
+    }
 }

@@ -1,12 +1,16 @@
-//! Parses `POST /v1/grabs` requests in the form that typical HTTP clients send.
+//! Parses sale requests in the form that typical HTTP clients send.
 //!
 //! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
 //! is left to hyper.
 
+use hyper::Method;
+
+use crate::api::Route;
+use crate::api::sale::{is_sale_request, needs_hyper};
 use crate::auth::{Caller, SEC_FETCH_SITE, host};
 
-/// The request line of a single grab.
-const REQUEST_LINE: &[u8] = b"POST /v1/grabs HTTP/1.1\r\n";
+/// The methods of sale requests, each with the start of its request line.
+const METHODS: [(Method, &[u8]); 2] = [(Method::POST, b"POST /v1/"), (Method::GET, b"GET /v1/")];
 
 /// Maximum number of headers on the fast path. Clients and gateways normally send fewer.
 const HEADERS_MAX: usize = 32;
@@ -18,17 +22,20 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// What the start of a connection's input contains.
 #[derive(Debug)]
 pub(super) enum HttpParse<'a> {
-    /// A complete grab request.
-    Grab(GrabRequest<'a>),
-    /// An incomplete request that may be a grab.
+    /// A complete sale request.
+    Sale(SaleRequest<'a>),
+    /// An incomplete request that may be a sale request.
     Incomplete,
     /// Any other request.
     Other,
 }
 
-/// A parsed grab request.
+/// The parts of a sale request.
 #[derive(Debug)]
-pub(super) struct GrabRequest<'a> {
+pub(super) struct SaleRequest<'a> {
+    pub(super) method: Method,
+    pub(super) route: Route<'a>,
+    pub(super) query: Option<&'a str>,
     pub(super) caller: Caller<'a>,
     pub(super) body: &'a [u8],
     /// The total length in bytes, including the headers.
@@ -39,21 +46,28 @@ pub(super) struct GrabRequest<'a> {
 pub(super) fn parse(input: &[u8]) -> HttpParse<'_> {
     match read(input) {
         Some(HttpParse::Incomplete) if input.len() < REQUEST_BYTES_MAX => HttpParse::Incomplete,
-        Some(HttpParse::Grab(request)) => HttpParse::Grab(request),
+        Some(HttpParse::Sale(request)) => HttpParse::Sale(request),
         _ => HttpParse::Other,
     }
 }
 
 fn read(input: &[u8]) -> Option<HttpParse<'_>> {
-    let common = REQUEST_LINE.len().min(input.len());
-    if input[..common] != REQUEST_LINE[..common] {
-        return None;
-    }
+    let starts_like = |start: &[u8]| input.starts_with(start) || start.starts_with(input);
+    let (method, _) = METHODS.into_iter().find(|(_, start)| starts_like(start))?;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let httparse::Status::Complete(head) = request.parse(input).ok()? else {
         return Some(HttpParse::Incomplete);
     };
+    let target = request.path.filter(|target| is_plain_target(target))?;
+    let (path, query) = match target.split_once('?') {
+        Some((path, query)) => (path, Some(query)),
+        None => (target, None),
+    };
+    let route = Route::of(path);
+    if request.version != Some(1) || !is_sale_request(route, &method, query) {
+        return None;
+    }
     let mut caller = Caller::default();
     let mut length = None;
     for header in request.headers.iter() {
@@ -74,26 +88,32 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
             caller.authorization.get_or_insert(value);
         } else if is(SEC_FETCH_SITE.as_str()) {
             caller.fetch_site.get_or_insert(value);
-        } else if is("transfer-encoding")
-            || is("expect")
-            || is("upgrade")
-            || is("connection") && !value.eq_ignore_ascii_case(b"keep-alive")
-        {
+        } else if needs_hyper(header.name, value) {
             return None;
         }
     }
-    let end = head.checked_add(length?)?;
-    if end > REQUEST_BYTES_MAX || !host::is_valid(caller.host?) {
+    let end = head.checked_add(length.unwrap_or(0))?;
+    let has_unused_body = method == Method::GET && end > head;
+    if end > REQUEST_BYTES_MAX || has_unused_body || !host::is_valid(caller.host?) {
         return None;
     }
     Some(match input.get(head..end) {
-        Some(body) => HttpParse::Grab(GrabRequest {
+        Some(body) => HttpParse::Sale(SaleRequest {
+            method,
+            route,
+            query,
             caller,
             body,
             length: end,
         }),
         None => HttpParse::Incomplete,
     })
+}
+
+/// Whether a request target has only characters that every URL parser treats alike.
+fn is_plain_target(target: &str) -> bool {
+    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'?'..=b'Z' | b'$'..=b';' | b'=' | b'_' | b'~' | b'!');
+    target.bytes().all(is_plain)
 }
 
 fn parse_decimal(text: &[u8]) -> Option<usize> {
@@ -113,7 +133,7 @@ mod tests {
 
     fn parsed(rest: &str) -> String {
         match parse(format!("{HEAD}{rest}").as_bytes()) {
-            HttpParse::Grab(request) => String::from_utf8_lossy(request.body).into_owned(),
+            HttpParse::Sale(request) => String::from_utf8_lossy(request.body).into_owned(),
             other => format!("{other:?}"),
         }
     }
@@ -123,7 +143,7 @@ mod tests {
         let rest = "Content-Length: 2\r\nconnection: Keep-Alive\r\nauthorization: a\r\naccept: */*\r\n\r\n{}POST";
         assert_eq!(parsed(rest), "{}");
         let whole = format!("{HEAD}{rest}");
-        let HttpParse::Grab(request) = parse(whole.as_bytes()) else {
+        let HttpParse::Sale(request) = parse(whole.as_bytes()) else {
             panic!("it is a grab");
         };
         assert_eq!(request.length, whole.len() - "POST".len());
@@ -139,9 +159,37 @@ mod tests {
     }
 
     #[test]
+    fn every_sale_request_is_parsed() {
+        for (line, route, query) in [
+            (
+                "POST /v1/orders/a%20b/confirm",
+                Route::OrderConfirm("a%20b"),
+                None,
+            ),
+            (
+                "POST /v1/orders/o-1/cancel",
+                Route::OrderCancel("o-1"),
+                None,
+            ),
+            (
+                "GET /v1/orders/o:1?promotion_id=A",
+                Route::Order("o:1"),
+                Some("promotion_id=A"),
+            ),
+            ("GET /v1/promotions/A_1", Route::Promotion("A_1"), None),
+        ] {
+            let whole = format!("{line} HTTP/1.1\r\nhost: test\r\n\r\n");
+            let HttpParse::Sale(request) = parse(whole.as_bytes()) else {
+                panic!("{line} is a sale request");
+            };
+            assert_eq!((request.route, request.query), (route, query));
+            assert_eq!(request.length, whole.len());
+        }
+    }
+
+    #[test]
     fn unusual_requests_are_left_to_hyper() {
         for rest in [
-            "\r\n",
             "content-length: +2\r\n\r\n{}",
             "content-length: 2, 2\r\n\r\n{}",
             "content-length: 2\r\ncontent-length: 2\r\n\r\n{}",
@@ -160,8 +208,13 @@ mod tests {
         }
         for other in [
             "GET /livez HTTP/1.1\r\n",
-            "POST /v1/grabs/batch",
-            "POST /v1/grabs?a=b HTTP/1.1\r\n",
+            "PUT /v1/grabs",
+            "POST /v1/grabs/batch HTTP/1.1\r\nhost: test\r\n\r\n",
+            "GET /v1/grabs HTTP/1.1\r\nhost: test\r\n\r\n",
+            "GET /v1/orders/o-1 HTTP/1.0\r\nhost: test\r\n\r\n",
+            "GET /v1/orders/o-1#a HTTP/1.1\r\nhost: test\r\n\r\n",
+            "GET /v1/orders/o-1 HTTP/1.1\r\nhost: test\r\ncontent-length: 2\r\n\r\n{}",
+            "GET /v1/promotions/A?consistency=stale HTTP/1.1\r\nhost: test\r\n\r\n",
             "\r\n",
         ] {
             assert!(

@@ -1,4 +1,4 @@
-//! The message queue of a fast-path thread. It carries new connections and the results of grabs.
+//! The message queue of a fast-path thread. It carries connections and the results of commands.
 //!
 //! Invariant: no message is missed. One wake-up of the thread covers all unread messages.
 
@@ -10,21 +10,22 @@ use std::task::{self, Wake};
 use crossbeam::queue::SegQueue;
 use mio::{Registry, Token, Waker};
 
-use super::stream::ClientStream;
 use crate::api::connection::client::ClientInfo;
+use crate::api::connection::stream::ClientStream;
 use crate::redis::Session;
-use crate::service::GrabResults;
+use crate::service::SaleResults;
 
 /// A message to a fast-path thread.
+#[expect(clippy::large_enum_variant, reason = "nearly all messages are results")]
 pub(super) enum Message {
     Connection(Box<NewConnection>),
-    /// The recipients and the results of a batch of grabs, in the same order.
-    Results(Vec<ReplyTo>, GrabResults),
+    /// The recipients and the results of a submission, in the same order.
+    Results(Vec<ReplyTo>, SaleResults),
     /// This connection's Redis command can continue.
     Woken(Token),
 }
 
-/// A new connection.
+/// A connection that was accepted, or that hyper has handed back.
 pub(super) struct NewConnection {
     pub(super) stream: ClientStream,
     pub(super) client: ClientInfo,
@@ -32,11 +33,11 @@ pub(super) struct NewConnection {
     pub(super) session: Option<Session>,
 }
 
-/// Where to deliver the result of a grab.
+/// Where to deliver the result of a command.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplyTo {
     pub(super) connection: Token,
-    /// The grab's sequence number on its connection.
+    /// The request's sequence number on its connection.
     pub(super) sequence: u64,
 }
 
@@ -70,6 +71,12 @@ impl Inbox {
     /// wrong connection.
     pub(super) fn next_token(&self) -> Token {
         Token(self.tokens_issued.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Assigns a connection to the thread.
+    pub(super) fn add_connection(&self, connection: NewConnection) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        self.push(Message::Connection(Box::new(connection)));
     }
 
     pub(super) fn push(&self, message: Message) {

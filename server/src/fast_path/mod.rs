@@ -1,17 +1,16 @@
-//! The fast path: event-loop threads that read grabs without an async task per connection. It
-//! serves HTTP and the Redis protocol, and both share the same code after parsing.
+//! The fast path: event-loop threads that serve [sale requests](crate::api::sale) without an async
+//! task per connection. It serves HTTP and the Redis protocol, with or without TLS, and both share
+//! the same code after parsing.
 //!
-//! All grabs that have arrived are submitted as one batch, including pipelined grabs of one
-//! connection. Responses are sent in request order. Any other request waits until the earlier grabs
-//! have completed. Then an HTTP connection is handed to hyper with its unprocessed bytes, while a
-//! Redis command runs here.
+//! All sale requests that have arrived are submitted together, including the pipelined requests of
+//! one connection. Responses are sent in request order. Any other request waits until the earlier
+//! ones have completed. Then an HTTP connection is lent to hyper, while a Redis command runs here.
 //! - `event_loop` processes the ready connections.
-//! - `connection` is one connection, of either protocol.
-//! - `http` (with `http_request`) and `redis` parse grabs and write responses. `protocol` is their
-//!   common parse result.
-//! - `read_batch` collects the grabs of all connections and submits them.
+//! - `connection` reads and writes one connection, of either protocol.
+//! - `pipeline` keeps the requests of one connection in order.
+//! - `submission` collects the commands of all connections and submits them.
+//! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.
 //! - `inbox` carries messages from other threads.
-//! - `stream` is a socket, with or without TLS.
 //!
 //! Invariant: this module does not define request semantics, authorization or response content.
 //! [`crate::api`] and [`crate::redis`] do.
@@ -21,13 +20,12 @@ mod event_loop;
 mod http;
 mod http_request;
 mod inbox;
-mod protocol;
-mod read_batch;
+mod parsed;
+mod pipeline;
 mod redis;
-mod stream;
+mod submission;
 
 use std::io;
-use std::net::TcpStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,11 +35,11 @@ use mio::Poll;
 use tokio::runtime::Handle;
 
 use self::event_loop::{EventLoop, INBOX};
-use self::inbox::{Inbox, Message, NewConnection};
-use self::stream::ClientStream;
+use self::inbox::{Inbox, NewConnection};
 use crate::api::ServerContext;
 use crate::api::connection::client::ClientInfo;
-use crate::redis::Accepted;
+use crate::api::connection::stream::ClientStream;
+use crate::redis::Session;
 
 /// The fast-path threads. Dropping this value stops them and abandons requests in flight.
 pub(crate) struct FastPath(Vec<(Arc<Inbox>, Option<JoinHandle<()>>)>);
@@ -80,20 +78,20 @@ impl FastPath {
 
 impl FastPathHandle {
     /// Serves a new HTTP connection.
-    pub(crate) fn serve_http(&self, socket: TcpStream, client: ClientInfo) {
+    pub(crate) fn serve_http(&self, stream: ClientStream, client: ClientInfo) {
         self.serve(NewConnection {
-            stream: ClientStream::new(socket, None),
+            stream,
             client,
             session: None,
         });
     }
 
     /// Serves a new Redis connection.
-    pub(crate) fn serve_redis(&self, accepted: Accepted) {
+    pub(crate) fn serve_redis(&self, stream: ClientStream, client: ClientInfo, session: Session) {
         self.serve(NewConnection {
-            stream: ClientStream::new(accepted.socket, accepted.tls),
-            client: accepted.client,
-            session: Some(accepted.session),
+            stream,
+            client,
+            session: Some(session),
         });
     }
 
@@ -102,8 +100,7 @@ impl FastPathHandle {
         let open = |inbox: &&Arc<Inbox>| inbox.connections.load(Ordering::Relaxed);
         let inbox = self.0.iter().min_by_key(open);
         let inbox = inbox.expect("there is at least one thread");
-        inbox.connections.fetch_add(1, Ordering::Relaxed);
-        inbox.push(Message::Connection(Box::new(new_connection)));
+        inbox.add_connection(new_connection);
     }
 }
 

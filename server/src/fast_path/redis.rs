@@ -1,5 +1,5 @@
-//! The Redis protocol on the fast path. Grabs are only parsed here, and are then submitted in
-//! batches. All other commands run here, one at a time.
+//! The Redis protocol on the fast path. Sale commands are only parsed here, and then enter the
+//! connection's pipeline. All other commands run here, one at a time.
 //!
 //! Invariant: a running command owns the client's session. The connection's next command is not
 //! parsed until the running one finishes.
@@ -8,9 +8,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use super::protocol::{Parsed, ReplyFormat};
+use super::parsed::{Parsed, ResponseFormat};
 use crate::api::ServerContext;
-use crate::redis::{AfterCommand, Replies, Session, parse_as_grab, read_command, run};
+use crate::redis::{AfterCommand, Replies, Session, parse_pipelined, read_command, run};
 
 /// The session of a Redis client, and its running command.
 pub(super) struct RedisState<'a> {
@@ -31,8 +31,8 @@ pub(super) enum RedisStep {
     Consumed(usize),
     /// The command is waiting. Its waker is called when it can continue.
     Pending,
-    /// The next command is a grab or is incomplete.
-    ReadGrabs,
+    /// The next command belongs in the pipeline, or is incomplete.
+    Pipeline,
     /// The last reply was written, and the connection must close.
     Close,
 }
@@ -64,11 +64,11 @@ impl<'a> RedisState<'a> {
             (Ok(None), _) => return Parsed::Incomplete,
             _ => return Parsed::Other,
         };
-        match parse_as_grab(&read.args, session, context) {
-            Some((grab, format)) => Parsed::Grab {
+        match parse_pipelined(&read.args, session, context) {
+            Some((command, format)) => Parsed::Sale {
                 length: read.bytes,
-                grab,
-                format: ReplyFormat::Redis(format),
+                command,
+                format: ResponseFormat::Redis(format),
             },
             None => Parsed::Other,
         }
@@ -101,7 +101,7 @@ impl<'a> RedisState<'a> {
     fn begin(&mut self, context: &'a ServerContext, input: &[u8], out: &mut Vec<u8>) -> RedisStep {
         let read = match read_command(input) {
             Ok(Some(read)) if matches!(self.parse(context, input), Parsed::Other) => read,
-            Ok(_) => return RedisStep::ReadGrabs,
+            Ok(_) => return RedisStep::Pipeline,
             Err(error) => {
                 Replies::append(out, |replies| replies.error("ERR", &error.to_string()));
                 return RedisStep::Close;

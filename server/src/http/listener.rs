@@ -1,41 +1,43 @@
-//! The HTTP listener. It accepts connections up to the limit and passes plain ones to the fast
-//! path. hyper serves TLS connections and those that the fast path hands back, one request at a
-//! time.
+//! The HTTP listener. It accepts connections up to the limit and passes them to the fast path. For
+//! other routes, the fast path hands a connection to hyper, which serves one request at a time.
+//! When the client continues with sale requests, the connection is handed back.
 //!
 //! Invariant: a request whose headers were read before shutdown gets a response, unless it takes
 //! longer than the drain timeout.
 
 use std::convert::Infallible;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use hyper::body::{Bytes, Incoming};
+use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, Version};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 
+use super::async_stream::AsyncStream;
 use super::router::{check_method, dispatch};
 use super::routes::{availability, events};
 use super::socket::Socket;
-use crate::api::accept::{accept, bind_to_thread};
+use crate::api::accept::{accept, after_handshake};
 use crate::api::connection::client::ClientInfo;
 use crate::api::connection::idle::{ConnectionEnd, OpenConnection, TrackedBody};
+use crate::api::connection::stream::ClientStream;
 use crate::api::reply::streamed::ReplyBody;
 use crate::api::request::ApiRequest;
 use crate::api::request::body::{discard, read_body};
+use crate::api::sale::{is_sale_request, needs_hyper};
 use crate::api::{Phase, Problem, Route, ServerContext, wait_past_phase};
-use crate::auth::{Auth, Caller, host, tls};
+use crate::auth::{Auth, Caller, host};
 
 /// Maximum size of the request headers, and of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -44,8 +46,12 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// in transit.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
+/// After this many consecutive sale requests, a connection returns to the fast path. A move costs
+/// about as much as a few requests, so a client that alternates between routes stays with hyper.
+const SALE_REQUESTS_BEFORE_HANDBACK: u32 = 4;
+
 /// Serves HTTP until `shutdown` completes. Then waits up to the drain timeout for in-flight
-/// requests of all protocols. Connections without TLS are passed to `fast_path`.
+/// requests of all protocols. New connections are passed to `fast_path`.
 ///
 /// # Errors
 /// The listener's address is not a loopback address, and no tokens are configured.
@@ -53,7 +59,7 @@ pub(crate) async fn serve(
     listener: TcpListener,
     context: Arc<ServerContext>,
     phase: watch::Sender<Phase>,
-    fast_path: impl Fn(std::net::TcpStream, ClientInfo),
+    fast_path: impl FnOnce(ClientStream, ClientInfo) + Clone + Send + 'static,
     shutdown: impl Future<Output = ()>,
 ) -> io::Result<()> {
     check_exposure(&listener, &context.auth)?;
@@ -65,12 +71,8 @@ pub(crate) async fn serve(
     tokio::pin!(shutdown);
     loop {
         tokio::select! {
-            (stream, client) = accept(&listener, &context) => {
-                match context.auth.tls() {
-                    // The worker owns the connection from here on.
-                    Some(tls) => context.workers.spawn(serve_tls(stream, tls, context.clone(), client)),
-                    None => fast_path(stream, client),
-                }
+            accepted = accept(&listener, &context) => {
+                after_handshake(&context, accepted, tls_required_response, fast_path.clone());
             }
             _ = check_idle.tick() => context.connections.check_idle(),
             () = &mut shutdown => break,
@@ -109,24 +111,6 @@ fn check_exposure(listener: &TcpListener, auth: &Auth) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
 }
 
-async fn serve_tls(
-    stream: std::net::TcpStream,
-    tls: TlsAcceptor,
-    context: Arc<ServerContext>,
-    client: ClientInfo,
-) {
-    let Some(stream) = bind_to_thread(stream) else {
-        return;
-    };
-    let mut tls_stream = None;
-    // The TLS handshake has the same timeout as the first request.
-    let handshake = async { tls_stream = tls::accept(&tls, stream, tls_required_response).await };
-    client.tracker.drive(handshake).await;
-    if let Some(stream) = tls_stream {
-        serve_requests(stream, &context, client).await;
-    }
-}
-
 /// A plain HTTP response that says TLS is required.
 fn tls_required_response() -> Vec<u8> {
     let mut body = Vec::new();
@@ -138,44 +122,61 @@ fn tls_required_response() -> Vec<u8> {
     [head.as_bytes(), &body].concat()
 }
 
-/// Serves a connection whose next request the fast path does not handle.
+/// Serves a connection whose next request the fast path does not handle. If the client continues
+/// with sale requests, the connection is passed to `hand_back`.
 pub(crate) fn serve_by_hyper(
     context: &Arc<ServerContext>,
-    stream: std::net::TcpStream,
-    client: ClientInfo,
+    stream: ClientStream,
+    mut client: ClientInfo,
+    hand_back: impl FnOnce(ClientStream, ClientInfo) + Send + 'static,
 ) {
     let own = context.clone();
     context.workers.spawn(async move {
-        if let Some(stream) = bind_to_thread(stream) {
-            serve_requests(stream, &own, client).await;
+        let Some(stream) = AsyncStream::register(stream) else {
+            return;
+        };
+        let read = std::mem::take(&mut client.read);
+        let socket = Socket::new(stream, read, client.tracker.clone());
+        let Some(unparsed) = serve_requests(&socket, &own, &client).await else {
+            return;
+        };
+        let (stream, unread) = socket.into_parts();
+        client.read = [unparsed, unread].concat().into();
+        client.has_sent_request = true;
+        if let Some(stream) = stream.deregister() {
+            hand_back(stream, client);
         }
     });
 }
 
+/// Serves requests until the connection ends, or until it can be handed back. In that case, returns
+/// the input that hyper has read but not parsed.
 async fn serve_requests(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    socket: &Socket<AsyncStream>,
     context: &ServerContext,
-    client: ClientInfo,
-) {
-    let ClientInfo {
-        tracker,
-        permit,
-        has_sent_request,
-        read,
-    } = client;
-    let has_request = AtomicBool::new(has_sent_request);
-    let socket = Socket::new(stream, read, tracker.clone());
-    let (socket, tracker) = (&socket, &tracker);
+    client: &ClientInfo,
+) -> Option<Bytes> {
+    let tracker = &client.tracker;
+    let has_request = AtomicBool::new(client.has_sent_request);
+    let sale_requests = &AtomicU32::new(0);
     let respond = service_fn(|request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
+        socket.request_handback(false);
         let in_flight = tracker.begin();
         async move {
-            let may_wait = Route::of(request.uri().path()) == Route::Flows;
+            let route = Route::of(request.uri().path());
+            let (may_wait, is_fast) = (route == Route::Flows, suits_fast_path(route, &request));
             let mut response = tokio::select! {
                 biased;
                 response = respond(context, request, tracker) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
+            // With these statuses, the request's body may not have been read to its end.
+            let is_fast = is_fast && !matches!(response.status().as_u16(), 400..=403 | 408);
+            let before = sale_requests.load(Ordering::Relaxed);
+            let count = if is_fast { before.saturating_add(1) } else { 0 };
+            sale_requests.store(count, Ordering::Relaxed);
+            socket.request_handback(count >= SALE_REQUESTS_BEFORE_HANDBACK);
             if context.service.draining() {
                 // Ask the client to reconnect elsewhere before this node closes the connection.
                 let close = HeaderValue::from_static("close");
@@ -187,7 +188,7 @@ async fn serve_requests(
             }))
         }
     });
-    let connection = http1::Builder::new()
+    let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
         // Disable vectored writes. With them, hyper does not read the next request while part of
@@ -197,13 +198,15 @@ async fn serve_requests(
         // The buffer limit alone would accept larger headers if they arrive in one read.
         .max_header_size(BUFFER_BYTES)
         .serve_connection(TokioIo::new(socket), respond);
-    tokio::pin!(connection);
     // Connection errors are ignored, because each request has already been handled and counted.
-    match tracker.drive(socket.drive(connection.as_mut())).await {
-        ConnectionEnd::Finished | ConnectionEnd::TimedOut => return drop(permit),
+    match tracker.drive(socket.drive(&mut connection)).await {
+        ConnectionEnd::Finished if socket.can_hand_back() => {
+            return Some(connection.into_parts().read_buf);
+        }
+        ConnectionEnd::Finished | ConnectionEnd::TimedOut => return None,
         // The first request may be in transit, and a graceful shutdown would close immediately.
         ConnectionEnd::Draining if !has_request.load(Ordering::Relaxed) => {}
-        ConnectionEnd::Draining => connection.as_mut().graceful_shutdown(),
+        ConnectionEnd::Draining => Pin::new(&mut connection).graceful_shutdown(),
     }
     let mut phase = context.phase.clone();
     let no_first_request = async {
@@ -213,11 +216,20 @@ async fn serve_requests(
         }
     };
     tokio::select! {
-        () = socket.drive(connection.as_mut()) => {}
+        () = socket.drive(&mut connection) => {}
         () = no_first_request => {}
         () = wait_past_phase(&mut phase, Phase::Draining) => {}
     }
-    drop(permit);
+    None
+}
+
+/// Whether the fast path would serve a request like this one.
+fn suits_fast_path(route: Route<'_>, request: &Request<Incoming>) -> bool {
+    let (method, mut headers) = (request.method(), request.headers().iter());
+    is_sale_request(route, method, request.uri().query())
+        && request.version() == Version::HTTP_11
+        && (method == Method::POST || method == Method::GET && request.body().is_end_stream())
+        && !headers.any(|(name, value)| needs_hyper(name.as_str(), value.as_bytes()))
 }
 
 async fn respond(

@@ -1,15 +1,17 @@
 //! The HTTP/1.1 interface. It turns requests into calls of the [service](crate::service).
 //!
-//! Single grabs usually take the fast path instead. Parsing, authorization and response formats are
+//! Sale requests usually take the fast path instead. Their parsing, authorization and responses are
 //! in [`crate::api`], which both paths use.
 //! - `listener` accepts connections and serves their requests with hyper.
 //! - `router` dispatches a request to its handler.
 //! - `routes` has the handlers, one module per group of routes.
 //! - `socket` buffers writes and detects disconnected clients.
+//! - `async_stream` adapts a stream from the fast path, with or without TLS, to tokio.
 //!
 //! Invariant: whatever a client sends, the response has a documented status, and the request uses
 //! bounded resources.
 
+mod async_stream;
 mod listener;
 mod router;
 mod routes;

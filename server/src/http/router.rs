@@ -7,12 +7,13 @@ use hyper::Method;
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    availability, batches, cluster, config, console, downloads, events, flows, grabs, health,
-    openapi, orders, timeline,
+    availability, batches, cluster, config, console, downloads, events, flows, health, openapi,
+    orders, sale, timeline,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
 use crate::api::request::route::IMPORT;
+use crate::api::sale::is_sale_request;
 use crate::api::{Problem, Route, ServerContext};
 
 /// Calls the handler of a request whose method has been checked.
@@ -28,16 +29,18 @@ pub(super) async fn dispatch(
         ..
     } = request;
     match route {
-        Route::Grabs => grabs::grab(context, request).await,
-        Route::GrabsBatch => batches::grabs(context, request).await,
-        Route::Batch => batches::mixed(context, request).await,
-        Route::Orders => orders::list(context, query).await,
         Route::Order(id) if method == Method::PATCH => {
             orders::change(context, id, query, body).await
         }
-        Route::Order(id) => orders::get(context, id, query).await,
-        Route::OrderConfirm(id) => orders::confirm(context, id, query, body).await,
-        Route::OrderCancel(id) => orders::cancel(context, id, query, body).await,
+        Route::Grabs | Route::Order(_) | Route::OrderConfirm(_) | Route::OrderCancel(_) => {
+            Ok(sale::serve(context, route, request).await)
+        }
+        Route::Promotion(_) if is_sale_request(route, method, query) => {
+            Ok(sale::serve(context, route, request).await)
+        }
+        Route::GrabsBatch => batches::grabs(context, request).await,
+        Route::Batch => batches::mixed(context, request).await,
+        Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,
         Route::PromotionsCsv => downloads::promotions(context, query).await,
         Route::SheetPreview => sheets::preview(context, query, body).await,
@@ -54,7 +57,7 @@ pub(super) async fn dispatch(
         Route::Promotion(id) if method == Method::DELETE => {
             promotions::delete(context, id, query, body).await
         }
-        Route::Promotion(id) => promotions::get(context, id, query).await,
+        Route::Promotion(id) => promotions::get_stale(context, id, query).await,
         Route::PromotionStop(id) => promotions::stop(context, id, true, query, body).await,
         Route::PromotionResume(id) => promotions::stop(context, id, false, query, body).await,
         Route::PromotionCallOff(id) => promotions::call_off(context, id, query, body).await,

@@ -47,6 +47,17 @@ struct BufferedStream<S> {
     is_flushed: bool,
     /// How many bytes of the next response were sent in advance, to detect a disconnected client.
     prefix_sent: usize,
+    handback: Handback,
+}
+
+/// The progress of taking the connection away from hyper, between two requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Handback {
+    NotWanted,
+    /// hyper gets no more input. It still serves the complete requests in its own buffer.
+    Wanted,
+    /// hyper has asked for the next request, so it has none in progress.
+    BetweenRequests,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
@@ -60,11 +71,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             sent: 0,
             is_flushed: true,
             prefix_sent: 0,
+            handback: Handback::NotWanted,
         }))
     }
 
+    /// Sets whether [`Socket::drive`] returns before the next request is read from the stream.
+    /// Pass true only when hyper has read a request to its end, and false when the next one starts.
+    pub(crate) fn request_handback(&self, is_wanted: bool) {
+        self.lock().handback = if is_wanted {
+            Handback::Wanted
+        } else {
+            Handback::NotWanted
+        };
+    }
+
+    /// Whether [`Socket::drive`] has stopped between two requests, with all responses sent.
+    pub(crate) fn can_hand_back(&self) -> bool {
+        let buffered = self.lock();
+        buffered.is_between_requests() && buffered.write_buffer.is_empty()
+    }
+
+    /// Returns the stream, and the bytes that were read from it and not given to hyper.
+    pub(crate) fn into_parts(self) -> (S, Bytes) {
+        let buffered = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        (buffered.stream, buffered.read)
+    }
+
     /// Polls `connection`, which uses this socket, until it has finished and all its output is
-    /// sent, or until the stream fails.
+    /// sent, until the stream fails, or until a requested handback is possible.
     pub(crate) async fn drive(&self, connection: impl Future) {
         let mut connection = pin!(connection);
         let mut has_ended = false;
@@ -79,7 +113,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             } = &mut *buffered;
             tracker.check_eof(|| poll_end(stream, read, context).is_ready());
             match buffered.poll_send(context) {
-                Poll::Ready(Ok(())) if !has_ended => Poll::Pending,
+                Poll::Ready(Ok(())) if !has_ended && !buffered.is_between_requests() => {
+                    Poll::Pending
+                }
                 sent => sent.map(drop),
             }
         })
@@ -132,6 +168,10 @@ fn poll_end(
 }
 
 impl<S: AsyncWrite + Unpin> BufferedStream<S> {
+    fn is_between_requests(&self) -> bool {
+        self.handback == Handback::BetweenRequests && self.is_flushed
+    }
+
     /// Sends the whole write buffer.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.write_buffer.len() {
@@ -156,6 +196,11 @@ impl<S: AsyncRead + Unpin + AsyncWrite> AsyncRead for &Socket<S> {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut buffered = self.lock();
+        if buffered.handback != Handback::NotWanted {
+            // No waker is needed, because `drive` returns once the responses are sent.
+            buffered.handback = Handback::BetweenRequests;
+            return Poll::Pending;
+        }
         if buffered.read.is_empty() {
             return Pin::new(&mut buffered.stream).poll_read(context, into);
         }

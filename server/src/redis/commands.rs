@@ -1,27 +1,30 @@
 //! The command table and the dispatcher.
 //!
-//! Invariant: the fast path submits grabs in batches. Every other command is executed here.
+//! Invariant: the fast path pipelines the commands that [`parse_pipelined`] accepts. Every other
+//! command is executed here.
 
-use super::grabs::{self, ParsedGrab};
+use std::time::Instant;
+
+use qiang_engine::Command;
+
+use self::CommandName::Sale;
 use super::reply::{Protocol, Replies};
+use super::sale::{self, RedisFormat, SaleCommand, SaleName};
 use super::script::{self, Script};
 use super::session::{self, Session};
-use super::{counters, orders, rollback};
-use crate::api::ServerContext;
+use super::transaction::{self, Transaction};
+use crate::api::{Problem, ServerContext};
 
 /// The supported commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CommandName {
-    Grab,
+    Sale(SaleName),
     EvalSha,
     Eval,
     Script,
-    GrabOrder,
-    GrabConfirm,
-    GrabCancel,
-    HGetAll,
-    HGet,
-    HMGet,
+    Multi,
+    Exec,
+    Discard,
     Hello,
     Auth,
     Ping,
@@ -62,15 +65,18 @@ const fn known(
 }
 
 /// All commands, the most frequent first.
-static ALL: [CommandInfo; 20] = [
+static ALL: [CommandInfo; 23] = [
     known(CommandName::EvalSha, "evalsha", -3, "write", 0),
-    known(CommandName::Grab, "grab", -7, "write", 0),
-    known(CommandName::GrabOrder, "grab.order", -2, "readonly", 0),
-    known(CommandName::GrabConfirm, "grab.confirm", -2, "write", 0),
-    known(CommandName::GrabCancel, "grab.cancel", -3, "write", 0),
-    known(CommandName::HGetAll, "hgetall", 2, "readonly", 1),
-    known(CommandName::HGet, "hget", 3, "readonly", 1),
-    known(CommandName::HMGet, "hmget", -3, "readonly", 1),
+    known(Sale(SaleName::Grab), "grab", -7, "write", 0),
+    known(Sale(SaleName::Order), "grab.order", -2, "readonly", 0),
+    known(Sale(SaleName::Confirm), "grab.confirm", -2, "write", 0),
+    known(Sale(SaleName::Cancel), "grab.cancel", -3, "write", 0),
+    known(Sale(SaleName::HGetAll), "hgetall", 2, "readonly", 1),
+    known(Sale(SaleName::HGet), "hget", 3, "readonly", 1),
+    known(Sale(SaleName::HMGet), "hmget", -3, "readonly", 1),
+    known(CommandName::Multi, "multi", 1, "fast", 0),
+    known(CommandName::Exec, "exec", 1, "write", 0),
+    known(CommandName::Discard, "discard", 1, "fast", 0),
     known(CommandName::Eval, "eval", -3, "write", 0),
     known(CommandName::Script, "script", -2, "fast", 0),
     known(CommandName::Ping, "ping", -1, "fast", 0),
@@ -92,57 +98,157 @@ pub(crate) enum AfterCommand {
     Close,
 }
 
-/// Parses a command as a grab. Returns `None` for any other command.
-pub(crate) fn parse_as_grab(
+/// Parses a sale command that the fast path can pipeline. Returns `None` for any other command.
+pub(crate) fn parse_pipelined(
     args: &[&[u8]],
     session: &Session,
     context: &ServerContext,
-) -> Option<ParsedGrab> {
-    let known = find(args.first()?).filter(|known| known.takes(args.len()))?;
-    if known.name == CommandName::Grab {
-        return Some(grabs::grab(args, session, context));
+) -> Option<(Result<Command, Problem>, RedisFormat)> {
+    if session.transaction.is_some() {
+        return None;
     }
-    let is_call = script_of(known.name, args) == Some(Script::Grab);
-    is_call.then(|| grabs::call(args, session, context))
+    match parse_sale(name_of(args)?, args, session, context)? {
+        SaleCommand::Single(command, format) => Some((command, format)),
+        SaleCommand::Counters(..) | SaleCommand::Rollback(..) => None,
+    }
 }
 
-/// The published script that a command calls, if any.
-fn script_of(name: CommandName, args: &[&[u8]]) -> Option<Script> {
-    match name {
+/// The name of a known command with a valid number of arguments. A call of a published script is a
+/// sale command.
+fn name_of(args: &[&[u8]]) -> Option<CommandName> {
+    let known = find(args.first()?).filter(|known| known.takes(args.len()))?;
+    let script = match known.name {
         CommandName::EvalSha => Script::of_sha(args[1]),
         CommandName::Eval => Script::of_text(args[1]),
+        _ => None,
+    };
+    Some(match script {
+        Some(Script::Grab) => Sale(SaleName::GrabScript),
+        Some(Script::Rollback) => Sale(SaleName::RollbackScript),
+        None => known.name,
+    })
+}
+
+fn parse_sale(
+    name: CommandName,
+    args: &[&[u8]],
+    session: &Session,
+    context: &ServerContext,
+) -> Option<SaleCommand> {
+    match name {
+        Sale(name) => Some(sale::parse(name, args, session, context)),
         _ => None,
     }
 }
 
-/// Executes a non-empty command that is not a [grab](parse_as_grab).
+/// Executes or queues a non-empty command that the fast path does not [pipeline](parse_pipelined).
 pub(crate) async fn run(
     args: &[&[u8]],
     session: &mut Session,
     context: &ServerContext,
     replies: &mut Replies,
 ) -> AfterCommand {
-    let found = find(args[0]).filter(|known| known.takes(args.len()));
-    let Some(known) = found else {
+    let Some(name) = name_of(args) else {
+        session.transaction.iter_mut().for_each(Transaction::abort);
         refuse(args[0], replies);
         return AfterCommand::Continue;
     };
-    match known.name {
-        CommandName::Grab => unreachable!("the fast path submits grabs"),
-        CommandName::EvalSha | CommandName::Eval
-            if script_of(known.name, args) == Some(Script::Rollback) =>
-        {
-            rollback::roll_back(args, session, context, replies).await;
+    let sale = parse_sale(name, args, session, context);
+    let needs_auth = session.needs_auth(context);
+    match (name, &mut session.transaction, sale) {
+        (CommandName::Quit, ..) => {
+            replies.ok();
+            return AfterCommand::Close;
         }
+        (CommandName::Multi, None, _) if needs_auth => replies.problem(&Problem::no_token()),
+        (CommandName::Multi, transaction @ None, _) => {
+            *transaction = Some(Transaction::default());
+            replies.ok();
+        }
+        (CommandName::Multi, Some(_), _) => replies.error("ERR", "MULTI calls can not be nested"),
+        (CommandName::Exec, transaction, _) => match transaction.take() {
+            Some(transaction) => exec(transaction, session, context, replies).await,
+            None => replies.error("ERR", "EXEC without MULTI"),
+        },
+        (CommandName::Discard, transaction, _) => match transaction.take() {
+            Some(_) => replies.ok(),
+            None => replies.error("ERR", "DISCARD without MULTI"),
+        },
+        // These would change the rights or the reply format of the later commands.
+        (CommandName::Auth | CommandName::Hello, Some(transaction), _) => {
+            transaction.abort();
+            replies.error("ERR", "Command not allowed inside a transaction");
+        }
+        (_, Some(transaction), sale) => transaction.queue(args, sale.as_ref(), replies),
+        (_, None, Some(sale)) => run_sale(sale, context, replies).await,
+        (_, None, None) => run_local(name, args, session, context, replies),
+    }
+    AfterCommand::Continue
+}
+
+/// Executes a sale command that needs several commands of the engine.
+async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Replies) {
+    let started = Instant::now();
+    if let SaleCommand::Rollback(rollback, format) = sale {
+        let released = rollback.execute(&context.service).await;
+        let released = released.map_err(Problem::from);
+        return format.write_rollback(context, released, started.elapsed(), replies);
+    }
+    match transaction::execute(vec![sale], context).await {
+        Ok(written) => replies.bytes.extend(written.concat()),
+        Err(problem) => replies.problem(&problem),
+    }
+}
+
+/// `EXEC`. The other commands do not depend on the sale commands, so they can run after them.
+async fn exec(
+    transaction: Transaction,
+    session: &mut Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    let Some(queued) = transaction.into_queued() else {
+        let detail = "Transaction discarded because of previous errors.";
+        return replies.error("EXECABORT", detail);
+    };
+    let commands = queued.iter().map(|args| {
+        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        (name_of(&args).expect("it was queued"), args)
+    });
+    let commands: Vec<_> = commands.collect();
+    let sales = commands.iter();
+    let sales = sales.filter_map(|(name, args)| parse_sale(*name, args, session, context));
+    let mut sale_replies = match transaction::execute(sales.collect(), context).await {
+        Ok(written) => written.into_iter(),
+        Err(problem) => {
+            let (code, detail) = (problem.code().to_ascii_uppercase(), problem.detail());
+            let detail = format!("Transaction discarded because of: {code} {detail}");
+            return replies.error("EXECABORT", &detail);
+        }
+    };
+    replies.array(commands.len());
+    for (name, args) in &commands {
+        if let Sale(_) = name {
+            let written = sale_replies.next().expect("each sale command has a reply");
+            replies.bytes.extend(written);
+        } else {
+            run_local(*name, args, session, context, replies);
+        }
+    }
+}
+
+/// Executes a command that needs only the session and this node's own state.
+fn run_local(
+    name: CommandName,
+    args: &[&[u8]],
+    session: &mut Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    match name {
         CommandName::EvalSha => script::refuse_sha(replies),
         CommandName::Eval => script::refuse_text(replies),
         CommandName::Script => script::script(args, replies),
-        CommandName::GrabOrder => orders::read(args, session, context, replies).await,
-        CommandName::GrabConfirm => orders::confirm(args, session, context, replies).await,
-        CommandName::GrabCancel => orders::cancel(args, session, context, replies).await,
-        CommandName::HGetAll => counters::hgetall(args, session, context, replies).await,
-        CommandName::HGet => counters::hget(args, session, context, replies).await,
-        CommandName::HMGet => counters::hmget(args, session, context, replies).await,
         CommandName::Hello => session.hello(args, context, replies),
         CommandName::Auth => session.auth(args, context, replies),
         CommandName::Ping => session::ping(args, replies),
@@ -152,12 +258,12 @@ pub(crate) async fn run(
         CommandName::Command => command_reply(args, replies),
         CommandName::Client => session.client(args, replies),
         CommandName::Config => session::config(args, replies),
-        CommandName::Quit => {
-            replies.ok();
-            return AfterCommand::Close;
-        }
+        Sale(_)
+        | CommandName::Multi
+        | CommandName::Exec
+        | CommandName::Discard
+        | CommandName::Quit => unreachable!("`run` handles {name:?} itself"),
     }
-    AfterCommand::Continue
 }
 
 impl CommandInfo {

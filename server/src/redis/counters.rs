@@ -4,85 +4,145 @@
 //! The published script's key `C_{<promotion>}_S` names the same hash. Many clients put a prefix in
 //! front of every key. It is ignored.
 
-use std::time::Instant;
-
-use hyper::Method;
-use qiang_engine::command::Code;
+use qiang_engine::command::{Code, CommandResult};
 use qiang_engine::promotion::{PromotionState, PromotionView};
-use qiang_engine::{Command, PromotionId, Refusal};
+use qiang_engine::{Answer, Command, PromotionId, Rejection, UnixMs};
+use smallvec::SmallVec;
 
 use super::reply::Replies;
-use super::session::Session;
-use crate::api::{Problem, Route, ServerContext};
-use crate::service::as_read;
+use crate::api::Problem;
 
 /// The fields of the hash.
-const FIELDS: [&[u8]; 3] = [b"o", b"b", b"c"];
+const FIELDS: [u8; 3] = *b"obc";
 
 /// A client's key prefix may itself contain `C_`, so several occurrences of `C_` are tried as the
 /// start of the key. This limits their number, because each costs one read.
 const KEY_STARTS_MAX: usize = 4;
 
-/// `HGETALL key`
-pub(super) async fn hgetall(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    match read(args[1], session, context).await {
-        Ok(None) => replies.map(0),
-        Ok(hash) => {
-            replies.map(FIELDS.len());
-            for field in FIELDS {
-                replies.bulk(field);
-                write(hash.as_ref(), field, replies);
+/// A promotion that a key may name, with its kind if the key has one.
+type Candidate = (PromotionId, Option<u32>);
+
+/// A read of the hash with some key.
+pub(super) struct CounterRead(SmallVec<[Candidate; 1]>);
+
+impl CounterRead {
+    pub(super) fn parse(key: &[u8]) -> Result<Self, Problem> {
+        // The script's per-pin, per-IP and per-order hashes do not exist in qiang. Return an error,
+        // because an empty hash would wrongly suggest that no buyer holds any units.
+        let ends = [b"}_P", b"}_I", b"}_R"];
+        if ends.iter().any(|end| key.ends_with(*end)) {
+            let what =
+                "qiang has no hashes of pins, ips or orders: use GRAB.ORDER or GET /v1/orders";
+            return Err(Problem::invalid("key", what));
+        }
+        Ok(CounterRead(promotions_of_key(key)))
+    }
+
+    /// One read for each promotion that the key may name.
+    pub(super) fn commands(&self) -> impl Iterator<Item = Command> {
+        self.0.iter().map(|(id, _)| Command::GetPromotion {
+            promotion_id: id.clone(),
+        })
+    }
+
+    /// The read and the required kind, if the key can name only one promotion.
+    pub(super) fn only_command(&self) -> Option<(Command, Option<u32>)> {
+        let [(_, kind)] = &self.0[..] else {
+            return None;
+        };
+        Some((self.commands().next()?, *kind))
+    }
+
+    /// Takes the results of [`CounterRead::commands`], and returns the first that is not an empty
+    /// hash.
+    pub(super) fn select(
+        &self,
+        results: &mut impl Iterator<Item = CommandResult>,
+        now: UnixMs,
+    ) -> Result<Answer, Problem> {
+        let mut selected = None;
+        for ((_, kind), result) in self.0.iter().zip(results) {
+            let outcome = result.map_err(Problem::from);
+            if !matches!(hash_of(outcome.as_ref(), *kind, now), Ok(None)) {
+                selected.get_or_insert(outcome);
             }
         }
-        Err(problem) => replies.problem(&problem),
+        selected.unwrap_or_else(|| Err(Rejection::new(Code::PromotionNotFound, None).into()))
     }
 }
 
-/// `HGET key field`
-pub(super) async fn hget(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    match read(args[1], session, context).await {
-        Ok(hash) => write(hash.as_ref(), args[2], replies),
-        Err(problem) => replies.problem(&problem),
+/// The promotion that a read has found. The hash is empty (`None`) if the promotion does not exist,
+/// is deleted or has another kind.
+pub(super) fn hash_of<'a>(
+    outcome: Result<&'a Answer, &Problem>,
+    kind: Option<u32>,
+    now: UnixMs,
+) -> Result<Option<&'a PromotionView>, Problem> {
+    match outcome {
+        Ok(Answer::Promotion { view, .. }) => {
+            let promotion = &view.promotion;
+            let is_deleted = promotion.state(now) == PromotionState::Deleted;
+            let is_meant = kind.is_none_or(|kind| kind == promotion.terms.kind);
+            Ok((is_meant && !is_deleted).then_some(view))
+        }
+        Ok(_) => Err(Problem::unavailable()),
+        Err(problem) if problem.code() == "promotion_not_found" => Ok(None),
+        Err(problem) => Err(problem.clone()),
     }
 }
 
-/// `HMGET key field [field …]`
-pub(super) async fn hmget(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    match read(args[1], session, context).await {
-        Ok(hash) => {
-            let fields = &args[2..];
-            replies.array(fields.len());
-            for field in fields {
-                write(hash.as_ref(), field, replies);
+/// The fields that a command requests. `None` is a field that the hash does not have.
+#[derive(Debug)]
+pub(super) enum Fields {
+    /// `HGETALL key`
+    All,
+    /// `HGET key field`
+    One(Option<u8>),
+    /// `HMGET key field [field …]`
+    List(Box<[Option<u8>]>),
+}
+
+impl Fields {
+    pub(super) fn one(name: &[u8]) -> Self {
+        Fields::One(field_of(name))
+    }
+
+    pub(super) fn list(names: &[&[u8]]) -> Self {
+        Fields::List(names.iter().map(|name| field_of(name)).collect())
+    }
+
+    pub(super) fn write(&self, hash: Option<&PromotionView>, replies: &mut Replies) {
+        match self {
+            Fields::All if hash.is_none() => replies.map(0),
+            Fields::All => {
+                replies.map(FIELDS.len());
+                for field in FIELDS {
+                    replies.bulk(&[field]);
+                    write_value(hash, Some(field), replies);
+                }
+            }
+            Fields::One(field) => write_value(hash, *field, replies),
+            Fields::List(fields) => {
+                replies.array(fields.len());
+                for field in fields {
+                    write_value(hash, *field, replies);
+                }
             }
         }
-        Err(problem) => replies.problem(&problem),
     }
 }
 
-fn write(hash: Option<&PromotionView>, field: &[u8], replies: &mut Replies) {
-    let number = hash.and_then(|view| {
+fn field_of(name: &[u8]) -> Option<u8> {
+    FIELDS.into_iter().find(|field| name == [*field])
+}
+
+fn write_value(hash: Option<&PromotionView>, field: Option<u8>, replies: &mut Replies) {
+    let number = hash.zip(field).map(|(view, field)| {
         let counters = &view.promotion.counters;
         match field {
-            b"o" => Some(counters.original.saturating_add_signed(counters.added)),
-            b"b" => Some(counters.remaining),
-            b"c" => Some(view.attempts),
-            _ => None,
+            b'o' => counters.original.saturating_add_signed(counters.added),
+            b'b' => counters.remaining,
+            _ => view.attempts,
         }
     });
     match number {
@@ -91,69 +151,9 @@ fn write(hash: Option<&PromotionView>, field: &[u8], replies: &mut Replies) {
     }
 }
 
-/// Authorises the read and returns the promotion that a key names, if it exists.
-async fn read(
-    key: &[u8],
-    session: &Session,
-    context: &ServerContext,
-) -> Result<Option<PromotionView>, Problem> {
-    let started = Instant::now();
-    let route = Route::Promotion("");
-    let view = match session.check(context, route, &Method::GET) {
-        Ok(()) => find(key, context).await,
-        Err(problem) => Err(problem),
-    };
-    let (status, code) = match &view {
-        Ok(_) => (200, "ok"),
-        Err(problem) => (problem.status(), problem.code()),
-    };
-    let took = started.elapsed();
-    context.metrics.on_request(route.name(), status, code, took);
-    view
-}
-
-async fn find(key: &[u8], context: &ServerContext) -> Result<Option<PromotionView>, Problem> {
-    // The script's per-pin, per-IP and per-order hashes do not exist in qiang. Return an error,
-    // because an empty hash would wrongly suggest that no buyer holds any units.
-    if [b"}_P", b"}_I", b"}_R"]
-        .iter()
-        .any(|end| key.ends_with(*end))
-    {
-        let what = "qiang has no hashes of pins, ips or orders: use GRAB.ORDER or GET /v1/orders";
-        return Err(Problem::invalid("key", what));
-    }
-    for (promotion_id, kind) in promotions_of_key(key) {
-        if let Some(view) = get(promotion_id, kind, context).await? {
-            return Ok(Some(view));
-        }
-    }
-    Ok(None)
-}
-
-/// Reads a promotion, unless it is deleted or of another kind.
-async fn get(
-    promotion_id: PromotionId,
-    kind: Option<u32>,
-    context: &ServerContext,
-) -> Result<Option<PromotionView>, Problem> {
-    let get = Command::GetPromotion {
-        promotion_id: promotion_id.clone(),
-    };
-    match context.service.promotion(&promotion_id, get).await {
-        Ok((view, _)) => {
-            let promotion = &view.promotion;
-            let is_deleted = promotion.state(context.service.now()) == PromotionState::Deleted;
-            let is_meant = kind.is_none_or(|kind| kind == promotion.terms.kind);
-            Ok((is_meant && !is_deleted).then_some(view))
-        }
-        Err(Refusal::Rejected(rejection)) if rejection.code == Code::PromotionNotFound => Ok(None),
-        Err(refusal) => Err(as_read(refusal).into()),
-    }
-}
-
-/// The promotions that a key may name, each with its kind if the key has one. There can be several,
-/// because a client's prefix may itself contain `C_`.
-fn promotions_of_key(key: &[u8]) -> Vec<(PromotionId, Option<u32>)> {
+/// The promotions that a key may name. There can be several, because a client's prefix may itself
+/// contain `C_`.
+fn promotions_of_key(key: &[u8]) -> SmallVec<[Candidate; 1]> {
     let key = str::from_utf8(key).unwrap_or_default();
     let parse = |(start, _): (usize, &str)| {
         let key = &key[start..];
@@ -205,7 +205,7 @@ mod tests {
                 vec![named("C_A", Some(0)), named("A", Some(0))],
             ),
         ] {
-            assert_eq!(promotions_of_key(key.as_bytes()), expected, "{key}");
+            assert_eq!(promotions_of_key(key.as_bytes())[..], expected, "{key}");
         }
         for other in [
             "phone",
@@ -215,7 +215,7 @@ mod tests {
             "C_{}_S",
             "D_phone_0",
         ] {
-            assert_eq!(promotions_of_key(other.as_bytes()), [], "{other}");
+            assert_eq!(promotions_of_key(other.as_bytes())[..], [], "{other}");
         }
     }
 }

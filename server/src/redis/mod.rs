@@ -4,8 +4,9 @@
 //! `listener` accepts connections and passes them to the fast path, which reads from them and calls
 //! these modules. Each module uses only those listed after it:
 //! - `commands`: the command table and the dispatcher.
-//! - `grabs`, `rollback`, `script`, `orders`, `counters`: the sales commands. They call the same
-//!   service methods as the HTTP routes.
+//! - `transaction`: `MULTI`, `EXEC` and `DISCARD`.
+//! - `sale`: turns a sale command into the engine's command, and its result into a reply.
+//! - `rollback`, `script`, `orders`, `counters`: the arguments and replies of each sale command.
 //! - `session`: connection setup commands, such as `AUTH` and `HELLO`.
 //! - `reply`, `parser`: encoding and decoding.
 //!
@@ -14,18 +15,19 @@
 
 mod commands;
 mod counters;
-mod grabs;
 mod listener;
 mod orders;
 mod parser;
 mod reply;
 mod rollback;
+mod sale;
 mod script;
 mod session;
+mod transaction;
 
-pub(crate) use commands::{AfterCommand, parse_as_grab, run};
-pub(crate) use grabs::{GrabReplyFormat, write_grab_reply};
-pub(crate) use listener::{Accepted, serve};
+pub(crate) use commands::{AfterCommand, parse_pipelined, run};
+pub(crate) use listener::serve;
 pub(crate) use parser::read_command;
 pub(crate) use reply::Replies;
+pub(crate) use sale::RedisFormat;
 pub(crate) use session::Session;

@@ -1,96 +1,29 @@
-//! Commands that read, confirm or cancel an order. The reply is the order, in the same JSON as over
-//! HTTP.
+//! Parses the commands that read, confirm or cancel an order.
 
-use std::time::Instant;
-
-use hyper::Method;
 use qiang_engine::limits::ITEMS_MAX;
-use qiang_engine::order::Order;
-use qiang_engine::{OrderId, PromotionId};
+use qiang_engine::{Command, OrderId, PromotionId};
 
-use super::reply::Replies;
-use super::session::Session;
-use crate::api::orders::{CancelReason, order_reply};
-use crate::api::reply::response::ApiResult;
+use crate::api::Problem;
+use crate::api::orders::CancelReason;
 use crate::api::request::grab_body::parse_id_arg;
-use crate::api::{Problem, Route, ServerContext};
 use crate::service::CancelOrder;
 
 /// `GRAB.ORDER order [promotion]`
-pub(super) async fn read(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let route = (Route::Order(""), Method::GET);
-    let order = async {
-        let (order_id, promotion_id) = named(args)?;
-        let order = context.service.get_order(&order_id, promotion_id.as_ref());
-        Ok(order.await?)
-    };
-    reply_with_order(route, order, session, context, replies).await;
+pub(super) fn parse_read(args: &[&[u8]]) -> Result<Command, Problem> {
+    let (order_id, promotion_hint) = named(args)?;
+    Ok(Command::GetOrder {
+        order_id,
+        promotion_hint,
+    })
 }
 
 /// `GRAB.CONFIRM order [promotion]`
-pub(super) async fn confirm(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let route = (Route::OrderConfirm(""), Method::POST);
-    let order = async {
-        let (order_id, promotion_id) = named(args)?;
-        let order = context
-            .service
-            .confirm_order(&order_id, promotion_id.as_ref());
-        Ok(order.await?)
-    };
-    reply_with_order(route, order, session, context, replies).await;
-}
-
-/// `GRAB.CANCEL order reason [REFUND] [OF promotion …]`
-pub(super) async fn cancel(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let route = (Route::OrderCancel(""), Method::POST);
-    let order = async {
-        let cancel = parse_cancel(args)?;
-        Ok(context.service.cancel_order(cancel).await?)
-    };
-    reply_with_order(route, order, session, context, replies).await;
-}
-
-/// Checks authorization, runs the operation and replies with the order.
-async fn reply_with_order(
-    (route, method): (Route<'_>, Method),
-    order: impl Future<Output = Result<Order, Problem>>,
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let started = Instant::now();
-    let outcome: ApiResult = async {
-        session.check(context, route, &method)?;
-        order_reply(&order.await?)
-    }
-    .await;
-    let (status, code) = match &outcome {
-        Ok(reply) => {
-            replies.bulk(&reply.body);
-            (reply.status, reply.code)
-        }
-        Err(problem) => {
-            replies.problem(problem);
-            (problem.status(), problem.code())
-        }
-    };
-    let took = started.elapsed();
-    context.metrics.on_request(route.name(), status, code, took);
+pub(super) fn parse_confirm(args: &[&[u8]]) -> Result<Command, Problem> {
+    let (order_id, promotion_hint) = named(args)?;
+    Ok(Command::Confirm {
+        order_id,
+        promotion_hint,
+    })
 }
 
 fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
@@ -100,7 +33,8 @@ fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
     Ok((order_id, promotion_id.transpose()?))
 }
 
-fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
+/// `GRAB.CANCEL order reason [REFUND] [OF promotion …]`
+pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     let reason = str::from_utf8(args[2]).ok().and_then(CancelReason::of);
     let what = "must be one of user, stock, downstream";
     let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;

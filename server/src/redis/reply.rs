@@ -16,7 +16,7 @@ pub(crate) enum Protocol {
 }
 
 /// A buffer of encoded replies.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Replies {
     pub(crate) bytes: Vec<u8>,
     pub(super) protocol: Protocol,
@@ -28,7 +28,7 @@ impl Replies {
         Replies { bytes, protocol }
     }
 
-    /// Lets `write` append to `out`. Only for replies that are the same in both protocol versions.
+    /// Lets `write` append to `out`. It must set the protocol version if its reply depends on it.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Replies)) {
         let mut replies = Replies {
             bytes: std::mem::take(out),

@@ -2,21 +2,16 @@
 //!
 //! Invariant: after a successful reply, a grab with this order id reserves nothing.
 
-use std::time::Instant;
-
-use hyper::Method;
-use qiang_engine::command::Code;
+use qiang_engine::command::{Code, CommandResult};
 use qiang_engine::limits::TIME_MS_MAX;
-use qiang_engine::order::{Order, OrderState, ReturnReason};
+use qiang_engine::order::{OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
-use qiang_engine::{Command, OrderId, PromotionId, Refusal, UnixMs};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, UnixMs};
 
-use super::reply::Replies;
-use super::script::{TEXT, parse_call, write_number};
-use super::session::Session;
+use super::script::{TEXT, parse_call};
+use crate::api::Problem;
 use crate::api::request::grab_body::parse_id_arg;
-use crate::api::{Problem, Route, ServerContext};
-use crate::service::{CancelOrder, Service};
+use crate::service::Service;
 
 /// The id of a placeholder promotion that is never on sale. Every stored cancellation must belong
 /// to a promotion. If a rollback names a promotion that does not exist yet, its cancellation is
@@ -27,67 +22,76 @@ use crate::service::{CancelOrder, Service};
 /// one-day minimum retention.
 const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 
-/// Replies to a call of `rollback.lua`.
-pub(super) async fn roll_back(
-    args: &[&[u8]],
-    session: &Session,
-    context: &ServerContext,
-    replies: &mut Replies,
-) {
-    let started = Instant::now();
-    let route = Route::OrderCancel("");
-    let released = async {
-        session.check(context, route, &Method::POST)?;
+/// A call of `rollback.lua`. It reads the order before it cancels it, because a repeated cancel
+/// succeeds like the first one, and the script must return 0 for it.
+pub(super) struct Rollback {
+    order_id: OrderId,
+    promotion_id: PromotionId,
+}
+
+impl Rollback {
+    /// Parses a call. Also returns whether it requests its result as a string.
+    pub(super) fn parse(args: &[&[u8]]) -> Result<(Self, bool), Problem> {
         let (promotion, arguments) = parse_call(args)?;
         let ([order_id] | [order_id, TEXT]) = arguments else {
             let what = "must be the order id, optionally followed by `text`";
             return Err(Problem::invalid("arguments", what));
         };
-        let order_id = parse_id_arg("order_id", order_id)?;
-        let promotion_id = parse_id_arg("promotion_id", promotion.as_bytes())?;
-        Ok(release(&context.service, &order_id, &promotion_id).await?)
-    };
-    let released: Result<bool, Problem> = released.await;
-    let (status, code) = match &released {
-        Ok(released) => {
-            let as_text = args.last() == Some(&TEXT);
-            write_number((*released).into(), as_text, replies);
-            (200, "ok")
-        }
-        Err(problem) => {
-            replies.problem(problem);
-            (problem.status(), problem.code())
-        }
-    };
-    let took = started.elapsed();
-    context.metrics.on_request(route.name(), status, code, took);
-}
+        let rollback = Rollback {
+            order_id: parse_id_arg("order_id", order_id)?,
+            promotion_id: parse_id_arg("promotion_id", promotion.as_bytes())?,
+        };
+        Ok((rollback, args.last() == Some(&TEXT)))
+    }
 
-/// Cancels an order. Returns whether this call released any units.
-async fn release(
-    service: &Service,
-    order_id: &OrderId,
-    promotion_id: &PromotionId,
-) -> Result<bool, Refusal> {
-    // A repeated cancel succeeds like the first one, but the script must return 0 for it.
-    let known = service.get_order(order_id, None).await;
-    if known.is_ok_and(|order| matches!(order.state, OrderState::Returned { .. })) {
-        return Ok(false);
+    /// The read and the cancel.
+    pub(super) fn commands(&self) -> [Command; 2] {
+        let read = Command::GetOrder {
+            order_id: self.order_id.clone(),
+            promotion_hint: None,
+        };
+        [read, cancel_command(&self.order_id, &self.promotion_id)]
     }
-    let mut cancelled = cancel(service, order_id, promotion_id).await;
-    if has_code(&cancelled, Code::PromotionNotFound) {
-        cancelled = cancel_without_promotion(service, order_id).await;
-        // Meanwhile, the real promotion was created and the grab was granted. Cancel that order.
-        if has_code(&cancelled, Code::OrderMismatch) {
-            cancelled = cancel(service, order_id, promotion_id).await;
+
+    /// Cancels the order. Returns whether this call released any units.
+    ///
+    /// The two commands are sent separately. Sent together, both would be repeated after a leader
+    /// change, and the read could then see the effect of this call's own cancel.
+    pub(super) async fn execute(&self, service: &Service) -> Result<bool, Refusal> {
+        let [read, cancel] = self.commands();
+        let before = service.execute_one(read).await;
+        let cancelled = if is_returned(&before) {
+            before.clone()
+        } else {
+            service.execute_one(cancel).await
+        };
+        self.finish(service, &before, cancelled).await
+    }
+
+    /// Completes the call, given the results of its [commands](Rollback::commands).
+    pub(super) async fn finish(
+        &self,
+        service: &Service,
+        before: &CommandResult,
+        mut cancelled: CommandResult,
+    ) -> Result<bool, Refusal> {
+        if is_returned(before) {
+            return Ok(false);
         }
+        if has_code(&cancelled, Code::PromotionNotFound) {
+            cancelled = cancel_without_promotion(service, &self.order_id).await;
+            // Meanwhile, the real promotion was created and the grab was granted. Cancel it.
+            if has_code(&cancelled, Code::OrderMismatch) {
+                cancelled = cancel(service, &self.order_id, &self.promotion_id).await;
+            }
+        }
+        // An order that was cancelled in advance has no buyer.
+        Ok(matches!(cancelled?, Answer::Order(order) if order.buyer.is_some()))
     }
-    // An order that was cancelled in advance has no buyer.
-    Ok(cancelled?.buyer.is_some())
 }
 
 /// Records a cancellation under [`EARLY_ROLLBACKS`], and creates that promotion if it is absent.
-async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Result<Order, Refusal> {
+async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> CommandResult {
     let holder = PromotionId::new(EARLY_ROLLBACKS).expect("a valid id");
     let cancelled = cancel(service, order_id, &holder).await;
     if !has_code(&cancelled, Code::PromotionNotFound) {
@@ -118,21 +122,25 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Resu
     cancel(service, order_id, &holder).await
 }
 
-async fn cancel(
-    service: &Service,
-    order_id: &OrderId,
-    promotion_id: &PromotionId,
-) -> Result<Order, Refusal> {
-    let cancel = CancelOrder {
+async fn cancel(service: &Service, order_id: &OrderId, promotion: &PromotionId) -> CommandResult {
+    let cancel = cancel_command(order_id, promotion);
+    service.execute_one(cancel).await
+}
+
+fn cancel_command(order_id: &OrderId, promotion_id: &PromotionId) -> Command {
+    Command::Cancel {
         order_id: order_id.clone(),
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: vec![promotion_id.clone()],
-        promotion_id: None,
-    };
-    service.cancel_order(cancel).await
+        promotion_hint: None,
+    }
 }
 
-fn has_code(result: &Result<Order, Refusal>, code: Code) -> bool {
+fn is_returned(result: &CommandResult) -> bool {
+    matches!(result, Ok(Answer::Order(order)) if matches!(order.state, OrderState::Returned { .. }))
+}
+
+fn has_code(result: &CommandResult, code: Code) -> bool {
     matches!(result, Err(Refusal::Rejected(rejection)) if rejection.code == code)
 }

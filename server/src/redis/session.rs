@@ -3,6 +3,7 @@
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
+use super::transaction::Transaction;
 use crate::api::{Problem, Route, ServerContext};
 
 /// The Redis version reported to clients. It is the first version with `CLIENT SETINFO`, which
@@ -21,6 +22,8 @@ pub(crate) struct Session {
     pub(crate) protocol: Protocol,
     name: Vec<u8>,
     token: Option<Vec<u8>>,
+    /// Present between `MULTI` and `EXEC` or `DISCARD`.
+    pub(super) transaction: Option<Transaction>,
 }
 
 impl Session {

@@ -1,14 +1,13 @@
 //! Executes a batch of grabs, confirms and cancels in request order.
 //!
-//! The node passes a list of commands to the leader in order, but a command can still overtake an
-//! earlier one. A full mailbox refuses only some chunks of the list. A follower forwards a long
-//! list in chunks, which fail separately. After a leader change, only the unresolved commands are
-//! retried. And if a node answers that it knows no leader, the list is resent sorted by shard.
+//! The node passes a list of commands to the leader in order, but a command can fail while a later
+//! one succeeds. A full mailbox refuses only some chunks of the list, a follower forwards a long
+//! list in pieces that fail separately, and a leader change can interrupt the list.
 //!
 //! So a batch is sent in *rounds*, each after the previous one has its results. For each order, a
-//! round holds its grabs and at most one confirm or cancel, which comes last. If that request
-//! overtakes the grab, it finds no order and changes nothing, so it can be sent again. The
-//! exception is a cancel with `promotion_ids`, which takes effect in advance.
+//! round holds its grabs and at most one confirm or cancel, which comes last. If the grab fails,
+//! that request finds no order and changes nothing, so it can be sent again. The exception is a
+//! cancel with `promotion_ids`, which takes effect in advance.
 //!
 //! Invariant: a confirm or cancel gets `order_not_found` only if every earlier request for its
 //! order has a final result, and the order did not exist after them.
@@ -76,7 +75,10 @@ impl Service {
             if Instant::now() >= deadline {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
-            self.node.execute_grabs(commands, deadline).await.into_vec()
+            self.node
+                .execute_in_order(commands, deadline)
+                .await
+                .into_vec()
         };
         let closing = requests.iter().filter(|request| !request.is_grab());
         let closing = u32::try_from(closing.count()).expect("a batch is limited in size");

@@ -4,13 +4,13 @@
 mod admission;
 mod batch;
 mod call_off;
-mod grabs;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
 mod promotion_search;
 mod recent_reads;
 mod refusal_counter;
+mod sale;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -33,11 +33,11 @@ use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFi
 pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
 pub(crate) use batch::BatchRequest;
 pub use call_off::CalledOff;
-pub(crate) use grabs::GrabResults;
 pub use orders::CancelOrder;
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use refusal_counter::RefusalObserver;
+pub(crate) use sale::{CommandKind, SaleResults};
 
 /// Maximum number of promotions requested from a shard at a time. This many fit in one peer message
 /// even at their maximum size.

@@ -2,13 +2,9 @@
 
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Order, ReturnReason};
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
 
-use super::{Service, as_read};
-
-/// The shard that order commands are addressed to. Any shard would do, because all shards decide
-/// them together.
-const ORDER_SHARD: ShardId = ShardId(0);
+use super::Service;
 
 /// A cancellation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +23,7 @@ pub struct CancelOrder {
 }
 
 impl CancelOrder {
-    pub(super) fn into_command(self) -> Command {
+    pub(crate) fn into_command(self) -> Command {
         Command::Cancel {
             order_id: self.order_id,
             reason: self.reason,
@@ -47,11 +43,11 @@ impl Service {
         promotion_id: Option<&PromotionId>,
     ) -> Result<Order, Refusal> {
         let (order_id, promotion_hint) = (order_id.clone(), promotion_id.cloned());
-        let read = self.execute_order_command(Command::GetOrder {
+        self.execute_order_command(Command::GetOrder {
             order_id,
             promotion_hint,
-        });
-        read.await.map_err(as_read)
+        })
+        .await
     }
 
     /// Confirms that an order was paid.
@@ -80,7 +76,7 @@ impl Service {
     }
 
     async fn execute_order_command(&self, command: Command) -> Result<Order, Refusal> {
-        match self.execute(ORDER_SHARD, command, self.deadline()).await? {
+        match self.execute_one(command).await? {
             Answer::Order(order) => Ok(*order),
             _ => Err(Refusal::OutcomeUnknown),
         }

@@ -3,15 +3,20 @@
 //! Invariant: every read has a timeout, so a server that never responds fails the test instead of
 //! hanging it.
 
-use crate::Response;
+use crate::{Response, TestCa};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
+use tokio_rustls::rustls::{ClientConnection, Stream};
+
+/// Long enough for a busy machine.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(20);
 
 /// A TCP connection that sends arbitrary bytes and parses HTTP responses.
 #[derive(Debug)]
 pub struct RawConnection {
     stream: TcpStream,
+    tls: Option<ClientConnection>,
     buffer: Vec<u8>,
 }
 
@@ -46,14 +51,29 @@ impl RawConnection {
         stream.set_nodelay(true).expect("a TCP option");
         Self {
             stream,
+            tls: None,
             buffer: Vec::new(),
         }
+    }
+
+    /// Connects to `127.0.0.1:port` with TLS.
+    #[track_caller]
+    pub fn connect_tls(address: &str, authority: &TestCa) -> Self {
+        let (mut raw, mut tls) = (Self::connect(address), authority.client_session());
+        let timeout = raw.stream.set_read_timeout(Some(HANDSHAKE_WITHIN));
+        timeout.expect("a positive timeout");
+        tls.complete_io(&mut raw.stream).expect("a TLS handshake");
+        raw.tls = Some(tls);
+        raw
     }
 
     /// Sends bytes. It is not an error if the server has closed the connection, because its
     /// response may still be readable.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
-        let written = self.stream.write_all(bytes.as_ref());
+        let written = match &mut self.tls {
+            Some(tls) => Stream::new(tls, &mut self.stream).write_all(bytes.as_ref()),
+            None => self.stream.write_all(bytes.as_ref()),
+        };
         if let Err(error) = written {
             let closed = matches!(
                 error.kind(),
@@ -76,6 +96,11 @@ impl RawConnection {
 
     /// Half-closes the connection. Reading is still possible.
     pub fn finish_sending(&mut self) -> &mut Self {
+        if let Some(tls) = &mut self.tls {
+            tls.send_close_notify();
+            let sent = Stream::new(tls, &mut self.stream).flush();
+            sent.expect("an open connection takes an alert");
+        }
         self.stream
             .shutdown(Shutdown::Write)
             .expect("an open connection can be half-closed");
@@ -98,7 +123,11 @@ impl RawConnection {
                 .set_read_timeout(Some(left))
                 .expect("a positive timeout");
             let mut chunk = [0; 16 * 1024];
-            match self.stream.read(&mut chunk) {
+            let read = match &mut self.tls {
+                Some(tls) => Stream::new(tls, &mut self.stream).read(&mut chunk),
+                None => self.stream.read(&mut chunk),
+            };
+            match read {
                 Ok(0) => return RawRead::Closed(self.seen()),
                 Ok(count) => self.buffer.extend_from_slice(&chunk[..count]),
                 Err(error)

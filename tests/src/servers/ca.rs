@@ -6,7 +6,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
 };
 use std::fs;
+use std::sync::Arc;
 use tempfile::TempDir;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 /// A CA with three files. `authority.pem` is its own certificate. `node.pem` and `node.key` are the
 /// certificate and key of a server.
@@ -41,6 +45,17 @@ impl TestCa {
         write("node.pem", certificate.pem());
         write("node.key", own.serialize_pem());
         TestCa(home)
+    }
+
+    /// A TLS client session that trusts this CA and expects the host 127.0.0.1.
+    pub(crate) fn client_session(&self) -> ClientConnection {
+        let authority = CertificateDer::from_pem_file(self.file("authority.pem"));
+        let mut roots = RootCertStore::empty();
+        let added = roots.add(authority.expect("the CA's certificate"));
+        added.expect("a valid certificate");
+        let config = ClientConfig::builder().with_root_certificates(roots);
+        let host = "127.0.0.1".try_into().expect("an address");
+        ClientConnection::new(Arc::new(config.with_no_client_auth()), host).expect("a session")
     }
 
     /// The path of one of the three files.

@@ -39,6 +39,10 @@ impl<'a> ShardSet<'a> {
                 self.shards_of(command.promotion_hint())
             }
             Command::FindOrders(_) => self.shard_indexes().collect(),
+            Command::GetPromotion { promotion_id } if sent_to.is_none() => {
+                let shard = self.shard_index_of(promotion_id);
+                return (shard, ShardMask::of(shard));
+            }
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
         (sent_to.unwrap_or_default(), named)

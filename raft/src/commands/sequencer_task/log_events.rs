@@ -75,6 +75,7 @@ impl SequencerTask {
         self.leadership = None;
         self.group.set_stopped(None);
         self.group.read_view_index.store(0, Ordering::Release);
+        self.group.revealed_index.store(0, Ordering::Release);
         self.context.read_view.clear();
     }
 }

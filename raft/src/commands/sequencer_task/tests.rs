@@ -98,7 +98,7 @@ fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer
     let creates: Vec<Command> = (0..records)
         .map(|record| create(&format!("A{record}")))
         .collect();
-    for (chunk, reply) in chunks_of(&CommandList::new(creates), Some(ShardIndex(0))) {
+    for (chunk, reply) in chunks_of(&CommandList::new(creates), Some(ShardIndex(0)), |_, _| true) {
         sequencer.submit(chunk, reply);
     }
     sequencer.decide().expect("the commands are decided");

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::stream::FuturesOrdered;
@@ -37,6 +38,10 @@ const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl RaftConnection {
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> SentAppend {
+        if let Some(commit) = &request.leader_commit {
+            self.revealed_index
+                .fetch_max(commit.index, Ordering::AcqRel);
+        }
         let payload = codec::encode(&GroupMessage {
             group: self.group.0,
             what: &Append::of(request),

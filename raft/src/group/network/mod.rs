@@ -10,6 +10,7 @@ mod snapshot;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,6 +61,8 @@ pub struct Network {
     pub group: GroupId,
     pub peers: Peers,
     pub follower_acks: Arc<FollowerAcks>,
+    /// Raised to each commit index before it is sent to a follower.
+    pub revealed_index: Arc<AtomicU64>,
 }
 
 /// One group's connection to one peer, on one traffic class. A traffic class is a separate
@@ -68,6 +71,7 @@ pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
     follower_acks: Arc<FollowerAcks>,
+    revealed_index: Arc<AtomicU64>,
     target: u64,
     class: TrafficClass,
 }
@@ -79,6 +83,7 @@ impl Network {
             group: self.group,
             peers: self.peers.clone(),
             follower_acks: self.follower_acks.clone(),
+            revealed_index: self.revealed_index.clone(),
             target,
             class,
         }

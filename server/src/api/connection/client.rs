@@ -11,7 +11,7 @@ use super::idle::OpenConnection;
 pub(crate) struct ClientInfo {
     pub(crate) tracker: Arc<OpenConnection>,
     /// Counts the connection against the connection limit.
-    pub(crate) permit: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     /// Whether the client has sent a request.
     pub(crate) has_sent_request: bool,
     /// Bytes already read from the stream but not yet processed.
@@ -23,7 +23,7 @@ impl ClientInfo {
     pub(crate) fn new(tracker: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
         ClientInfo {
             tracker,
-            permit,
+            _permit: permit,
             has_sent_request: false,
             read: Bytes::new(),
         }

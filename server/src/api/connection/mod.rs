@@ -1,6 +1,7 @@
-//! Connection handling: worker threads, idle timeouts and disconnect probes.
+//! Connection handling: streams, worker threads, idle timeouts and disconnect probes.
 
 pub(crate) mod client;
 pub(crate) mod idle;
 pub(crate) mod probes;
+pub(crate) mod stream;
 pub(crate) mod workers;

@@ -71,18 +71,9 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
     }
 }
 
-/// The body of a granted grab.
-pub(crate) fn granted_body(granted: &Granted) -> Vec<u8> {
-    let mut out = Vec::with_capacity(192 + 128 * granted.items.len());
-    out.push(b'{');
-    write_granted(granted, &mut out);
-    out
-}
-
-/// Appends the JSON fields of a granted grab, and the closing brace. They are serialized by hand
-/// because this is the hot path.
+/// Appends a granted grab as JSON. It is serialized by hand because this is the hot path.
 pub(crate) fn write_granted(granted: &Granted, out: &mut Vec<u8>) {
-    out.extend_from_slice(b"\"order_id\":\"");
+    out.extend_from_slice(b"{\"order_id\":\"");
     write_id(granted.order_id.as_bytes(), out);
     out.extend_from_slice(b"\",\"outcome\":\"granted\",\"replayed\":");
     out.extend_from_slice(if granted.replayed { b"true" } else { b"false" });
@@ -142,6 +133,12 @@ mod tests {
     use qiang_engine::promotion::{Channel, Price};
     use qiang_engine::{TryId, UnixMs};
     use serde_json::{Value, json};
+
+    fn granted_body(granted: &Granted) -> Vec<u8> {
+        let mut body = Vec::new();
+        write_granted(granted, &mut body);
+        body
+    }
 
     fn item(id: &str, quantity: u32, remaining: u64) -> GrantedItem {
         GrantedItem {

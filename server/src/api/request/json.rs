@@ -336,6 +336,20 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Nullable<T> {
     }
 }
 
+/// Checks that the body is absent or `{}`.
+///
+/// # Errors
+/// 400, naming the first field.
+pub(crate) fn check_no_body(body: &[u8]) -> Result<(), Problem> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct EmptyBody {}
+    if body.is_empty() {
+        return Ok(());
+    }
+    parse::<Object<EmptyBody>>(body).map(|_| ())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

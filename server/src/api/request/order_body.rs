@@ -8,6 +8,7 @@ use qiang_engine::{OrderId, PromotionId};
 use serde::Deserialize;
 
 use super::json::{List, Object, parse, present};
+use super::query::{Query, path_id};
 use crate::api::Problem;
 use crate::api::orders::CancelReason;
 use crate::service::{BatchRequest, CancelOrder};
@@ -54,6 +55,21 @@ impl CancelBody {
             promotion_id,
         }
     }
+}
+
+/// Parses the order id in a path, and the optional parameter `promotion_id`.
+///
+/// # Errors
+/// 400 `invalid_request`, naming the invalid id or parameter.
+pub(crate) fn parse_order_target(
+    id: &str,
+    query: Option<&str>,
+) -> Result<(OrderId, Option<PromotionId>), Problem> {
+    let order_id = path_id("order_id", id)?;
+    let mut query = Query::parse(query)?;
+    let promotion_id = query.take_id("promotion_id")?;
+    query.finish()?;
+    Ok((order_id, promotion_id))
 }
 
 /// Parses the body of a single cancel.

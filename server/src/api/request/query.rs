@@ -34,6 +34,11 @@ impl Query {
         Self::parse_with_repeats(query, &[])
     }
 
+    /// Whether `query` has no parameters.
+    pub(crate) fn is_empty(query: &str) -> bool {
+        query.split('&').all(str::is_empty)
+    }
+
     /// Like [`Query::parse`], but the `repeatable` parameters can be given several times.
     ///
     /// # Errors

@@ -6,23 +6,22 @@
 use std::collections::HashSet;
 
 use qiang_engine::command::CommandResult;
-use qiang_engine::{Answer, Refusal};
+use qiang_engine::{Answer, Refusal, UnixMs};
 
-use super::grabs::RESULT_BYTES;
-use crate::api::grabs::{admit, redact, result_label};
-use crate::api::orders::order_reply;
-use crate::api::reply::order_view::write_granted;
+use super::sale::RESULT_BYTES;
+use crate::api::grabs::{admit, redact};
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::request::ApiRequest;
 use crate::api::request::batch_body::{Element, ParsedBatch, parse_requests};
 use crate::api::request::grab_body::parse_batch;
 use crate::api::request::query::Query;
+use crate::api::sale::write_answer;
 use crate::api::{Problem, ServerContext};
 use crate::auth::Caller;
 use crate::service::{BatchRequest, GrabPermit};
 
 /// The start of a successful result. The fields of the single route's response follow it.
-const SUCCESS_START: &[u8] = b"{\"status\":200,";
+const SUCCESS_START: &[u8] = b"{\"status\":200";
 
 /// Handles a batch of up to 8,192 independent grabs.
 pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
@@ -94,6 +93,7 @@ fn reply(
     is_grab: impl Fn(usize) -> bool,
 ) -> Reply {
     let to_admin = context.auth.is_admin(&Caller::of(request.headers));
+    let now = context.service.now();
     let mut out = Vec::with_capacity(16 + RESULT_BYTES * results.len());
     out.extend_from_slice(b"{\"results\":[");
     for (position, result) in results.enumerate() {
@@ -101,7 +101,7 @@ fn reply(
             out.push(b',');
         }
         let result = result.map_err(|problem| redact(problem, to_admin));
-        let label = write_result(result, &mut out);
+        let label = write_result(result, now, &mut out);
         if is_grab(position) {
             context.metrics.on_grab(label);
         }
@@ -111,30 +111,20 @@ fn reply(
 }
 
 /// Appends one result of a batch, and returns its metric label.
-fn write_result(result: Result<Answer, Problem>, out: &mut Vec<u8>) -> &'static str {
-    let written = result.and_then(|answer| write_success(&answer, out));
-    written.unwrap_or_else(|problem| {
-        problem.write(out);
-        problem.code()
-    })
-}
-
-/// Like [`write_result`], but appends nothing if the answer maps to an error.
-fn write_success(answer: &Answer, out: &mut Vec<u8>) -> Result<&'static str, Problem> {
-    match answer {
-        Answer::Granted(granted) => {
-            out.extend_from_slice(SUCCESS_START);
-            write_granted(granted, out);
-            Ok(result_label(granted))
+fn write_result(result: Result<Answer, Problem>, now: UnixMs, out: &mut Vec<u8>) -> &'static str {
+    let start = out.len();
+    out.extend_from_slice(SUCCESS_START);
+    match result.and_then(|answer| write_answer(&answer, || now, out)) {
+        Ok(label) => {
+            // Replace the answer's opening brace, so that its fields continue this object.
+            out[start + SUCCESS_START.len()] = b',';
+            label
         }
-        Answer::Order(order) => {
-            let reply = order_reply(order)?;
-            out.extend_from_slice(SUCCESS_START);
-            // Skip the opening brace of the order.
-            out.extend_from_slice(&reply.body[1..]);
-            Ok(reply.code)
+        Err(problem) => {
+            out.truncate(start);
+            problem.write(out);
+            problem.code()
         }
-        _ => Err(Problem::outcome_unknown()),
     }
 }
 
@@ -143,7 +133,7 @@ mod tests {
     use super::*;
     use qiang_engine::command::Granted;
     use qiang_engine::order::{GrantedItem, Prices};
-    use qiang_engine::{OrderId, PromotionId, UnixMs};
+    use qiang_engine::{OrderId, PromotionId};
     use serde_json::Value;
 
     #[test]
@@ -162,7 +152,7 @@ mod tests {
         };
         let mut out = Vec::new();
         assert_eq!(
-            write_result(Ok(Answer::Granted(granted)), &mut out),
+            write_result(Ok(Answer::Granted(granted)), UnixMs(0), &mut out),
             "replayed"
         );
         let read: Value = serde_json::from_slice(&out).unwrap();
@@ -172,7 +162,10 @@ mod tests {
         );
         out.clear();
         let missing = merge(1, Vec::new(), std::iter::empty()).next().unwrap();
-        assert_eq!(write_result(missing, &mut out), "outcome_unknown");
+        assert_eq!(
+            write_result(missing, UnixMs(0), &mut out),
+            "outcome_unknown"
+        );
         let read: Value = serde_json::from_slice(&out).unwrap();
         assert_eq!(
             (&read["status"], &read["code"]),

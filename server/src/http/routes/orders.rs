@@ -1,26 +1,20 @@
-//! `/v1/orders`: list orders, and read, change, confirm or cancel one.
-//!
-//! Invariant: an order that an old log left in the tentative state is never shown.
+//! `/v1/orders`: list orders, and change one. Reading, confirming and cancelling one order are
+//! [sale requests](crate::api::sale).
 
 use qiang_engine::command::{OrderChange, OrderFilter, OrderStage};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
 
-use crate::api::orders::order_reply;
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::parse_time;
 use crate::api::request::json::{BoundedUint, List, Object, TimeText, parse, present};
-use crate::api::request::order_body::parse_cancel;
-use crate::api::request::query::{Query, path_id};
+use crate::api::request::order_body::parse_order_target;
+use crate::api::request::query::Query;
+use crate::api::sale::order_json;
 use crate::api::{Problem, ServerContext};
 use crate::service::order_list::{ListRefusal, OrderCursor};
-
-/// A body without fields: absent, or `{}`.
-#[derive(Debug, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct EmptyBody {}
 
 /// The desired state of an order.
 #[derive(Debug, serde::Deserialize)]
@@ -114,16 +108,6 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<OrderCursor>, 
     Ok((filter, after, limit))
 }
 
-/// Reads an order.
-pub(crate) async fn get(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
-    let (order_id, promotion_id) = parse_target(id, query)?;
-    let order = context
-        .service
-        .get_order(&order_id, promotion_id.as_ref())
-        .await?;
-    order_reply(&order)
-}
-
 /// Changes an order.
 pub(crate) async fn change(
     context: &ServerContext,
@@ -131,58 +115,10 @@ pub(crate) async fn change(
     query: Option<&str>,
     body: &[u8],
 ) -> ApiResult {
-    let (order_id, promotion_id) = parse_target(id, query)?;
+    let (order_id, promotion_id) = parse_order_target(id, query)?;
     let change = parse_change(order_id, promotion_id, body)?;
     let order = context.service.change_order(change).await?;
-    order_reply(&order)
-}
-
-/// Confirms that an order was paid.
-pub(crate) async fn confirm(
-    context: &ServerContext,
-    id: &str,
-    query: Option<&str>,
-    body: &[u8],
-) -> ApiResult {
-    let (order_id, promotion_id) = parse_target(id, query)?;
-    check_no_body(body)?;
-    let order = context
-        .service
-        .confirm_order(&order_id, promotion_id.as_ref())
-        .await?;
-    order_reply(&order)
-}
-
-/// Cancels an order.
-pub(crate) async fn cancel(
-    context: &ServerContext,
-    id: &str,
-    query: Option<&str>,
-    body: &[u8],
-) -> ApiResult {
-    let (order_id, promotion_id) = parse_target(id, query)?;
-    let cancel = parse_cancel(order_id, promotion_id, body)?;
-    let order = context.service.cancel_order(cancel).await?;
-    order_reply(&order)
-}
-
-/// Checks that the body is absent or `{}`.
-///
-/// # Errors
-/// 400, naming the first field.
-pub(crate) fn check_no_body(body: &[u8]) -> Result<(), Problem> {
-    if body.is_empty() {
-        return Ok(());
-    }
-    parse::<Object<EmptyBody>>(body).map(|_| ())
-}
-
-fn parse_target(id: &str, query: Option<&str>) -> Result<(OrderId, Option<PromotionId>), Problem> {
-    let order_id = path_id("order_id", id)?;
-    let mut query = Query::parse(query)?;
-    let promotion_id = query.take_id("promotion_id")?;
-    query.finish()?;
-    Ok((order_id, promotion_id))
+    Ok(Reply::json(200, &order_json(&order)?))
 }
 
 fn parse_change(
@@ -225,6 +161,8 @@ fn parse_change(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::request::json::check_no_body;
+    use crate::api::request::order_body::parse_cancel;
     use crate::service::CancelOrder;
 
     fn cancelled(body: &str) -> Result<CancelOrder, Problem> {
@@ -325,15 +263,18 @@ mod tests {
 
     #[test]
     fn ids_of_path_and_query_are_named() {
-        assert_eq!(parse_target("a%0Ab", None).unwrap_err().field(), "order_id");
         assert_eq!(
-            parse_target("o-1", Some("promotion_id=a%0Ab"))
+            parse_order_target("a%0Ab", None).unwrap_err().field(),
+            "order_id"
+        );
+        assert_eq!(
+            parse_order_target("o-1", Some("promotion_id=a%0Ab"))
                 .unwrap_err()
                 .field(),
             "promotion_id"
         );
         assert_eq!(
-            parse_target("o-1", Some("promotion=A"))
+            parse_order_target("o-1", Some("promotion=A"))
                 .unwrap_err()
                 .field(),
             "promotion"

@@ -1,23 +1,77 @@
-//! The fast path parses grabs. hyper parses all other requests, and also grabs on a connection that
-//! has sent another request before.
+//! The fast path parses sale requests in their common form. hyper parses all other requests.
 //!
-//! Invariant: both paths give the same response, including the order of its headers.
+//! Invariant: both paths give the same response, including the order of its headers. hyper executes
+//! one request at a time, so this also shows that pipelined requests take effect in order.
 
+use std::net::TcpStream;
 use std::time::Duration;
 
-use qiang_tests::{Node, Random, RawConnection, RawRead, Response};
+use qiang_tests::{Node, Random, RawConnection, RawRead, Response, TestCa, wait_until};
 
 /// Long enough for any response that should be immediate.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Connections per path.
-const CONNECTIONS: u64 = 200;
+const CONNECTIONS: u64 = 120;
+
+/// The promotions of each path. Their ids spread them over several shards.
+const PROMOTIONS: u64 = 4;
 
 /// Ids contain a placeholder, which is replaced by a tag for each path. All three have the same
 /// length, so that body lengths stay valid.
 const TAG: &str = "WAY_";
 const FAST_PATH: &str = "WAY1";
 const HYPER: &str = "WAY2";
+
+/// The fast path leaves a request with this header to hyper, which ignores the header.
+const TO_HYPER: &str = "connection: keep-alive, te\r\n";
+
+/// A node, and the CA of its certificate if it uses TLS.
+struct Server(Node, Option<TestCa>);
+
+impl Server {
+    fn start(has_tls: bool) -> Self {
+        if !has_tls {
+            return Server(Node::start(), None);
+        }
+        let authority = TestCa::new();
+        let mut node = Node::builder()
+            .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
+            .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"))
+            .prepare();
+        node.launch(true);
+        wait_until(Duration::from_mins(1), "the node listens", || {
+            TcpStream::connect(node.http_address()).map_err(|error| error.to_string())
+        });
+        Server(node, Some(authority))
+    }
+
+    fn connect(&self) -> RawConnection {
+        match &self.1 {
+            Some(authority) => RawConnection::connect_tls(&self.0.http_address(), authority),
+            None => RawConnection::connect(&self.0.http_address()),
+        }
+    }
+
+    /// Sends one request, and repeats it while the node has no leader.
+    #[track_caller]
+    fn call(&self, method: &str, path: &str, body: &str) -> Response {
+        wait_until(RESPONSE_WITHIN, "the node has a leader", || {
+            let mut raw = self.connect();
+            let response = raw
+                .request(method, path, body)
+                .read(RESPONSE_WITHIN)
+                .response();
+            assert!(
+                response.status < 300 || response.status == 503,
+                "{response:?}"
+            );
+            (response.status < 300)
+                .then_some(response)
+                .ok_or("503".to_owned())
+        })
+    }
+}
 
 /// The complete requests that one connection sends. Only the last may close the connection.
 struct Sent {
@@ -27,24 +81,29 @@ struct Sent {
 }
 
 fn post(headers: &str, body: &str) -> String {
-    let length = body.len();
-    format!(
-        "POST /v1/grabs HTTP/1.1\r\nhost: test\r\n{headers}content-length: {length}\r\n\r\n{body}"
-    )
+    post_to("/v1/grabs", headers, body)
 }
 
-/// A random grab. It draws from few order ids, so that there are replays, mismatches and
-/// rejections.
-fn grab(random: &mut Random) -> String {
+fn post_to(path: &str, headers: &str, body: &str) -> String {
+    let length = body.len();
+    format!("POST {path} HTTP/1.1\r\nhost: test\r\n{headers}content-length: {length}\r\n\r\n{body}")
+}
+
+fn get(path: &str, headers: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nhost: test\r\n{headers}\r\n")
+}
+
+/// A random grab.
+fn grab(random: &mut Random, order: u64) -> String {
     let item = |random: &mut Random| {
-        let (id, quantity) = (random.below(4), 1 + random.below(3));
+        let (id, quantity) = (random.below(PROMOTIONS), 1 + random.below(3));
         format!(r#"{{"promotion_id":"{TAG}-{id}","quantity":{quantity}}}"#)
     };
     let mut items = vec![item(random)];
     while random.below(4) == 0 {
         items.push(item(random));
     }
-    let (order, pin) = (random.below(150), random.below(20));
+    let pin = random.below(20);
     format!(
         r#"{{"order_id":"{TAG}-o-{order}","pin":"{TAG}-p-{pin}","ip":"203.0.113.9","channel":"app","items":[{}]}}"#,
         items.join(",")
@@ -61,9 +120,59 @@ fn corrupt(random: &mut Random, mut text: String) -> String {
     text
 }
 
-fn request(random: &mut Random) -> String {
-    let body = grab(random);
-    match random.below(28) {
+/// A random sale request other than a grab, or a request that differs slightly from one.
+fn other_request(random: &mut Random, order: u64) -> String {
+    let order = format!("/v1/orders/{TAG}-o-{order}");
+    let promotion = format!("{TAG}-{}", random.below(PROMOTIONS + 1));
+    let path = |random: &mut Random, path: &str| match random.below(30) {
+        0 | 1 => format!("{path}?promotion_id={promotion}"),
+        2 => format!("{path}?dry=true"),
+        3 => format!("{path}?"),
+        4 => format!("{path}#part"),
+        5 => path.replace('-', "%2D"),
+        6 => path.replace('-', "%"),
+        7 => path.replace('-', "é"),
+        _ => path.to_owned(),
+    };
+    let headers = match random.below(20) {
+        0 => "sec-fetch-site: cross-site\r\n",
+        1 => "origin: http://other\r\n",
+        2 => "host: shop.example.com\r\n",
+        _ => "",
+    };
+    let in_advance = format!(r#"{{"reason":"user","promotion_ids":["{promotion}"]}}"#);
+    let cancels = [
+        r#"{"reason":"user"}"#,
+        r#"{"reason":"stock","refund":true}"#,
+        r#"{"reason":"expired"}"#,
+        &in_advance,
+        "",
+    ];
+    let confirm = path(random, &format!("{order}/confirm"));
+    match random.below(12) {
+        0 | 1 => post_to(&confirm, headers, random.pick::<&str>(&["", "{}", "[]"])),
+        2 => get(&confirm, headers).replace("GET", "POST"),
+        3..=5 => {
+            let cancel = path(random, &format!("{order}/cancel"));
+            post_to(&cancel, headers, random.pick::<&str>(&cancels))
+        }
+        6 | 7 => get(&path(random, &order), headers),
+        8 => post_to(&order, headers, "{}").replace("POST", "GET"),
+        _ => {
+            let promotion = path(random, &format!("/v1/promotions/{promotion}"));
+            get(&promotion, headers)
+        }
+    }
+}
+
+/// A random request. There are few orders, so that requests depend on the ones before them.
+fn request(random: &mut Random, first_order: u64) -> String {
+    let order = first_order + random.below(4);
+    if random.below(2) == 0 {
+        return other_request(random, order);
+    }
+    let body = grab(random, order);
+    match random.below(60) {
         0 | 1 => post("", &corrupt(random, body)),
         2 => post("", ""),
         3 => post("connection: keep-alive\r\naccept: */*\r\n", &body),
@@ -77,7 +186,7 @@ fn request(random: &mut Random) -> String {
         8 => post("", &body).replace("/v1/grabs", "/v1/grabs?dry=true"),
         9 => post("", &body).replace("POST", "PUT"),
         10 => format!("\r\n{}", post("", &body)),
-        11 => format!("GET /v1/orders/{TAG}-o-1 HTTP/1.1\r\nhost: test\r\n\r\n"),
+        11 => get("/livez", ""),
         12 => format!(
             "POST /v1/grabs HTTP/1.1\r\nhost: test\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
             body.len()
@@ -95,7 +204,7 @@ fn request(random: &mut Random) -> String {
 
 /// A request after which the server closes the connection.
 fn last_request(random: &mut Random) -> String {
-    let body = grab(random);
+    let body = grab(random, 0);
     match random.below(6) {
         0 => post("connection: close\r\n", &body),
         1 => post("", &body).replace("HTTP/1.1", "HTTP/1.0"),
@@ -106,8 +215,9 @@ fn last_request(random: &mut Random) -> String {
     }
 }
 
-fn sent(random: &mut Random) -> Sent {
-    let mut requests: Vec<String> = (0..random.below(20)).map(|_| request(random)).collect();
+fn sent(random: &mut Random, connection: u64) -> Sent {
+    let requests = (0..random.below(40)).map(|_| request(random, 3 * connection));
+    let mut requests: Vec<String> = requests.collect();
     let is_closed = random.below(4) == 0;
     if is_closed {
         requests.push(last_request(random));
@@ -119,13 +229,12 @@ fn sent(random: &mut Random) -> Sent {
 }
 
 /// Sends the requests in randomly split chunks and reads every response.
-fn responses(node: &Node, sent: &Sent, tag: &str, mut random: Random) -> Vec<Response> {
-    let mut raw = RawConnection::connect(node.address());
+fn responses(server: &Server, sent: &Sent, tag: &str, mut random: Random) -> Vec<Response> {
+    let mut raw = server.connect();
+    let mut text = sent.requests.concat().replace(TAG, tag);
     if tag == HYPER {
-        raw.request("GET", "/livez", "");
-        assert_eq!(raw.read(RESPONSE_WITHIN).response().status, 200);
+        text = text.replace(" HTTP/1.1\r\n", &format!(" HTTP/1.1\r\n{TO_HYPER}"));
     }
-    let text = sent.requests.concat().replace(TAG, tag);
     let mut left = text.as_bytes();
     while !left.is_empty() {
         let most = *random.pick(&[3, 300, 100_000]);
@@ -147,7 +256,7 @@ fn responses(node: &Node, sent: &Sent, tag: &str, mut random: Random) -> Vec<Res
     }
 }
 
-/// Masks the path's tag and all timestamps.
+/// Masks the path's tag, and what depends on it or on the time.
 fn comparable(mut response: Response, tag: &str) -> Response {
     response.text = response.text.replace(tag, TAG);
     while let Some(at) = response
@@ -159,7 +268,15 @@ fn comparable(mut response: Response, tag: &str) -> Response {
         let end = time + response.text[time..].find('"').expect("texts end");
         response.text.replace_range(time..end, "");
     }
+    let shard = response.text.find("\"shard\":");
+    if let Some(at) = shard {
+        let end = at + response.text[at..].find(',').expect("more fields follow");
+        response.text.replace_range(at..end, "");
+    }
     for (name, value) in &mut response.headers {
+        if name == "content-length" && shard.is_some() {
+            value.clear();
+        }
         if name == "date" {
             assert!(value.ends_with(" GMT"), "{value}");
             value.clear();
@@ -170,20 +287,31 @@ fn comparable(mut response: Response, tag: &str) -> Response {
 
 #[test]
 fn the_fast_path_and_hyper_give_identical_responses() {
-    let node = Node::start();
+    compare_paths(&Server::start(false));
+}
+
+#[test]
+fn the_fast_path_and_hyper_give_identical_responses_over_tls() {
+    compare_paths(&Server::start(true));
+}
+
+fn compare_paths(server: &Server) {
     for tag in [FAST_PATH, HYPER] {
-        for id in 0..4 {
-            let promotion = format!("{tag}-{id}");
-            node.promotion(&promotion).quantity(40).per_pin(5).create();
+        for id in 0..PROMOTIONS {
+            // The long window keeps the count of attempts independent of the time.
+            let promotion = format!(
+                r#"{{"promotion_id":"{tag}-{id}","quantity":100,"limits":{{"per_pin":8}},"rate":{{"attempts":100000,"window_ms":3600000}}}}"#
+            );
+            server.call("POST", "/v1/promotions", &promotion);
         }
     }
     let mut random = Random::from_environment();
-    let mut granted = 0;
+    let mut successes = String::new();
     for number in 0..CONNECTIONS {
-        let sent = sent(&mut random);
+        let sent = sent(&mut random, number);
         let pieces = random.fork(number);
-        let by_fast_path = responses(&node, &sent, FAST_PATH, pieces.clone());
-        let by_hyper = responses(&node, &sent, HYPER, pieces);
+        let by_fast_path = responses(server, &sent, FAST_PATH, pieces.clone());
+        let by_hyper = responses(server, &sent, HYPER, pieces);
         for (position, (fast, hyper)) in by_fast_path.iter().zip(&by_hyper).enumerate() {
             let reported = |response: &Response| {
                 format!(
@@ -199,10 +327,51 @@ fn the_fast_path_and_hyper_give_identical_responses() {
             );
         }
         assert_eq!(by_fast_path.len(), by_hyper.len(), "{:#?}", sent.requests);
-        granted += by_fast_path
+        let succeeded = by_fast_path
             .iter()
-            .filter(|response| response.status == 200)
-            .count();
+            .filter(|response| response.status == 200);
+        successes.extend(succeeded.map(|response| response.text.as_str()));
     }
-    assert!(granted > 50, "only {granted} grabs were granted");
+    for shown in [
+        r#""outcome":"granted""#,
+        r#""state":"confirmed""#,
+        r#""state":"returned""#,
+        r#""price_state""#,
+    ] {
+        let count = successes.matches(shown).count();
+        assert!(count > 10, "only {count} responses have {shown}");
+    }
+}
+
+/// hyper executes one grab at a time, so only the fast path can exceed a limit of one grab in
+/// flight with a single connection.
+#[test]
+fn a_connection_returns_to_the_fast_path_after_another_route() {
+    for server in [false, true].map(Server::start) {
+        server.call(
+            "POST",
+            "/v1/promotions",
+            r#"{"promotion_id":"A","quantity":999}"#,
+        );
+        server.call("PUT", "/v1/config", r#"{"version":0,"grab_concurrency":1}"#);
+        let grab = |order: usize| {
+            let body = format!(
+                r#"{{"order_id":"o-{order}","pin":"p","ip":"203.0.113.9","channel":"app","items":[{{"promotion_id":"A","quantity":1}}]}}"#
+            );
+            post("", &body)
+        };
+        let (mut raw, mut orders) = (server.connect(), 0..);
+        let mut statuses = |requests: &[String]| -> Vec<u16> {
+            raw.send(requests.concat());
+            let status = |_| raw.read(RESPONSE_WITHIN).response().status;
+            requests.iter().map(status).collect()
+        };
+        let mut grabs = |count| -> Vec<String> { orders.by_ref().take(count).map(grab).collect() };
+        for _ in 0..3 {
+            assert_eq!(statuses(&grabs(2)), [200, 429]);
+            assert_eq!(statuses(&[get("/livez", "")]), [200]);
+            assert_eq!(statuses(&grabs(2)), [200; 2]);
+            assert_eq!(statuses(&grabs(2)), [200; 2]);
+        }
+    }
 }

@@ -1,7 +1,7 @@
-//! Pipelined grabs are executed in order, on any node, and even if the node or the client fails.
+//! Pipelined commands are executed in order, on any node, and even if the node or the client fails.
 
 use super::serving;
-use qiang_tests::{Cluster, Node, RedisClient, free_port, wait_until};
+use qiang_tests::{Cluster, Node, RedisClient, free_port, id_on_shard, wait_until};
 use serde_json::Value;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -69,6 +69,54 @@ fn a_follower_keeps_pipeline_order_across_shards_and_replies_after_a_failover() 
     for number in 0..PROMOTIONS {
         assert_eq!(redis.call(&format!("HGET C_P{number}_0 b")), "1");
     }
+}
+
+/// The client sends continuously, so its commands are spread over many submissions. The promotion
+/// has one unit, so every reply depends on the command before it.
+#[test]
+fn a_follower_keeps_the_order_of_mixed_commands_through_a_leader_change() {
+    const ORDERS: usize = 600;
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    let last = Node::builder().node_id(4, "b");
+    cluster.add_with(last.env("QIANG_REDIS__LISTEN", &address));
+    cluster.settle();
+    let name = id_on_shard("P", 5);
+    cluster.any().promotion(&name).quantity(1).create();
+    let mut redis = RedisClient::connect(&address);
+    let mut run = |orders: std::ops::Range<usize>| {
+        for number in orders.clone() {
+            let order = format!("o-{number}");
+            let (take, read) = (
+                grab(&order, &format!("{name} 1")),
+                format!("HGET C_{name}_0 b"),
+            );
+            let pay = format!("GRAB.CONFIRM {order}\r\nGRAB.ORDER {order}");
+            let refund = format!("GRAB.CANCEL {order} user REFUND");
+            redis.send(format!(
+                "{take}\r\n{read}\r\n{pay}\r\n{refund}\r\n{read}\r\n"
+            ));
+        }
+        for number in orders {
+            let replies: [String; 6] = std::array::from_fn(|_| redis.read());
+            let expected = ["granted", "0", "confirmed", "confirmed", "returned", "1"];
+            let is_right = |(reply, part): (&String, &str)| {
+                reply == part || reply.contains(&format!(":\"{part}\""))
+            };
+            assert!(
+                replies.iter().zip(expected).all(is_right),
+                "{number}: {replies:?}"
+            );
+        }
+    };
+    run(0..ORDERS);
+    let leader = cluster.leader_of(0);
+    assert_ne!(leader, 4);
+    cluster.node_mut(leader).kill();
+    // These commands are retried until the next leader is elected.
+    run(ORDERS..2 * ORDERS);
 }
 
 #[test]

@@ -24,12 +24,12 @@ use self::bodies::{AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, check_ad
 use self::view::{ClusterReport, NodeResponse};
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::request::ApiRequest;
+use crate::api::request::json::check_no_body;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::query::{Query, parse_number};
 use crate::api::request::route::ClusterRoute;
 use crate::api::{Problem, ServerContext};
 use crate::http::routes::health::META;
-use crate::http::routes::orders::check_no_body;
 
 /// The response to a change.
 #[derive(Debug, Serialize)]

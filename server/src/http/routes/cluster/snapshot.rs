@@ -7,9 +7,9 @@ use qiang_raft::backup::TakeError;
 
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::reply::streamed::stream;
+use crate::api::request::json::check_no_body;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
-use crate::http::routes::orders::check_no_body;
 
 /// Takes a backup and streams it.
 pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {

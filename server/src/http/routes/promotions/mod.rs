@@ -13,11 +13,10 @@ use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
 use serde::Serialize;
 
-use super::orders::check_no_body;
 use crate::api::reply::promotion_view::PromotionJson;
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::request::ApiRequest;
-use crate::api::request::json::{Object, parse};
+use crate::api::request::json::{Object, check_no_body, parse};
 use crate::api::request::promotion_body::{parse_change, parse_create};
 use crate::api::request::query::{Query, path_id};
 use crate::api::{Problem, ServerContext};
@@ -70,15 +69,6 @@ struct StaleJson {
     leader_heard_ms: Option<u64>,
 }
 
-/// The consistency level of a promotion read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Consistency {
-    /// The read reflects every write acknowledged before it started.
-    Linearizable,
-    /// The read may be out of date, and reports the lag.
-    Stale,
-}
-
 /// The parameters of a list request.
 #[derive(Debug, PartialEq, Eq)]
 struct ListQuery {
@@ -98,23 +88,12 @@ pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &
     Ok(show(context, if created { 201 } else { 200 }, &view))
 }
 
-/// Reads a promotion. The read is linearizable, or served by a replica with `consistency=stale`.
-pub(crate) async fn get(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
-    let (promotion_id, consistency) = parse_get(id, query)?;
-    if consistency == Consistency::Stale {
-        return get_stale(context, &promotion_id).await;
-    }
-    run(
-        context,
-        &promotion_id.clone(),
-        Command::GetPromotion { promotion_id },
-    )
-    .await
-}
-
-async fn get_stale(context: &ServerContext, promotion_id: &PromotionId) -> ApiResult {
+/// Reads a promotion from a replica, with `consistency=stale`. A read without parameters is a
+/// [sale request](crate::api::sale).
+pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
+    let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = context.service.node().stale_promotion(promotion_id).await;
+    let stale = context.service.node().stale_promotion(&promotion_id).await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
     // Only the leader counts attempts.
@@ -283,19 +262,15 @@ fn parse_target(id: &str, query: Option<&str>) -> Result<PromotionId, Problem> {
     Ok(promotion_id)
 }
 
-fn parse_get(id: &str, query: Option<&str>) -> Result<(PromotionId, Consistency), Problem> {
+fn parse_stale_read(id: &str, query: Option<&str>) -> Result<PromotionId, Problem> {
     let promotion_id = path_id("promotion_id", id)?;
     let mut query = Query::parse(query)?;
-    let consistency = match query.take("consistency").as_deref() {
-        None => Consistency::Linearizable,
-        Some("stale") => Consistency::Stale,
-        Some(text) => {
-            let what = format!("{text:?} is not known: omit it, or use stale");
-            return Err(Problem::invalid("consistency", &what));
-        }
-    };
+    if let Some(text) = query.take("consistency").filter(|text| text != "stale") {
+        let what = format!("{text:?} is not known: omit it, or use stale");
+        return Err(Problem::invalid("consistency", &what));
+    }
     query.finish()?;
-    Ok((promotion_id, consistency))
+    Ok(promotion_id)
 }
 
 /// Takes the `state` filter from the query.
@@ -331,7 +306,11 @@ fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Method;
+
     use super::*;
+    use crate::api::Route;
+    use crate::api::sale::is_sale_request;
 
     #[test]
     fn a_list_takes_a_state_a_cursor_and_a_limit() {
@@ -378,12 +357,11 @@ mod tests {
 
     #[test]
     fn a_read_is_linearizable_unless_stale_is_requested() {
-        let consistency = |query| parse_get("A", query).map(|(_, consistency)| consistency);
-        assert_eq!(consistency(None), Ok(Consistency::Linearizable));
-        assert_eq!(
-            consistency(Some("consistency=stale")),
-            Ok(Consistency::Stale)
-        );
+        let is_linearizable = |query| is_sale_request(Route::Promotion("A"), &Method::GET, query);
+        assert!(is_linearizable(None) && is_linearizable(Some("&")));
+        assert!(!is_linearizable(Some("consistency=stale")));
+        let consistency = |query| parse_stale_read("A", query);
+        consistency(Some("consistency=stale")).unwrap();
         for (field, query) in [
             ("consistency", "consistency="),
             ("consistency", "consistency=fresh"),

@@ -1,0 +1,132 @@
+//! Answers commands on the leader without waking the sequencer. It uses the read view, which is the
+//! committed state of every promotion. It serves promotion reads, and it refuses the rush of grabs
+//! before a sale starts and after it sells out (early refusal).
+//!
+//! Invariant: an early response is the one that the shard actor would have given at some point
+//! after the request arrived. This holds because:
+//!
+//! - The read view holds only committed state, and is updated before any reply is sent.
+//! - A new leader answers nothing early until its read view has all earlier commits.
+//! - If a promotion has an uncommitted change, its grabs go to the sequencer. That change may
+//!   become visible on other nodes first.
+//! - A read goes to the sequencer while the read view lacks an entry that is visible elsewhere.
+//! - The lease proves that no other leader has committed anything newer.
+//! - A grab goes to the sequencer if a shard may already know its order id, pin or IP address, even
+//!   from an uncommitted change.
+
+use std::sync::atomic::Ordering;
+
+use qiang_engine::command::{Code, CommandResult, Grab};
+use qiang_engine::promotion::PromotionView;
+use qiang_engine::shard::DecisionContext;
+use qiang_engine::{
+    Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal,
+};
+
+use crate::clock::agreed_time::AgreedTime;
+use crate::commands::read_view::ReadView;
+use crate::group::shard_group::ShardGroup;
+use crate::lease::liveness::Lease;
+use crate::mailbox::command_list::shard_index_of;
+use crate::options::PolicyCell;
+
+/// The inputs of an early response.
+#[derive(Clone)]
+pub struct EarlyResponder {
+    pub read_view: ReadView,
+    pub policy: PolicyCell,
+    pub clock: AgreedTime,
+    /// The duration of the leader lease.
+    pub lease: Lease,
+}
+
+impl EarlyResponder {
+    /// Answers a command at once if the result is certain. `None` means that the command must go to
+    /// the sequencer. `sent_to` is the shard that it is addressed to, if any.
+    pub fn answer(
+        &self,
+        group: &ShardGroup,
+        sent_to: Option<ShardIndex>,
+        command: &Command,
+    ) -> Option<CommandResult> {
+        match command {
+            Command::Grab(grab) => {
+                let rejection = self.refuse(group, shard_index_of(sent_to, command), grab)?;
+                Some(Err(Refusal::Rejected(rejection)))
+            }
+            Command::GetPromotion { promotion_id } => self.read(group, promotion_id),
+            _ => None,
+        }
+    }
+
+    fn read(&self, group: &ShardGroup, promotion_id: &PromotionId) -> Option<CommandResult> {
+        let term = group.leader_term()?;
+        if !group.is_read_view_current() {
+            return None;
+        }
+        let context = self.decision_context(group);
+        let view = self
+            .read_view
+            .with_promotion(promotion_id, |published| PromotionView {
+                promotion: published.promotion(),
+                attempts: published.attempts().at(published.terms(), &context),
+            });
+        // As for a refusal, the lease is checked after reading the view.
+        if !group.is_confirmed_leader(term, self.lease.get()) {
+            return None;
+        }
+        let not_found = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
+        let answer = view.map(|view| Answer::Promotion {
+            view: Box::new(view),
+            created: false,
+        });
+        Some(answer.ok_or_else(|| Refusal::Rejected(not_found())))
+    }
+
+    fn refuse(
+        &self,
+        group: &ShardGroup,
+        shard_index: ShardIndex,
+        grab: &Grab,
+    ) -> Option<Rejection> {
+        let term = group.leader_term()?;
+        // The undecided commands arrived before this grab. One of them may free a unit, or may be
+        // an earlier attempt of this grab.
+        if group.mailbox.has_undecided() {
+            return None;
+        }
+        let item = grab.items.first()?;
+        let context = self.decision_context(group);
+        self.read_view
+            .with_promotion(&item.promotion_id, |published| {
+                let refused = early_refusal::refuse(
+                    published,
+                    grab,
+                    (&group.known_keys, shard_index),
+                    &context,
+                )?;
+                // Check the lease after reading the view, for the `term` that was read before the
+                // view. A valid lease then proves that no other node was leader in between.
+                if !group.is_confirmed_leader(term, self.lease.get()) {
+                    return None;
+                }
+                if refused.counts_as_attempt {
+                    published.attempts().count_early();
+                }
+                Some(refused.rejection)
+            })?
+    }
+
+    fn decision_context(&self, group: &ShardGroup) -> DecisionContext {
+        let policy = self.policy.get();
+        // The sequencer ignores a small backward step of the clock. To match it, never use a time
+        // before its last decision.
+        let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
+        DecisionContext {
+            now: self.clock.now().max(decided_at),
+            default_rate: policy.default_rate,
+            rate_percent: policy.rate_percent,
+            protocol_version: group.protocol_version(),
+        }
+    }
+}
