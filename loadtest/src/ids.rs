@@ -96,6 +96,15 @@ pub fn push_pin(order: u64, out: &mut Vec<u8>) {
     push_number(order, out);
 }
 
+/// Appends the address in 10.0.0.0/8 that ends with these three bytes.
+pub fn push_ip(last: [u8; 3], out: &mut Vec<u8>) {
+    out.extend_from_slice(b"10");
+    for byte in last {
+        out.push(b'.');
+        push_number(u64::from(byte), out);
+    }
+}
+
 /// Appends a number in decimal.
 pub fn push_number(number: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());

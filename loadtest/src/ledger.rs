@@ -32,7 +32,27 @@ pub enum RequestResult {
     Unknown,
 }
 
-/// The record of one order: three bits for its grab, and two bits each for confirm and cancel.
+impl GrabResult {
+    /// The result as a request: done if any attempt was granted.
+    pub fn as_request(self) -> RequestResult {
+        match self {
+            GrabResult::Unsent => RequestResult::Unsent,
+            GrabResult::Granted | GrabResult::Contradicted => RequestResult::Done,
+            GrabResult::Refused => RequestResult::Refused,
+            GrabResult::Unknown => RequestResult::Unknown,
+        }
+    }
+}
+
+impl RequestResult {
+    /// Whether the request took effect or may have.
+    pub fn is_possible(self) -> bool {
+        matches!(self, RequestResult::Done | RequestResult::Unknown)
+    }
+}
+
+/// The record of one order: three bits for its grab, two bits each for confirm and cancel, and one
+/// for a stale read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LedgerEntry(u8);
 
@@ -53,6 +73,7 @@ const GRAB_MASK: u8 = 0b111;
 const CONFIRM_SHIFT: u8 = 3;
 const CANCEL_SHIFT: u8 = 5;
 const RESULT_MASK: u8 = 0b11;
+const STALE_READ: u8 = 1 << 7;
 
 impl LedgerEntry {
     /// The result of the grab.
@@ -92,6 +113,16 @@ impl LedgerEntry {
     /// Merges in the result of a cancel attempt.
     pub fn on_cancel(&mut self, latest: RequestResult) {
         self.merge_result(CANCEL_SHIFT, latest);
+    }
+
+    /// Whether a response showed the order without a confirm or cancel that was acknowledged.
+    pub fn had_stale_read(self) -> bool {
+        self.0 & STALE_READ != 0
+    }
+
+    /// Records a stale read.
+    pub fn on_stale_read(&mut self) {
+        self.0 |= STALE_READ;
     }
 
     fn result_at(self, shift: u8) -> RequestResult {

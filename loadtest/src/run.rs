@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use crate::audit::{self, Findings};
-use crate::client::{AdminClient, HttpCodec, TargetAddress};
+use crate::client::{AdminClient, CommandCodec, Endpoint, HttpCodec};
 use crate::drive::{DriveResult, LoadPlan, ProgressObserver, drive};
 use crate::error::LoadTestError;
 use crate::ids::RunId;
@@ -81,25 +81,27 @@ pub fn measure(
     Ok((load, client_cpu_seconds, used))
 }
 
-/// Checks the targets, creates the promotions, runs the plan over HTTP, and audits the result.
+/// Checks the nodes, creates the promotions, runs the plan, and audits the result. The load uses the
+/// protocol of the plan's targets. All other requests go to `nodes`.
 ///
 /// # Errors
 /// A target is unreachable or not ready, a promotion cannot be created, or the flows cannot be
 /// read. Differences are returned as findings, not as errors.
 pub fn run(
     runtime: &Runtime,
-    targets: &[TargetAddress],
+    nodes: &[AdminClient],
     plan: &LoadPlan,
     monitored: Option<MonitoredServers<'_>>,
     progress: &mut impl ProgressObserver,
 ) -> Result<RunResult, LoadTestError> {
-    let hosts: Vec<_> = plan.targets.iter().zip(targets).collect();
-    run_with(runtime, targets, plan, monitored, |run| {
-        let codec = |target| {
-            let host = hosts.iter().find(|(address, _)| **address == target);
-            let (_, host) = host.expect("connections go to the plan's targets");
-            let http = HttpCodec::new(run, Arc::clone(&plan.workload), host.as_str());
-            http.authorized(plan.authorization.as_ref())
+    run_with(runtime, nodes, plan, monitored, |run| {
+        let workload = || Arc::clone(&plan.workload);
+        if plan.targets[0].target.is_redis() {
+            return drive(plan, &|_| CommandCodec::new(run, workload()), progress);
+        }
+        let codec = |endpoint: &Endpoint| {
+            let http = HttpCodec::new(run, workload(), endpoint.target.as_str());
+            http.authorized(endpoint.credentials.authorization())
         };
         drive(plan, &codec, progress)
     })
@@ -111,17 +113,15 @@ pub fn run(
 /// As [`run`].
 pub fn run_with(
     runtime: &Runtime,
-    targets: &[TargetAddress],
+    nodes: &[AdminClient],
     plan: &LoadPlan,
     monitored: Option<MonitoredServers<'_>>,
     drive: impl FnOnce(RunId) -> Result<DriveResult, LoadTestError>,
 ) -> Result<RunResult, LoadTestError> {
     let run = RunId::now();
-    let authorization = plan.authorization.as_ref();
-    let node = AdminClient::new(targets[0].clone()).authorized(authorization);
     runtime.block_on(async {
-        sale::check_ready(targets).await?;
-        sale::create(&node, &run, &plan.workload).await
+        sale::check_ready(nodes).await?;
+        sale::create(&nodes[0], &run, &plan.workload).await
     })?;
     let (load, client_cpu_seconds, server) = measure(monitored, || drive(run))?;
     let client = audit::ClientView {
@@ -130,8 +130,8 @@ pub fn run_with(
         ledger: &load.ledger,
     };
     let findings = runtime.block_on(async {
-        let node = sale::first_ready(targets, authorization).await?;
-        audit::run(&node, client).await
+        let node = sale::first_ready(nodes).await?;
+        audit::run(node, client).await
     })?;
     Ok(RunResult {
         run,

@@ -3,10 +3,9 @@
 //! Invariant: all promotions of the run are newly created before the first order is sent.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 
-use crate::client::{AdminClient, TargetAddress};
+use crate::client::AdminClient;
 use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::workload::Workload;
@@ -70,24 +69,20 @@ impl PromotionCounters {
 ///
 /// # Errors
 /// A target is unreachable or not ready. The message names it.
-pub async fn check_ready(targets: &[TargetAddress]) -> Result<(), LoadTestError> {
-    for target in targets {
-        AdminClient::new(target.clone()).get("/readyz").await?;
+pub async fn check_ready(nodes: &[AdminClient]) -> Result<(), LoadTestError> {
+    for node in nodes {
+        node.get("/readyz").await?;
     }
     Ok(())
 }
 
-/// Returns a client for the first target that is ready. Some may have stopped during the run.
+/// Returns the first target that is ready. Some may have stopped during the run.
 ///
 /// # Errors
 /// No target is ready. Returns the error of the last one.
-pub async fn first_ready(
-    targets: &[TargetAddress],
-    authorization: Option<&HeaderValue>,
-) -> Result<AdminClient, LoadTestError> {
+pub async fn first_ready(nodes: &[AdminClient]) -> Result<&AdminClient, LoadTestError> {
     let mut last = LoadTestError::Usage("no target was given".to_owned());
-    for target in targets {
-        let node = AdminClient::new(target.clone()).authorized(authorization);
+    for node in nodes {
         match node.get("/readyz").await {
             Ok(_) => return Ok(node),
             Err(error) => last = error,

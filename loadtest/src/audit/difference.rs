@@ -68,6 +68,45 @@ pub enum Difference {
     /// The server granted an order, and a later response denied it.
     #[error("order {0} was granted to the client and then denied")]
     Contradicted(String),
+    /// A response showed an order in a state that it had already left.
+    #[error("a response showed order {0} without its acknowledged confirm or cancel: a stale read")]
+    StaleRead(String),
+    /// A counter differs from the units that the server acknowledged.
+    #[error(
+        "promotion {promotion}: {counter} is {reported}, but the responses allow {least} to {most}"
+    )]
+    NotAsAcknowledged {
+        /// The promotion id.
+        promotion: String,
+        /// The counter's name.
+        counter: &'static str,
+        /// The value that the server reports.
+        reported: i64,
+        /// The acknowledged units.
+        least: i64,
+        /// The acknowledged units, plus those with an unknown outcome.
+        most: i64,
+    },
+    /// The order that Redis or Valkey stores does not match the responses.
+    #[error("order {order} is stored as {stored}, but the responses were: {responses}")]
+    WrongRecord {
+        /// The order id.
+        order: String,
+        /// A description of the stored order.
+        stored: String,
+        /// The results of the grab, the confirm and the cancel.
+        responses: String,
+    },
+    /// The stock that Redis or Valkey stores is negative or does not match its orders.
+    #[error("promotion {promotion} has {reported} units, and its stored orders leave {expected}")]
+    WrongStock {
+        /// The promotion id.
+        promotion: String,
+        /// The stored stock.
+        reported: i64,
+        /// The initial stock minus the units of all orders that are not returned.
+        expected: i64,
+    },
     /// An acknowledged cancel did not happen.
     #[error("the cancel of order {0} was acknowledged, but no flow returns it")]
     CancelLost(String),

@@ -5,16 +5,24 @@
 //! - Every acknowledged grant has exactly one grant flow.
 //! - No promotion is oversold.
 //! - The counters equal the result of replaying the flows.
+//! - The granted, confirmed and returned units equal what was acknowledged.
+//!
+//! Redis and Valkey have no flows. [`StoredOrders`] audits their stored orders instead.
 
+mod acknowledged;
 mod difference;
 mod flow;
 mod part;
 mod replay;
+mod stored;
 
 use std::time::{Duration, Instant};
 
 pub use difference::{Difference, Differences};
 pub use replay::{ClientView, FlowReplay};
+pub use stored::StoredOrders;
+
+use acknowledged::AcknowledgedUnits;
 
 use crate::client::AdminClient;
 use crate::error::LoadTestError;
@@ -100,10 +108,12 @@ pub async fn run(node: &AdminClient, client: ClientView<'_>) -> Result<Findings,
     let mut replay = FlowReplay::new(client);
     let mut cursors = Cursors(Default::default());
     cursors.read(node, &mut replay).await?;
+    let acknowledged = AcknowledgedUnits::of(client);
     let settle_until = Instant::now() + SETTLE_TIMEOUT;
     loop {
         let reported = sale::counters(node, client.run, client.workload.promotions).await?;
-        let differences = replay.check(&reported);
+        let mut differences = replay.check(&reported);
+        acknowledged.check(&reported, &mut differences);
         if differences.count() == 0 || Instant::now() > settle_until {
             return Ok(Findings {
                 flows: replay.flows(),

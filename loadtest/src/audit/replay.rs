@@ -371,6 +371,9 @@ impl<'a> FlowReplay<'a> {
             (GrabResult::Contradicted, _) => found.push(Difference::Contradicted(order())),
             _ => {}
         }
+        if entry.had_stale_read() {
+            found.push(Difference::StaleRead(order()));
+        }
         if entry.cancel() == RequestResult::Done && part.state() != PartState::Returned {
             found.push(Difference::CancelLost(order()));
         }

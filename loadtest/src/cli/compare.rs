@@ -13,24 +13,38 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::run::runtime;
 use super::{OutputFormat, print};
-use crate::compare::{BenchEnv, CompareObserver, ComparisonRow, Effort, compare, rows, tables};
+use crate::compare::{
+    BenchEnv, CompareObserver, ComparisonPlan, ComparisonRow, Effort, compare, rows, tables,
+};
 use crate::error::LoadTestError;
+
+/// The value of `--only` that selects all rows with this prefix.
+const SALE_ROWS: &str = "sale";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  qiang-load compare                       all rows: about an hour
-  qiang-load compare --quick               shorter runs: about five minutes
+  qiang-load compare                       all rows: about an hour and a half
+  qiang-load compare --quick               shorter runs: about fifteen minutes
   qiang-load compare --only grabs-64 --only batch --rounds 3
+  qiang-load compare --only sale           the rows with TLS, confirms and reads
+  qiang-load compare --qiang new/qiang --baseline old/qiang --qiang-only
   qiang-load compare --qiang target/release/qiang --data-dir /mnt/disk -o json
 
 The command starts and stops the servers itself, one contender at a time, on free ports and in a subdirectory of
---data-dir. Redis is skipped if it is not installed (apt-get install redis-server).")]
+--data-dir. Redis and Valkey are skipped if redis-server or valkey-server is not in PATH.")]
 pub(super) struct CompareArgs {
     /// Path of the qiang binary. Default: $QIANG_BINARY, then target/release/qiang, then the
     /// directory of qiang-load, then PATH
     #[arg(long, value_name = "PATH")]
     qiang: Option<PathBuf>,
-    /// Measure only this row; may be repeated
+    /// Path of a second qiang binary. Every case of qiang is measured with both, and their ratio is
+    /// reported
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
+    /// Skip Redis, Valkey and the bare server
+    #[arg(long)]
+    qiang_only: bool,
+    /// Measure only this row; may be repeated. `sale` selects all rows whose names start with it
     #[arg(long, value_name = "ROW", value_parser = row_names())]
     only: Vec<String>,
     /// Take fewer and shorter measurements
@@ -49,12 +63,26 @@ pub(super) struct CompareArgs {
 }
 
 fn row_names() -> clap::builder::PossibleValuesParser {
-    rows().iter().map(|row| row.name).collect::<Vec<_>>().into()
+    let names = rows().into_iter().map(|row| row.name);
+    std::iter::once(SALE_ROWS)
+        .chain(names)
+        .collect::<Vec<_>>()
+        .into()
 }
 
 pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
-    let effort = effort(args);
-    let chosen = chosen(args);
+    if let Some(baseline) = args.baseline.as_ref().filter(|path| !path.is_file()) {
+        let baseline = baseline.display();
+        return Err(LoadTestError::Usage(format!(
+            "{baseline} is not a file: pass the path of a qiang binary with --baseline"
+        )));
+    }
+    let plan = ComparisonPlan {
+        rows: chosen(args),
+        effort: effort(args),
+        baseline: args.baseline.clone(),
+        is_qiang_only: args.qiang_only,
+    };
     let env = BenchEnv {
         qiang: find_qiang(args.qiang.as_ref())?,
         directory: args.data_dir.clone().unwrap_or_else(default_directory),
@@ -62,9 +90,8 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         stop: Arc::default(),
     };
     stop_on_signals(&env.runtime, &env.stop)?;
-    let measurements = chosen.iter().map(|row| row.cases.len()).sum::<usize>() * effort.rounds;
-    let mut progress = CompareProgress::new(measurements as u64, effort.rounds);
-    let compared = compare(&env, chosen, effort, &mut progress);
+    let mut progress = CompareProgress::new(plan.effort.rounds);
+    let compared = compare(&env, plan, &mut progress);
     progress.end();
     let compared = compared?;
     match args.output {
@@ -102,8 +129,11 @@ fn effort(args: &CompareArgs) -> Effort {
 }
 
 fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
-    let chosen =
-        |row: &ComparisonRow| args.only.is_empty() || args.only.iter().any(|name| name == row.name);
+    let chosen = |row: &ComparisonRow| {
+        let selects =
+            |name: &String| name == row.name || (name == SALE_ROWS && row.name.starts_with(name));
+        args.only.is_empty() || args.only.iter().any(selects)
+    };
     rows().into_iter().filter(chosen).collect()
 }
 
@@ -170,8 +200,8 @@ struct CompareProgress {
 }
 
 impl CompareProgress {
-    fn new(measurements: u64, rounds: usize) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| bar(measurements));
+    fn new(rounds: usize) -> Self {
+        let bar = std::io::stderr().is_terminal().then(|| bar(0));
         Self { bar, rounds }
     }
 
@@ -183,6 +213,12 @@ impl CompareProgress {
 }
 
 impl CompareObserver for CompareProgress {
+    fn on_plan(&mut self, measurements: usize) {
+        if let Some(bar) = &self.bar {
+            bar.set_length(measurements as u64);
+        }
+    }
+
     fn on_case(&mut self, row: &str, case: &str, round: usize) {
         let text = format!("{row}: {case}, round {round} of {}", self.rounds);
         match &self.bar {

@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use hyper::header::HeaderValue;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{OutputFormat, print};
-use crate::client::TargetAddress;
+use crate::client::{AdminClient, Credentials, Endpoint, TargetAddress};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::progress::RunProgress;
@@ -37,18 +36,28 @@ const PROMOTIONS_MAX: i64 = 1_000_000;
   qiang-load run hot --connections 64 --pipeline 16      16 requests in flight per connection
   qiang-load run spread --rate 20000 --html report.html  open loop at a fixed request rate
   qiang-load run cart --target 127.0.0.1:7400 --target 127.0.0.1:7401 --count 100000
-  qiang-load run stampede --count 1000000 -o json")]
+  qiang-load run stampede --count 1000000 -o json
+  qiang-load run checkout --pipeline 16 --target https://node-1:7400 --ca authority.pem --token @admin.tokens
+  qiang-load run checkout --pipeline 16 --redis redis://127.0.0.1:6379")]
 pub(super) struct RunArgs {
     /// The workload to run
     #[arg(value_enum)]
     workload: WorkloadKind,
-    /// Address of a node; repeat it to spread the connections over several nodes
+    /// Address of a node, host:port or `https://host:port`; repeat it to spread the connections over
+    /// several nodes
     #[arg(
         long = "target",
         value_name = "ADDRESS",
         default_value = "127.0.0.1:7400"
     )]
     targets: Vec<TargetAddress>,
+    /// Send the load in the Redis protocol to this address, host:port or `rediss://host:port`; may
+    /// be repeated. Setup and audit still use --target
+    #[arg(long, value_name = "ADDRESS", value_parser = TargetAddress::parse_redis)]
+    redis: Vec<TargetAddress>,
+    /// PEM file with the CA certificates to trust for TLS. Default: the system's trust store
+    #[arg(long, env = "QIANG_CA", value_name = "FILE")]
+    ca: Option<PathBuf>,
     /// Admin token, if the nodes require tokens (a run creates promotions); @FILE reads the first
     /// token in a file
     #[arg(
@@ -71,7 +80,7 @@ pub(super) struct RunArgs {
     /// Duration of the measurement, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10, conflicts_with = "count", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     duration_s: u64,
-    /// Stop after this many orders instead of after a duration
+    /// Stop after this many orders (reads, in `read`) instead of after a duration
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     count: Option<u64>,
     /// Warm-up before the measurement, in seconds; its orders are audited too
@@ -117,15 +126,22 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 }
 
 pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
-    let plan = plan(args)?;
+    let credentials = credentials(args)?;
+    let plan = plan(args, &credentials)?;
+    let node = |target: &TargetAddress| AdminClient::new(target.clone(), &credentials);
+    let nodes: Vec<AdminClient> = args.targets.iter().map(node).collect();
     let runtime = runtime()?;
     stop_on_interrupt(&runtime, Arc::clone(&plan.stop));
     let title = format!("{:?}", args.workload).to_lowercase();
     let mut progress = RunProgress::new(&title, plan.limit);
-    let result = run::run(&runtime, &args.targets, &plan, None, &mut progress);
+    let result = run::run(&runtime, &nodes, &plan, None, &mut progress);
     progress.end();
     let result = result?;
-    let targets: Vec<String> = args.targets.iter().map(ToString::to_string).collect();
+    let targets: Vec<String> = plan
+        .targets
+        .iter()
+        .map(|at| at.target.to_string())
+        .collect();
     let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
@@ -148,8 +164,8 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     }
     if args.clean_up {
         runtime.block_on(async {
-            let node = sale::first_ready(&args.targets, plan.authorization.as_ref()).await?;
-            sale::clean_up(&node, &result.run, plan.workload.promotions).await
+            let node = sale::first_ready(&nodes).await?;
+            sale::clean_up(node, &result.run, plan.workload.promotions).await
         })?;
         eprintln!("cleaned up: cancelled the orders of this run and deleted its promotions");
     }
@@ -159,7 +175,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     }
 }
 
-fn plan(args: &RunArgs) -> Result<LoadPlan, LoadTestError> {
+fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestError> {
     let mut workload = Workload::new(args.workload, args.seed);
     workload.promotions = args.promotions.unwrap_or(workload.promotions);
     workload.quantity = args.quantity.unwrap_or(workload.quantity);
@@ -168,14 +184,22 @@ fn plan(args: &RunArgs) -> Result<LoadPlan, LoadTestError> {
         workload.cart_items = (items, items);
     }
     let connections = args.connections.unwrap_or(args.workload.connections());
-    let mut targets = Vec::new();
-    for target in &args.targets {
-        targets.push(target.resolve()?);
-    }
+    let targets = if args.redis.is_empty() {
+        &args.targets
+    } else if args.workload == WorkloadKind::Batch {
+        return Err(LoadTestError::Usage(
+            "the Redis protocol has no batches: omit --redis, or run `spread` with --pipeline"
+                .to_owned(),
+        ));
+    } else {
+        &args.redis
+    };
+    let targets = targets
+        .iter()
+        .map(|target| Endpoint::new(target, credentials));
     Ok(LoadPlan {
         workload: Arc::new(workload),
-        targets,
-        authorization: args.token.as_deref().map(authorization).transpose()?,
+        targets: targets.collect::<Result<_, _>>()?,
         connections: connections as usize,
         pipeline: args.pipeline as usize,
         pace: args.rate.map_or(Pace::Closed, |rate| Pace::Open { rate }),
@@ -191,21 +215,20 @@ fn plan(args: &RunArgs) -> Result<LoadPlan, LoadTestError> {
     })
 }
 
-/// Builds the `Authorization` header from a token or from `@FILE`.
-fn authorization(token: &str) -> Result<HeaderValue, LoadTestError> {
-    let text = match token.strip_prefix('@') {
-        None => token.to_owned(),
-        Some(path) => std::fs::read_to_string(path).map_err(|error| {
-            LoadTestError::Usage(format!("cannot read a token from {path}: {error}"))
-        })?,
-    };
-    // Windows editors put an invisible byte-order mark at the start of a file.
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let token = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
-    let mut value = HeaderValue::from_str(&format!("Bearer {}", token.unwrap_or_default()))
-        .map_err(|_| LoadTestError::Usage("the token contains invalid characters".to_owned()))?;
-    value.set_sensitive(true);
-    Ok(value)
+fn credentials(args: &RunArgs) -> Result<Credentials, LoadTestError> {
+    let mut credentials = Credentials::default();
+    if let Some(token) = &args.token {
+        credentials = credentials.with_token(token)?;
+    }
+    if args
+        .targets
+        .iter()
+        .chain(&args.redis)
+        .any(TargetAddress::is_tls)
+    {
+        credentials = credentials.trusting(args.ca.as_deref())?;
+    }
+    Ok(credentials)
 }
 
 /// The runtime for admin requests and the audit. Each load worker has its own runtime.
@@ -231,17 +254,4 @@ pub(super) fn stop_on_interrupt(runtime: &Runtime, stop: Arc<AtomicBool>) {
             std::process::exit(INTERRUPTED);
         }
     });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_byte_order_mark_is_not_part_of_a_token() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "\u{feff}secret\r\n").unwrap();
-        let header = authorization(&format!("@{}", file.path().display()));
-        assert_eq!(header.unwrap(), "Bearer secret");
-    }
 }

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, Request};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
-use super::TargetAddress;
+use super::{Credentials, TargetAddress};
 use crate::error::LoadTestError;
 
 /// Connect timeout. A node on the same network accepts within milliseconds, or not at all.
@@ -30,32 +31,31 @@ const IDLE_MAX: Duration = Duration::from_secs(3);
 /// An HTTP client for one node.
 #[derive(Debug, Clone)]
 pub struct AdminClient {
-    http: legacy::Client<HttpConnector, Full<Bytes>>,
+    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     address: TargetAddress,
     authorization: Option<HeaderValue>,
 }
 
 impl AdminClient {
     /// Creates a client for the node at `address`. It connects on the first request.
-    pub fn new(address: TargetAddress) -> Self {
+    pub fn new(address: TargetAddress, credentials: &Credentials) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
+        connector.enforce_http(false);
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(credentials.tls().as_ref().clone())
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(connector);
         let http = legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector);
         Self {
             http,
             address,
-            authorization: None,
+            authorization: credentials.authorization().cloned(),
         }
-    }
-
-    /// Adds the `Authorization` header, if one is given.
-    #[must_use]
-    pub fn authorized(mut self, authorization: Option<&HeaderValue>) -> Self {
-        self.authorization = authorization.cloned();
-        self
     }
 
     /// The node's address.
@@ -118,7 +118,7 @@ impl AdminClient {
         let body = body.map(Value::to_string).unwrap_or_default();
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("http://{}{path}", self.address));
+            .uri(format!("{}{path}", self.address.url()));
         if let Some(value) = &self.authorization {
             request = request.header(AUTHORIZATION, value);
         }
@@ -160,7 +160,11 @@ impl AdminClient {
     fn request_error(&self, path: &str, error: &legacy::Error) -> LoadTestError {
         let address = &self.address;
         let cause = root_cause(error);
-        if error.is_connect() {
+        if error.is_connect() && address.is_tls() {
+            LoadTestError::Connect(format!(
+                "cannot connect to {address}: {cause}; check that a node serves TLS there, and that --ca names the CA of its certificate"
+            ))
+        } else if error.is_connect() {
             LoadTestError::Connect(format!(
                 "cannot connect to {address}: {cause}; is a node running there? Use --target to choose another address"
             ))

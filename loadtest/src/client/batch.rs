@@ -6,7 +6,7 @@
 //! A full JSON parse would cost the generator more CPU than a grab costs the server, so this only
 //! searches for field names. A field name cannot match inside a string, where quotes are escaped.
 
-use super::fields::{FieldFinder, starts_with_order};
+use super::fields::{FieldFinder, starts_with_id};
 use super::{BadResponse, ResponseStatus};
 
 /// The bytes between the status and the order id in a successful result.
@@ -40,7 +40,7 @@ pub(super) fn read_batch(
         let code = if status == 200 {
             order.clear();
             expected(index, &mut order);
-            if !starts_with_order(rest, GRANT, &order) {
+            if !starts_with_id(rest, GRANT, &order) {
                 let order = String::from_utf8_lossy(&order);
                 return Err(BadResponse(format!(
                     "result {index} does not name order {order}"
@@ -50,7 +50,7 @@ pub(super) fn read_batch(
         } else {
             fields.code(rest)
         };
-        responses.push(ResponseStatus { status, code });
+        responses.push(ResponseStatus::new(status, code));
         index += 1;
     }
     if index == count as usize {

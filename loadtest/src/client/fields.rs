@@ -4,13 +4,14 @@
 
 use memchr::memmem::Finder;
 
-use super::ResponseCode;
+use super::{OrderState, ResponseCode};
 
 /// Searchers for the field names. They are built once, because building costs more than a search.
 #[derive(Debug)]
 pub(super) struct FieldFinder {
     code: Finder<'static>,
     replayed: Finder<'static>,
+    state: Finder<'static>,
     pub(super) status: Finder<'static>,
 }
 
@@ -19,6 +20,7 @@ impl Default for FieldFinder {
         Self {
             code: Finder::new(b"\"code\":\""),
             replayed: Finder::new(b"\"replayed\":true"),
+            state: Finder::new(b"\"state\":\""),
             status: Finder::new(b"\"status\":"),
         }
     }
@@ -43,11 +45,17 @@ impl FieldFinder {
             ResponseCode::GRANTED
         }
     }
+
+    /// The `state` field of an order.
+    pub(super) fn state(&self, order: &[u8]) -> Option<OrderState> {
+        let at = self.state.find(order)? + self.state.needle().len();
+        OrderState::of_initial(*order.get(at)?)
+    }
 }
 
-/// Whether `text` starts with `before`, followed by the order id and a quote.
-pub(super) fn starts_with_order(text: &[u8], before: &[u8], order: &[u8]) -> bool {
+/// Whether `text` starts with `before`, followed by the id and a quote.
+pub(super) fn starts_with_id(text: &[u8], before: &[u8], id: &[u8]) -> bool {
     let rest = text.strip_prefix(before);
-    let rest = rest.and_then(|rest| rest.strip_prefix(order));
+    let rest = rest.and_then(|rest| rest.strip_prefix(id));
     rest.is_some_and(|rest| rest.first() == Some(&b'"'))
 }

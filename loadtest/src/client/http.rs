@@ -1,22 +1,15 @@
 //! Encodes the load test's requests as HTTP/1.1 and decodes their responses.
-//!
-//! Invariant: a response counts as a grant only if it names the requested order.
 
 use std::sync::Arc;
 
 use hyper::header::HeaderValue;
 
 use super::batch::read_batch;
-use super::fields::{FieldFinder, starts_with_order};
-use super::{BadResponse, Codec, ResponseCode, ResponseStatus};
-use crate::ids::{RunId, push_number, push_pin};
+use super::body::BodyReader;
+use super::head::{HeadParser, ResponseHead};
+use super::{BadResponse, Codec, ResponseStatus};
+use crate::ids::{RunId, push_ip, push_number, push_pin};
 use crate::workload::{LoadStep, OrderItem, Workload};
-
-/// Maximum number of headers in a response.
-const HEADERS_MAX: usize = 32;
-
-/// The start of a grant's body, up to the order id.
-const GRANT: &[u8] = b"{\"order_id\":\"";
 
 /// Digits reserved for a request's `content-length`. Bodies are smaller than 1 MiB.
 const LENGTH_DIGITS: usize = 7;
@@ -28,11 +21,8 @@ pub struct HttpCodec {
     workload: Arc<Workload>,
     /// The header lines sent with every request.
     headers: Vec<u8>,
-    /// Buffer for the order id that a response must contain.
-    order: Vec<u8>,
-    fields: FieldFinder,
-    /// Whether to check the order id of each grant.
-    checks_order_ids: bool,
+    heads: HeadParser,
+    bodies: BodyReader,
 }
 
 impl HttpCodec {
@@ -42,9 +32,8 @@ impl HttpCodec {
             run,
             workload,
             headers: format!(" HTTP/1.1\r\nhost: {host}\r\n").into_bytes(),
-            order: Vec::new(),
-            fields: FieldFinder::default(),
-            checks_order_ids: true,
+            heads: HeadParser::default(),
+            bodies: BodyReader::new(run),
         }
     }
 
@@ -61,7 +50,7 @@ impl HttpCodec {
     /// Disables the order id check, for a server that sends a constant response.
     #[must_use]
     pub fn without_order_id_check(mut self) -> Self {
-        self.checks_order_ids = false;
+        self.bodies.checks_ids = false;
         self
     }
 
@@ -93,11 +82,8 @@ impl HttpCodec {
         self.run.push_order(order, out);
         out.extend_from_slice(b"\",\"pin\":\"");
         push_pin(order, out);
-        out.extend_from_slice(b"\",\"ip\":\"10");
-        for part in self.workload.ip(order) {
-            out.push(b'.');
-            push_number(u64::from(part), out);
-        }
+        out.extend_from_slice(b"\",\"ip\":\"");
+        push_ip(self.workload.ip(order), out);
         out.extend_from_slice(b"\",\"channel\":\"app\",\"items\":");
         let mut between = b'[';
         for OrderItem {
@@ -122,30 +108,6 @@ impl HttpCodec {
         out.extend_from_slice(verb);
         out.extend_from_slice(b"?promotion_id=");
         self.run.push_promotion(promotion, out);
-    }
-
-    fn read_one(
-        &mut self,
-        step: &LoadStep,
-        status: u16,
-        body: &[u8],
-    ) -> Result<ResponseStatus, BadResponse> {
-        let code = match (status, step) {
-            (200, LoadStep::Grab { order } | LoadStep::Repeat { order }) => {
-                self.order.clear();
-                self.run.push_order(*order, &mut self.order);
-                if self.checks_order_ids && !starts_with_order(body, GRANT, &self.order) {
-                    let (run, body) = (self.run, String::from_utf8_lossy(body));
-                    return Err(BadResponse(format!(
-                        "expected a grant of order {run}-{order}, but received: {body}"
-                    )));
-                }
-                self.fields.grant(body)
-            }
-            (200..300, _) => ResponseCode::OK,
-            _ => self.fields.code(body),
-        };
-        Ok(ResponseStatus { status, code })
     }
 }
 
@@ -214,24 +176,14 @@ impl Codec for HttpCodec {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Response::new(&mut headers);
-        let parsed = head
-            .parse(input)
-            .map_err(|error| BadResponse(format!("cannot parse the headers: {error}")))?;
-        let httparse::Status::Complete(body_at) = parsed else {
+        let Some(ResponseHead {
+            status,
+            body_at,
+            end,
+        }) = self.heads.parse(input)?
+        else {
             return Ok(None);
         };
-        let status = head.code.expect("a complete head has a status");
-        let length = head
-            .headers
-            .iter()
-            .find(|header| header.name.eq_ignore_ascii_case("content-length"))
-            .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
-        let length: usize = length.ok_or_else(|| {
-            BadResponse("the content-length header is missing or invalid".to_owned())
-        })?;
-        let end = body_at + length;
         let Some(body) = input.get(body_at..end) else {
             return Ok(None);
         };
@@ -241,14 +193,14 @@ impl Codec for HttpCodec {
                     let order = step.order(index).expect("a batch has orders");
                     self.run.push_order(order, out);
                 };
-                read_batch(body, *count, expected, &self.fields, responses)?;
+                read_batch(body, *count, expected, &self.bodies.fields, responses)?;
             }
-            // If the whole batch was refused, every grab in it gets the same result.
-            LoadStep::Batch { count, .. } => {
-                let code = self.fields.code(body);
-                responses.extend((0..*count).map(|_| ResponseStatus { status, code }));
+            _ if status == 200 => responses.push(self.bodies.read(step, body)?),
+            // If a whole batch was refused, every grab in it gets the same result.
+            _ => {
+                let refusal = ResponseStatus::new(status, self.bodies.fields.code(body));
+                responses.extend(std::iter::repeat_n(refusal, step.responses()));
             }
-            _ => responses.push(self.read_one(step, status, body)?),
         }
         Ok(Some(end))
     }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::client::ResponseCode;
 use crate::workload::WorkloadKind;
 
 fn http() -> HttpCodec {

@@ -7,18 +7,28 @@
 mod address;
 mod admin;
 mod batch;
+mod body;
+mod commands;
+mod credentials;
 mod fields;
+mod head;
 mod http;
 mod resp;
 mod response;
+mod script;
+mod transport;
 
 pub use address::TargetAddress;
 pub use admin::AdminClient;
+pub use commands::CommandCodec;
+pub use credentials::Credentials;
 pub use http::HttpCodec;
-pub(crate) use resp::command;
-pub use resp::{RedisScript, RespCodec};
+pub(crate) use resp::{command, push_key};
 pub(crate) use response::CODES;
-pub use response::{ResponseCode, ResponseStatus};
+pub use response::{OrderState, ResponseCode, ResponseStatus};
+pub use script::{LoadedScripts, RedisScript, ScriptCodec};
+pub use transport::Endpoint;
+pub(crate) use transport::Transport;
 
 use crate::workload::LoadStep;
 

@@ -96,6 +96,29 @@ impl ResponseCode {
     }
 }
 
+/// The state of an order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrderState {
+    /// Reserved and unpaid.
+    Held,
+    /// Paid.
+    Confirmed,
+    /// Released.
+    Returned,
+}
+
+impl OrderState {
+    /// The state whose name starts with `letter`. `q3.lua` stores only this letter.
+    pub fn of_initial(letter: u8) -> Option<Self> {
+        match letter {
+            b'h' => Some(OrderState::Held),
+            b'c' => Some(OrderState::Confirmed),
+            b'r' => Some(OrderState::Returned),
+            _ => None,
+        }
+    }
+}
+
 /// The result of one request, or of one grab in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResponseStatus {
@@ -103,14 +126,47 @@ pub struct ResponseStatus {
     pub status: u16,
     /// The result code.
     pub code: ResponseCode,
+    /// The order's state, if the response shows it.
+    pub state: Option<OrderState>,
 }
 
 impl ResponseStatus {
     /// The connection was lost before a response arrived.
-    pub const NONE: ResponseStatus = ResponseStatus {
-        status: 0,
-        code: ResponseCode::NO_ANSWER,
-    };
+    pub const NONE: ResponseStatus = ResponseStatus::new(0, ResponseCode::NO_ANSWER);
+
+    /// A result that shows no order.
+    pub const fn new(status: u16, code: ResponseCode) -> Self {
+        let state = None;
+        Self {
+            status,
+            code,
+            state,
+        }
+    }
+
+    /// A success that shows an order in `state`.
+    pub fn of_order(state: OrderState) -> Self {
+        Self {
+            state: Some(state),
+            ..Self::new(200, ResponseCode::OK)
+        }
+    }
+
+    /// The result for a Redis error. qiang starts its errors with their code in capitals. Any other
+    /// error leaves the outcome unknown.
+    pub(super) fn of_redis_error(message: &[u8]) -> Self {
+        let word = &message[..memchr::memchr(b' ', message).unwrap_or(message.len())];
+        let is_named = |code: &ResponseCode| code.as_str().as_bytes().eq_ignore_ascii_case(word);
+        let code = ResponseCode::all().find(is_named);
+        let code = code.unwrap_or(ResponseCode::REDIS_ERROR);
+        let status = match code.as_str() {
+            "internal" | "redis_error" => 500,
+            "unavailable" | "not_ready" => 503,
+            "outcome_unknown" => 504,
+            _ => 409,
+        };
+        Self::new(status, code)
+    }
 
     /// Whether the request succeeded.
     pub fn is_success(self) -> bool {
@@ -166,10 +222,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_not_an_unknown_outcome() {
-        let response = |status, code: &str| ResponseStatus {
-            status,
-            code: ResponseCode::of(code.as_bytes()),
-        };
+        let response =
+            |status, code: &str| ResponseStatus::new(status, ResponseCode::of(code.as_bytes()));
         assert!(response(504, "outcome_unknown").is_unknown());
         assert!(response(500, "internal").is_unknown());
         assert!(ResponseStatus::NONE.is_unknown());

@@ -4,18 +4,21 @@
 //! state carries over, and only one contender runs at a time.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::disk::{self, DiskLatency};
-use super::process::{Servers, free_ports, interrupted};
-use super::redis::{self, RedisSettings, WAIT_REPLICAS};
-use crate::client::{AdminClient, HttpCodec, RedisScript, RespCodec, TargetAddress};
+use super::node::{redis_of_demo, start_four, start_one};
+use super::process::{Servers, first_output_line, interrupted};
+use super::redis::{self, PeerProgram, RedisSettings, WAIT_REPLICAS};
+use super::redis_data::SetupConnection;
+use super::security::{Protection, ServerSecrets};
+use crate::audit::{ClientView, Differences};
+use crate::client::{AdminClient, Credentials, Endpoint, HttpCodec, ScriptCodec, TargetAddress};
 use crate::drive::{DriveResult, LoadPlan, drive};
 use crate::error::LoadTestError;
 use crate::ids::RunId;
@@ -34,9 +37,11 @@ pub enum Contender {
     },
     /// qiang on one node, called through the published Redis script.
     OneNodeViaScript,
+    /// qiang on one node, called with its own Redis commands.
+    OneNodeViaCommands,
     /// qiang on four nodes. The first is called through the published Redis script.
     FourNodesViaScript,
-    /// Redis with a Lua script.
+    /// Redis or Valkey with a Lua script.
     Redis(RedisSettings),
     /// A bare HTTP server.
     Bare,
@@ -58,9 +63,13 @@ pub struct BenchEnv {
 pub struct RunningContender {
     servers: Servers,
     contender: Contender,
-    targets: Vec<SocketAddr>,
-    /// qiang's Redis address, if the load uses the Redis protocol.
-    by_script: Option<SocketAddr>,
+    secrets: ServerSecrets,
+    /// qiang's nodes, for the setup and the audit. Empty for other contenders.
+    nodes: Vec<AdminClient>,
+    /// The addresses that get the load.
+    targets: Vec<TargetAddress>,
+    /// The plaintext Redis address at which scripts are loaded, if the load calls scripts.
+    scripts_at: Option<SocketAddr>,
     /// The server processes whose resource usage is measured.
     pids: Vec<u32>,
 }
@@ -78,89 +87,117 @@ pub struct Sample {
     pub disk: DiskLatency,
 }
 
+/// The load of a measurement, the generator's CPU time in seconds, and the servers' usage.
+type MeasuredLoad = (DriveResult, f64, Option<ServerUsage>);
+
 impl Contender {
-    /// Starts the contender's servers.
+    /// The program, if the contender is Redis or Valkey.
+    pub fn peer(self) -> Option<PeerProgram> {
+        match self {
+            Contender::Redis(settings) => Some(settings.program),
+            _ => None,
+        }
+    }
+
+    /// Whether the contender is qiang.
+    pub fn is_qiang(self) -> bool {
+        !matches!(self, Contender::Redis(_) | Contender::Bare)
+    }
+
+    /// Starts the contender's servers. `qiang` is the binary to use if the contender is qiang.
     ///
     /// # Errors
     /// A server failed to start.
-    pub fn start(self, env: &BenchEnv) -> Result<RunningContender, LoadTestError> {
+    pub fn start(
+        self,
+        env: &BenchEnv,
+        qiang: &Path,
+        protection: Protection,
+    ) -> Result<RunningContender, LoadTestError> {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
-        let mut by_script = None;
-        let (targets, pids) = match self {
-            Contender::OneNode | Contender::OneNodeViaScript => {
-                let (started, redis) = start_one(&mut servers, env)?;
-                by_script = (self == Contender::OneNodeViaScript).then_some(redis);
-                started
+        let secrets = ServerSecrets::create(protection, servers.dir())?;
+        let redis_at = |address: SocketAddr| {
+            let target = TargetAddress::from(address).for_redis();
+            vec![target.with_tls(secrets.tls.is_some())]
+        };
+        let (mut nodes, mut scripts_at, mut demo_pids) = (Vec::new(), None, None);
+        let targets = match self {
+            Contender::OneNode | Contender::OneNodeViaScript | Contender::OneNodeViaCommands => {
+                let (node, redis) = start_one(&mut servers, env, qiang, &secrets)?;
+                nodes.push(node);
+                scripts_at = (self == Contender::OneNodeViaScript).then_some(redis);
+                match self {
+                    Contender::OneNode => vec![nodes[0].address().clone()],
+                    _ => redis_at(redis),
+                }
             }
-            Contender::FourNodesViaScript => {
-                let started = start_four(&mut servers, env, None, &[])?;
-                by_script = Some(redis_of_demo(&servers)?);
-                started
-            }
-            Contender::FourNodes { target_count } => {
-                let (mut targets, pids) = start_four(&mut servers, env, None, &[])?;
-                targets.truncate(target_count);
-                (targets, pids)
+            Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
+                let (addresses, pids) = start_four(&mut servers, env, qiang, None, &[])?;
+                let node =
+                    |at: &SocketAddr| AdminClient::new((*at).into(), &Credentials::default());
+                nodes.extend(addresses.iter().map(node));
+                demo_pids = Some(pids);
+                if let Contender::FourNodes { target_count } = self {
+                    addresses
+                        .into_iter()
+                        .take(target_count)
+                        .map(Into::into)
+                        .collect()
+                } else {
+                    redis_at(*scripts_at.insert(redis_of_demo(&servers)?))
+                }
             }
             Contender::Redis(settings) => {
-                let address = redis::start(&mut servers, settings)?;
-                (vec![address], servers.pids())
+                let ports = redis::start(&mut servers, settings, &secrets)?;
+                scripts_at = Some(ports.setup);
+                redis_at(ports.load)
             }
-            Contender::Bare => start_bare(&mut servers)?,
+            Contender::Bare => vec![start_bare(&mut servers)?.into()],
         };
         Ok(RunningContender {
+            pids: demo_pids.unwrap_or_else(|| servers.pids()),
             servers,
             contender: self,
+            secrets,
+            nodes,
             targets,
-            by_script,
-            pids,
+            scripts_at,
         })
     }
 }
 
 impl RunningContender {
     /// Sends the load that `plan` describes to this contender, instead of to the plan's own
-    /// targets. If the contender is qiang, the run is then audited.
+    /// targets. The run is then audited, unless the contender is the bare server.
     ///
     /// # Errors
     /// The run failed, or the audit found a difference.
     pub fn sample(&self, env: &BenchEnv, plan: &LoadPlan) -> Result<Sample, LoadTestError> {
+        let credentials = self
+            .secrets
+            .credentials(self.secrets.client_token.as_deref())?;
+        let targets = self
+            .targets
+            .iter()
+            .map(|target| Endpoint::new(target, &credentials));
         let plan = &LoadPlan {
-            targets: self
-                .by_script
-                .map_or_else(|| self.targets.clone(), |redis| vec![redis]),
+            targets: targets.collect::<Result<_, _>>()?,
             ..plan.clone()
         };
         let disk = disk::probe(self.servers.dir())?;
         let (load, client_cpu_seconds, server) = match self.contender {
-            Contender::OneNode
-            | Contender::FourNodes { .. }
-            | Contender::OneNodeViaScript
-            | Contender::FourNodesViaScript => self.drive_qiang(env, plan)?,
-            Contender::Redis(settings) => {
-                let run = RunId::now();
-                let (script, workload) = (settings.script, &plan.workload);
-                let sha = redis::prepare(self.targets[0], script, run, workload)?;
-                let replicas = (settings.replicas > 0).then_some(WAIT_REPLICAS);
-                let round = plan.pipeline;
-                let codec =
-                    |_| RespCodec::new(run, Arc::clone(workload), script, &sha, replicas, round);
-                let mut progress = RunProgress::hidden(plan.limit);
-                measure(Some(self.monitored()), || {
-                    drive(plan, &codec, &mut progress)
-                })?
-            }
+            Contender::Redis(settings) => self.drive_peer(settings, plan)?,
             Contender::Bare => {
-                let run = RunId::now();
-                let host = self.targets[0].to_string();
-                let codec = |_| {
-                    HttpCodec::new(run, Arc::clone(&plan.workload), &host).without_order_id_check()
+                let (run, host) = (RunId::now(), self.targets[0].as_str());
+                let codec = |_: &Endpoint| {
+                    HttpCodec::new(run, Arc::clone(&plan.workload), host).without_order_id_check()
                 };
                 let mut progress = RunProgress::hidden(plan.limit);
                 measure(Some(self.monitored()), || {
                     drive(plan, &codec, &mut progress)
                 })?
             }
+            _ => self.drive_qiang(env, plan)?,
         };
         if env.stop.load(Ordering::Relaxed) {
             return Err(interrupted());
@@ -186,29 +223,66 @@ impl RunningContender {
         }
     }
 
-    fn drive_qiang(
+    /// Runs `commands` on a new connection to the port at which scripts are loaded.
+    fn with_setup<T>(
         &self,
-        env: &BenchEnv,
+        commands: impl FnOnce(&mut SetupConnection) -> std::io::Result<T>,
+    ) -> Result<T, LoadTestError> {
+        let address = self.scripts_at.expect("the contender runs scripts");
+        let setup = SetupConnection::connect(address, self.secrets.client_token.as_deref());
+        let result = setup.and_then(|mut setup| commands(&mut setup));
+        result.map_err(|error| {
+            LoadTestError::Server(format!(
+                "a command to the Redis port {address} failed: {error}"
+            ))
+        })
+    }
+
+    fn drive_peer(
+        &self,
+        settings: RedisSettings,
         plan: &LoadPlan,
-    ) -> Result<(DriveResult, f64, Option<ServerUsage>), LoadTestError> {
-        let targets: Vec<TargetAddress> = self.targets.iter().copied().map(Into::into).collect();
+    ) -> Result<MeasuredLoad, LoadTestError> {
+        let (run, script, workload) = (RunId::now(), settings.script, &plan.workload);
+        let scripts = self.with_setup(|setup| setup.prepare(script, run, workload))?;
+        let replicas = (settings.replicas > 0).then_some(WAIT_REPLICAS);
+        let codec = |_: &Endpoint| {
+            ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
+        };
+        let mut progress = RunProgress::hidden(plan.limit);
+        let measured = measure(Some(self.monitored()), || {
+            drive(plan, &codec, &mut progress)
+        })?;
+        let client = ClientView {
+            run: &run,
+            workload,
+            ledger: &measured.0.ledger,
+        };
+        require_clean(&self.with_setup(|setup| setup.audit(script, client))?)?;
+        Ok(measured)
+    }
+
+    fn drive_qiang(&self, env: &BenchEnv, plan: &LoadPlan) -> Result<MeasuredLoad, LoadTestError> {
         let mut progress = RunProgress::hidden(plan.limit);
         let (runtime, monitored) = (&env.runtime, Some(self.monitored()));
-        let result = if let Some(address) = self.by_script {
-            let sha = redis::load_published(address)?;
-            run_with(runtime, &targets, plan, monitored, |run| {
-                let (script, round) = (RedisScript::Full, plan.pipeline);
-                let codec =
-                    |_| RespCodec::new(run, Arc::clone(&plan.workload), script, &sha, None, round);
+        let result = if self.scripts_at.is_some() {
+            let scripts = self.with_setup(SetupConnection::load_published)?;
+            run_with(runtime, &self.nodes, plan, monitored, |run| {
+                let codec = |_: &Endpoint| {
+                    ScriptCodec::new(
+                        run,
+                        Arc::clone(&plan.workload),
+                        &scripts,
+                        None,
+                        plan.pipeline,
+                    )
+                };
                 drive(plan, &codec, &mut progress)
             })?
         } else {
-            run(runtime, &targets, plan, monitored, &mut progress)?
+            run(runtime, &self.nodes, plan, monitored, &mut progress)?
         };
-        let findings = result.findings;
-        if findings.differences.count() > 0 {
-            return Err(LoadTestError::Audit(findings.differences.to_string()));
-        }
+        require_clean(&result.findings.differences)?;
         Ok((result.load, result.client_cpu_seconds, result.server))
     }
 
@@ -217,7 +291,7 @@ impl RunningContender {
     /// # Errors
     /// The request failed, or the node has no such metric.
     pub fn metric(&self, env: &BenchEnv, name: &str) -> Result<f64, LoadTestError> {
-        let node = AdminClient::new(self.targets[0].into());
+        let node = &self.nodes[0];
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
         let value = text
@@ -234,107 +308,20 @@ impl RunningContender {
     }
 }
 
-type StartedServers = (Vec<SocketAddr>, Vec<u32>);
-
-/// Starts a single node. Also returns its Redis address.
-fn start_one(
-    servers: &mut Servers,
-    env: &BenchEnv,
-) -> Result<(StartedServers, SocketAddr), LoadTestError> {
-    let port = free_ports(3);
-    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let mut command = Command::new(&env.qiang);
-    command
-        .args(["serve", "--bootstrap", "--data-dir"])
-        .arg(servers.dir().join("data"))
-        .args(["--listen", &address(port).to_string()])
-        .args(["--peer-listen", &address(port + 1).to_string()])
-        .args(["--redis-listen", &address(port + 2).to_string()]);
-    servers.start(&mut command)?;
-    wait_ready(servers, env, &[address(port)])?;
-    Ok(((vec![address(port)], servers.pids()), address(port + 2)))
+fn require_clean(differences: &Differences) -> Result<(), LoadTestError> {
+    match differences.count() {
+        0 => Ok(()),
+        _ => Err(LoadTestError::Audit(differences.to_string())),
+    }
 }
 
-/// The offset of a demo's peer ports from its HTTP ports.
-const PEER_PORT_OFFSET: u16 = 100;
-
-/// Starts a four-node demo on `port` or on any free port, with `settings` as environment variables.
-pub fn start_four(
-    servers: &mut Servers,
-    env: &BenchEnv,
-    port: Option<u16>,
-    settings: &[(&str, &str)],
-) -> Result<StartedServers, LoadTestError> {
-    const NODES: u16 = 4;
-    let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + NODES));
-    let mut command = Command::new(&env.qiang);
-    command
-        .args([
-            "demo",
-            "--nodes",
-            &NODES.to_string(),
-            "-o",
-            "json",
-            "--data-dir",
-        ])
-        .arg(servers.dir().join("demo"))
-        .envs(settings.iter().copied())
-        .args(["--base-port", &port.to_string()]);
-    servers.start(&mut command)?;
-    let dir = servers.dir().to_owned();
-    let output = servers.wait("qiang demo", || super::process::first_json_line(&dir))?;
-    let nodes = output["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    let target = |node: &Value| {
-        let http = node["http"].as_str()?;
-        http.trim_start_matches("http://").parse().ok()
-    };
-    let targets: Option<Vec<SocketAddr>> = nodes.iter().map(target).collect();
-    let pids: Option<Vec<u32>> = nodes
-        .iter()
-        .map(|node| node["pid"].as_u64().map(|pid| pid as u32))
-        .collect();
-    let (Some(targets), Some(pids)) = (targets, pids) else {
-        return Err(LoadTestError::Server(format!(
-            "cannot read the nodes from the output of qiang demo: {output}"
-        )));
-    };
-    servers.track_grandchildren(&pids);
-    wait_ready(servers, env, &targets)?;
-    Ok((targets, pids))
-}
-
-/// The Redis address of a running demo's first node.
-fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadTestError> {
-    let output = super::process::first_json_line(servers.dir()).unwrap_or_default();
-    let address = output["nodes"][0]["redis"].as_str();
-    let address = address.and_then(|address| address.parse().ok());
-    address.ok_or_else(|| {
-        LoadTestError::Server(format!(
-            "the output of qiang demo has no Redis port: {output}"
-        ))
-    })
-}
-
-fn start_bare(servers: &mut Servers) -> Result<StartedServers, LoadTestError> {
+fn start_bare(servers: &mut Servers) -> Result<SocketAddr, LoadTestError> {
     let own = std::env::current_exe().map_err(|error| {
         LoadTestError::Server(format!("cannot find the path of qiang-load: {error}"))
     })?;
     servers.start(Command::new(own).arg("answer"))?;
     let dir = servers.dir().to_owned();
-    let address = servers.wait("the bare server", || {
-        super::process::first_output_line(&dir)?.trim().parse().ok()
-    })?;
-    Ok((vec![address], servers.pids()))
-}
-
-fn wait_ready(
-    servers: &mut Servers,
-    env: &BenchEnv,
-    targets: &[SocketAddr],
-) -> Result<(), LoadTestError> {
-    for target in targets {
-        let node = AdminClient::new((*target).into());
-        servers.wait("qiang", || env.runtime.block_on(node.get("/readyz")).ok())?;
-    }
-    Ok(())
+    servers.wait("the bare server", || {
+        first_output_line(&dir)?.trim().parse().ok()
+    })
 }

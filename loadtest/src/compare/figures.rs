@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::contender::Sample;
 use super::disk::DiskLatency;
+use crate::client::ResponseCode;
 use crate::run::{ServerUsage, rate};
 
 /// The figures of one measurement.
@@ -13,8 +14,11 @@ pub struct Figures {
     /// The main result of the benchmark, such as throughput or latency. Its unit depends on the
     /// benchmark.
     pub value: f64,
-    /// Responses per second.
+    /// Responses per second, without the failed ones.
     pub rate: f64,
+    /// The number of failed responses: all except successes and `sold_out`. A server that sheds
+    /// load or returns errors must not look fast.
+    pub failed: u64,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
     /// 99th percentile latency, in milliseconds.
@@ -41,7 +45,15 @@ impl Figures {
         let record = &sample.load.record;
         let latency = record.latency();
         let ms = |us: u64| us as f64 / 1000.0;
-        let rate = rate(record.responses().total(), sample.load.measured);
+        let responses = record.responses();
+        let served = [
+            ResponseCode::GRANTED,
+            ResponseCode::REPLAYED,
+            ResponseCode::OK,
+            ResponseCode::SOLD_OUT,
+        ];
+        let served: u64 = served.into_iter().map(|code| responses.of(code)).sum();
+        let rate = rate(served, sample.load.measured);
         let each = |all: f64| all / record.responses_total as f64;
         let server = |figure: fn(&ServerUsage) -> f64| {
             sample
@@ -52,6 +64,7 @@ impl Figures {
         Self {
             value: rate,
             rate,
+            failed: responses.total() - served,
             p50_ms: ms(latency.value_at_quantile(0.5)),
             p99_ms: ms(latency.value_at_quantile(0.99)),
             max_ms: ms(latency.max()),

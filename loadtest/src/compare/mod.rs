@@ -1,18 +1,23 @@
 //! Benchmarks qiang against the usual alternatives on this machine.
 //!
 //! Invariant: the compared servers are measured in turn (A B A B …), so that a slow period of the
-//! machine affects all of them. A result of qiang counts only if the audit of that same run finds
-//! no difference.
+//! machine affects all of them. A result of qiang, Redis or Valkey counts only if the audit of that
+//! same run finds no difference.
 
 mod bare;
-pub(crate) mod contender;
+mod contender;
 mod disk;
 mod figures;
+pub(crate) mod node;
 mod print;
 pub(crate) mod process;
 mod redis;
+mod redis_data;
 mod rows;
+mod sale_rows;
+mod security;
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,6 +29,7 @@ pub use rows::{ComparisonRow, rows};
 
 use contender::{Contender, Sample};
 use figures::Figures;
+use redis::PeerProgram;
 use rows::{Case, MeasureMethod};
 
 use crate::drive::{LoadPlan, Pace, RunLimit};
@@ -67,61 +73,100 @@ impl Effort {
     };
 }
 
+/// What to measure.
+#[derive(Debug)]
+pub struct ComparisonPlan {
+    /// The benchmarks, in order.
+    pub rows: Vec<ComparisonRow>,
+    /// The number and length of the measurements.
+    pub effort: Effort,
+    /// A second qiang binary, which is measured beside the first in every case.
+    pub baseline: Option<PathBuf>,
+    /// Whether to skip Redis, Valkey and the bare server.
+    pub is_qiang_only: bool,
+}
+
 /// Receives progress events from a comparison.
 pub trait CompareObserver {
+    /// Called once with the total number of measurements.
+    fn on_plan(&mut self, measurements: usize);
     /// Called when a measurement starts.
     fn on_case(&mut self, row: &str, case: &str, round: usize);
     /// Called with a notice for the user.
     fn on_note(&mut self, note: &str);
 }
 
-/// Runs the benchmarks in `rows`, in order.
+/// Runs the benchmarks of the plan.
 ///
 /// # Errors
 /// A server failed to start, a run failed, an audit found a difference, or the user interrupted.
 pub fn compare(
     env: &BenchEnv,
-    rows: Vec<ComparisonRow>,
-    effort: Effort,
+    mut plan: ComparisonPlan,
     observer: &mut impl CompareObserver,
 ) -> Result<Vec<ComparedRow>, LoadTestError> {
-    let has_redis = redis::is_installed();
-    if !has_redis && rows.iter().flat_map(|row| &row.cases).any(is_redis) {
-        observer.on_note(
-            "Redis is not installed, so it is skipped. To compare with it: apt-get install redis-server",
-        );
+    if plan.baseline.is_some() {
+        plan.rows.iter_mut().for_each(ComparisonRow::add_baseline);
     }
+    let installed = installed_peers(&plan, observer);
+    let is_measured = |case: &Case| match case.contender.peer() {
+        Some(program) => installed.contains(&program),
+        None => case.contender.is_qiang() || !plan.is_qiang_only,
+    };
+    let cases = plan.rows.iter().flat_map(|row| &row.cases);
+    observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
     let mut compared = Vec::new();
-    for row in rows {
+    for row in &plan.rows {
         let mut samples = vec![Vec::new(); row.cases.len()];
-        for round in 0..effort.rounds {
-            for (case, samples) in row.cases.iter().zip(&mut samples) {
-                if is_redis(case) && !has_redis {
+        for round in 0..plan.effort.rounds {
+            for index in row.schedule(round) {
+                let case = &row.cases[index];
+                if !is_measured(case) {
                     continue;
                 }
                 if env.stop.load(Ordering::Relaxed) {
                     return Err(process::interrupted());
                 }
-                observer.on_case(row.name, case.label, round + 1);
-                samples.push(figures(env, row.method, case, effort)?);
+                observer.on_case(row.name, &case.name(), round + 1);
+                let baseline = plan.baseline.as_ref().filter(|_| case.is_baseline);
+                let qiang = baseline.unwrap_or(&env.qiang);
+                let measured = figures(env, qiang, row.method, case, plan.effort);
+                samples[index].push(measured.map_err(|error| match error {
+                    LoadTestError::Audit(found) => {
+                        LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))
+                    }
+                    error => error,
+                })?);
             }
         }
-        compared.push(ComparedRow::new(&row, samples));
+        compared.push(ComparedRow::new(row, samples));
     }
     Ok(compared)
 }
 
-fn is_redis(case: &Case) -> bool {
-    matches!(case.contender, Contender::Redis(_))
+/// The peers that the plan needs and that are installed. Reports each one's version or absence.
+fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -> Vec<PeerProgram> {
+    let mut installed = Vec::new();
+    for program in [PeerProgram::Redis, PeerProgram::Valkey] {
+        let mut cases = plan.rows.iter().flat_map(|row| &row.cases);
+        if plan.is_qiang_only || !cases.any(|case| case.contender.peer() == Some(program)) {
+            continue;
+        }
+        let version = program.version();
+        observer.on_note(version.as_deref().unwrap_or(program.how_to_install()));
+        installed.extend(version.map(|_| program));
+    }
+    installed
 }
 
 fn figures(
     env: &BenchEnv,
+    qiang: &Path,
     method: MeasureMethod,
     case: &Case,
     effort: Effort,
 ) -> Result<Figures, LoadTestError> {
-    let running = case.contender.start(env)?;
+    let running = case.contender.start(env, qiang, case.protection)?;
     let plan = plan(env, case, effort);
     match method {
         MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),
@@ -176,7 +221,6 @@ fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
     LoadPlan {
         workload: Arc::new(Workload::new(case.workload, SEED)),
         targets: Vec::new(),
-        authorization: None,
         connections: case.connections,
         pipeline: case.pipeline,
         pace: Pace::Closed,
@@ -191,21 +235,27 @@ fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::WorkloadKind;
-
-    /// The Redis scripts support only single-item grabs.
-    fn redis_supports(workload: WorkloadKind) -> bool {
-        matches!(
-            workload,
-            WorkloadKind::Spread | WorkloadKind::Hot | WorkloadKind::Stampede
-        )
-    }
+    use crate::client::RedisScript;
+    use crate::workload::WorkloadKind::{Checkout, Confirm, Hot, Read, Spread, Stampede};
+    use security::Protection;
 
     #[test]
-    fn redis_gets_only_workloads_that_its_scripts_support() {
+    fn a_contender_gets_only_loads_that_it_supports() {
         for row in rows() {
-            for case in row.cases.iter().filter(|case| is_redis(case)) {
-                assert!(redis_supports(case.workload), "{} {}", row.name, case.label);
+            for case in &row.cases {
+                let only_grabs = matches!(case.workload, Spread | Hot | Stampede);
+                let is_sale = only_grabs || matches!(case.workload, Confirm | Read | Checkout);
+                let is_plain = case.protection == Protection::None;
+                let is_supported = match case.contender {
+                    Contender::OneNode => true,
+                    Contender::OneNodeViaCommands => is_sale,
+                    Contender::FourNodes { .. } => is_plain,
+                    Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
+                        is_sale && peer.replicas == 0
+                    }
+                    _ => only_grabs && is_plain,
+                };
+                assert!(is_supported, "{} {}", row.name, case.label);
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::report::{table, thousands};
 #[derive(Debug, Clone, Serialize)]
 pub struct ComparedCase {
     /// The contender's label.
-    pub label: &'static str,
+    pub label: String,
     /// The row's main figure over all rounds.
     pub figure: MinMedianMax,
     /// Every measurement, in order.
@@ -31,6 +31,17 @@ pub struct GoalResult {
     pub is_reached: bool,
 }
 
+/// The fastest of Redis and Valkey in a row, and how the row's first case compares with it.
+#[derive(Debug, Clone, Serialize)]
+pub struct FastestPeer {
+    /// The label of the peer with the highest median.
+    pub label: String,
+    /// That peer's main figure over all rounds.
+    pub figure: MinMedianMax,
+    /// The first case's main figure divided by the peer's, round by round.
+    pub ratio: MinMedianMax,
+}
+
 /// The results of one row.
 #[derive(Debug, Clone, Serialize)]
 pub struct ComparedRow {
@@ -42,6 +53,8 @@ pub struct ComparedRow {
     pub unit: &'static str,
     /// The contenders that ran.
     pub cases: Vec<ComparedCase>,
+    /// The fastest peer. `None` if none ran, or if the row does not measure a rate.
+    pub fastest_peer: Option<FastestPeer>,
     /// The goals whose contenders all ran.
     pub goals: Vec<GoalResult>,
 }
@@ -51,52 +64,68 @@ impl ComparedRow {
     pub(super) fn new(row: &ComparisonRow, samples: Vec<Vec<Figures>>) -> Self {
         let cases = row.cases.iter().zip(samples).filter_map(|(case, samples)| {
             (!samples.is_empty()).then(|| ComparedCase {
-                label: case.label,
+                label: case.name(),
                 figure: MinMedianMax::of(samples.iter().map(|figures| figures.value)),
                 samples,
             })
         });
         let cases: Vec<ComparedCase> = cases.collect();
         let find = |number: usize| {
-            let label = row.cases[number].label;
+            let label = row.cases[number].name();
             cases.iter().find(|case| case.label == label)
         };
+        let peers = (0..row.cases.len()).filter(|case| row.cases[*case].contender.peer().is_some());
+        let fastest = peers
+            .filter_map(find)
+            .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
+            .filter(|_| row.method == MeasureMethod::Rate);
         let goals = row
             .goals
             .iter()
-            .filter_map(|goal| evaluate_goal(*goal, find));
+            .filter_map(|goal| evaluate_goal(*goal, find, fastest));
         Self {
             row: row.name,
             title: row.title,
             unit: row.method.unit(),
+            fastest_peer: find(0).zip(fastest).map(|(first, peer)| FastestPeer {
+                label: peer.label.clone(),
+                figure: peer.figure,
+                ratio: ratios(first, peer),
+            }),
             goals: goals.collect(),
             cases,
         }
     }
 }
 
+/// Divides samples of the same round, so that a slow period affects both sides.
+fn ratios(of: &ComparedCase, to: &ComparedCase) -> MinMedianMax {
+    let pairs = of.samples.iter().zip(&to.samples);
+    MinMedianMax::of(pairs.map(|(of, to)| of.value / to.value))
+}
+
 /// Evaluates a goal. Returns `None` if a contender that it needs did not run.
 fn evaluate_goal<'a>(
     goal: Goal,
     find: impl Fn(usize) -> Option<&'a ComparedCase>,
+    fastest_peer: Option<&'a ComparedCase>,
 ) -> Option<GoalResult> {
-    match goal {
-        Goal::MinRatio { of, to, least } => {
-            let (of, to) = (find(of)?, find(to)?);
-            // Compare samples of the same round, so that a slow period affects both sides.
-            let pairs = of.samples.iter().zip(&to.samples);
-            let ratios = MinMedianMax::of(pairs.map(|(of, to)| of.value / to.value));
-            Some(GoalResult {
-                goal: format!("{} / {}", of.label, to.label),
-                target: least,
-                reached: ratios,
-                is_reached: ratios.median >= least,
-            })
+    let min_ratio = |of: &ComparedCase, to: &ComparedCase, least: f64| {
+        let reached = ratios(of, to);
+        GoalResult {
+            goal: format!("{} / {}", of.label, to.label),
+            target: least,
+            reached,
+            is_reached: reached.median >= least,
         }
+    };
+    match goal {
+        Goal::MinRatio { of, to, least } => Some(min_ratio(find(of)?, find(to)?, least)),
+        Goal::MinRatioToPeers { least } => Some(min_ratio(find(0)?, fastest_peer?, least)),
         Goal::Min { of, least } => {
             let of = find(of)?;
             Some(GoalResult {
-                goal: of.label.to_owned(),
+                goal: of.label.clone(),
                 target: least,
                 reached: of.figure,
                 is_reached: of.figure.median >= least,
@@ -140,7 +169,7 @@ fn row_table(row: &ComparedRow) -> String {
         .iter()
         .map(|case| {
             vec![
-                case.label.to_owned(),
+                case.label.clone(),
                 number(case.figure.min),
                 number(case.figure.median),
                 number(case.figure.max),
@@ -181,6 +210,28 @@ fn row_table(row: &ComparedRow) -> String {
         });
         text.extend(sizes);
     }
+    let failures = row.cases.iter().filter_map(|case| {
+        let failed: u64 = case.samples.iter().map(|figures| figures.failed).sum();
+        (failed > 0).then(|| {
+            format!(
+                "\n{}: {failed} failed responses are not counted",
+                case.label
+            )
+        })
+    });
+    text.extend(failures);
+    text.extend(row.fastest_peer.as_ref().map(|peer| {
+        format!(
+            "\n{}: {}. Fastest peer, {}: {}. Ratio: {} ({} to {})",
+            row.cases[0].label,
+            number(first),
+            peer.label,
+            number(peer.figure.median),
+            number(peer.ratio.median),
+            number(peer.ratio.min),
+            number(peer.ratio.max),
+        )
+    }));
     if !row.goals.is_empty() {
         let goals: Vec<Vec<String>> = row.goals.iter().map(goal).collect();
         let columns = ["TO REACH", ">TARGET", ">REACHED", ">MIN", ">MAX", ""];
@@ -215,76 +266,5 @@ fn number(number: f64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::compare::disk::DiskLatency;
-    use crate::compare::rows;
-
-    fn figures(value: f64) -> Figures {
-        Figures {
-            value,
-            rate: value,
-            p50_ms: 1.0,
-            p99_ms: 2.0,
-            max_ms: 3.0,
-            server_cpu_us: 9.0,
-            client_cpu_us: 4.0,
-            written_bytes: f64::NAN,
-            record_bytes: f64::NAN,
-            stored_bytes: f64::NAN,
-            disk: DiskLatency {
-                growing_us: 400,
-                recycled_us: 110,
-            },
-        }
-    }
-
-    fn row(name: &str) -> ComparisonRow {
-        let mut rows = rows().into_iter();
-        rows.find(|row| row.name == name).unwrap()
-    }
-
-    #[test]
-    fn a_ratio_compares_samples_of_the_same_round() {
-        let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
-        let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
-        let compared = ComparedRow::new(&row("grabs-x16"), samples);
-        let ratio = &compared.goals[0];
-        // The ratio is 5 in each round, although the machine was ten times slower in the second.
-        assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
-        assert!(ratio.is_reached);
-        let by_script = &compared.goals[1];
-        assert!((by_script.reached.median - 3.0).abs() < 1e-9);
-        assert!(!by_script.is_reached);
-    }
-
-    #[test]
-    fn other_contenders_are_reported_without_redis() {
-        let samples = vec![vec![figures(100.0)], vec![], vec![], vec![figures(200.0)]];
-        let without_goal = ComparedRow::new(&row("grabs-64"), samples);
-        assert_eq!((without_goal.cases.len(), without_goal.goals.len()), (2, 0));
-        let samples = vec![vec![figures(180.0)], vec![figures(200.0)], vec![]];
-        let compared = ComparedRow::new(&row("sold-out-64"), samples);
-        assert_eq!(compared.cases.len(), 2);
-        let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
-        assert_eq!(goals, ["qiang, one node / bare hyper"]);
-        let text = tables(&[compared]);
-        assert!(
-            text.contains("bare hyper") && text.contains("reached"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn a_missed_goal_is_reported() {
-        let compared = ComparedRow::new(&row("batch"), vec![vec![figures(400_000.0)]]);
-        assert!(!compared.goals[0].is_reached);
-        assert!(tables(&[compared]).contains("missed"));
-    }
-
-    #[test]
-    fn precision_depends_on_magnitude() {
-        let output = [f64::NAN, 0.114, 12.345, 123.4, 12_345.6].map(number);
-        assert_eq!(output, ["-", "0.11", "12.35", "123", "12,346"]);
-    }
-}
+#[path = "print_tests.rs"]
+mod tests;

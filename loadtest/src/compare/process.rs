@@ -87,7 +87,8 @@ impl Servers {
             .process_group(0);
         // The user's `QIANG_*` variables must not affect the measurement.
         for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"QIANG_") {
+            let is_own = command.get_envs().any(|(own, _)| own == name);
+            if name.as_encoded_bytes().starts_with(b"QIANG_") && !is_own {
                 command.env_remove(name);
             }
         }

@@ -1,31 +1,63 @@
-//! Starts Redis as a contender with the requested persistence, loads its script and creates its
-//! promotions.
+//! Starts Redis or Valkey as a contender.
 //!
-//! Redis is configured for speed, but only as a production shop would configure it: RDB snapshots
-//! are off, and other settings keep their defaults.
+//! They are configured for speed, but only as a production shop would configure them: RDB snapshots
+//! are off, and the three-command script gets the settings in [`TUNING`].
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
 use super::process::{Servers, free_ports};
-use crate::client::{RedisScript, RespCodec, command};
+use super::redis_data::SetupConnection;
+use super::security::ServerSecrets;
+use crate::client::RedisScript;
 use crate::error::LoadTestError;
-use crate::ids::RunId;
-use crate::workload::Workload;
 
-/// `q.lua`, the complete grab.
-const FULL_SCRIPT: &str = include_str!("../../peers/redis/q.lua");
+/// Replicas that must acknowledge a grab. With the master that is three of four, like qiang's
+/// quorum.
+pub const WAIT_REPLICAS: u64 = 2;
 
-/// `q_min.lua`, the variant with the fewest calls.
-const MINIMAL_SCRIPT: &str = include_str!("../../peers/redis/q_min.lua");
+/// By default, a hash of up to 512 fields is a list that every command scans. A short measurement
+/// over 1,000 promotions would spend most of its time in that state, and a real sale would not.
+const TUNING: [&str; 2] = ["--hash-max-listpack-entries", "8"];
 
-/// The published script that qiang recognizes. It takes the same arguments as `q.lua`.
-const PUBLISHED_SCRIPT: &str = include_str!("../../../docs/redis/grab.lua");
+/// A server that runs the Lua scripts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerProgram {
+    /// `redis-server`.
+    Redis,
+    /// `valkey-server`.
+    Valkey,
+}
 
-/// The timeout of a setup command.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+impl PeerProgram {
+    fn command(self) -> Command {
+        Command::new(match self {
+            PeerProgram::Redis => "redis-server",
+            PeerProgram::Valkey => "valkey-server",
+        })
+    }
+
+    /// The program's version line, or `None` if it is not in `PATH`.
+    pub fn version(self) -> Option<String> {
+        let output = self.command().arg("--version").output().ok()?;
+        let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        // Some Valkey packages also install a link named `redis-server`.
+        let is_link = self == PeerProgram::Redis && version.starts_with("Valkey");
+        (output.status.success() && !is_link).then_some(version)
+    }
+
+    /// The notice for a program that is not installed.
+    pub fn how_to_install(self) -> &'static str {
+        match self {
+            PeerProgram::Redis => {
+                "Redis is not installed, so it is skipped. To compare with it: apt-get install redis-server"
+            }
+            PeerProgram::Valkey => {
+                "Valkey is not installed, so it is skipped. To compare with it, add valkey-server (from conda-forge, for example) to the end of PATH"
+            }
+        }
+    }
+}
 
 /// What Redis persists before it replies to a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,32 +68,40 @@ pub enum Persistence {
     Always,
 }
 
-/// The configuration of a Redis contender.
+/// The configuration of a Redis or Valkey contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RedisSettings {
+    /// The server.
+    pub program: PeerProgram,
     /// The script that decides a grab.
     pub script: RedisScript,
     /// The persistence mode.
     pub persistence: Persistence,
     /// The number of replicas besides the master. If there are any, a grab waits for two of them.
     pub replicas: u16,
+    /// The setting `io-threads`, which includes the main thread.
+    pub io_threads: u16,
 }
 
-/// Replicas that must acknowledge a grab. With the master that is three of four, like qiang's
-/// quorum.
-pub const WAIT_REPLICAS: u64 = 2;
-
-/// Whether `redis-server` is installed.
-pub fn is_installed() -> bool {
-    let version = Command::new("redis-server").arg("--version").output();
-    version.is_ok_and(|output| output.status.success())
+/// The addresses of a master.
+#[derive(Debug, Clone, Copy)]
+pub struct RedisPorts {
+    /// The plaintext port, for the setup and the audit.
+    pub setup: SocketAddr,
+    /// The port for the load. It differs from `setup` only with TLS.
+    pub load: SocketAddr,
 }
 
-/// Starts Redis, waits until its replicas are online, and returns the master's address.
-pub fn start(servers: &mut Servers, settings: RedisSettings) -> Result<SocketAddr, LoadTestError> {
-    let first = free_ports(1 + settings.replicas);
+/// Starts the servers and waits until the replicas are online. Only the master gets the secrets.
+pub fn start(
+    servers: &mut Servers,
+    settings: RedisSettings,
+    secrets: &ServerSecrets,
+) -> Result<RedisPorts, LoadTestError> {
+    let first = free_ports(2 + settings.replicas);
+    let tls_port = first + 1 + settings.replicas;
     for number in 0..=settings.replicas {
-        let mut command = Command::new("redis-server");
+        let mut command = settings.program.command();
         let directory = servers.directory(&format!("redis-{number}"))?;
         let appendonly = match settings.persistence {
             Persistence::Memory => "no",
@@ -72,126 +112,61 @@ pub fn start(servers: &mut Servers, settings: RedisSettings) -> Result<SocketAdd
             .args(["--bind", "127.0.0.1", "--save", ""])
             .args(["--port", &(first + number).to_string()])
             .args(["--appendonly", appendonly, "--appendfsync", "always"])
+            .args(["--io-threads", &settings.io_threads.to_string()])
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
+        if settings.script == RedisScript::ThreeCommands {
+            command.args(TUNING);
+        }
         if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first.to_string()]);
+        } else {
+            protect(&mut command, secrets, tls_port)?;
         }
         servers.start(&mut command)?;
     }
-    let address = SocketAddr::from(([127, 0, 0, 1], first));
-    servers.wait("Redis", || {
-        let output = SetupConnection::connect(address)
-            .ok()?
-            .call(&[b"INFO", b"replication"])
-            .ok()?;
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    servers.wait(&format!("{:?}", settings.program), || {
+        let setup = SetupConnection::connect(address(first), secrets.client_token.as_deref());
+        let output = setup.ok()?.call(&[b"INFO", b"replication"]).ok()?;
         let online = output.matches("state=online").count();
         (online == usize::from(settings.replicas)).then_some(())
     })?;
-    Ok(address)
+    Ok(RedisPorts {
+        setup: address(first),
+        load: address(if secrets.tls.is_some() {
+            tls_port
+        } else {
+            first
+        }),
+    })
 }
 
-/// Loads the script and creates the run's promotions. Returns the script's SHA-1.
-pub fn prepare(
-    address: SocketAddr,
-    script: RedisScript,
-    run: RunId,
-    workload: &Workload,
-) -> Result<String, LoadTestError> {
-    let prepared = SetupConnection::connect(address).and_then(|mut setup| {
-        let text = match script {
-            RedisScript::Full => FULL_SCRIPT,
-            RedisScript::Minimal => MINIMAL_SCRIPT,
-        };
-        let quantity = workload.quantity.to_string();
-        for promotion in 0..workload.promotions {
-            let key = RespCodec::keys(&run, script, promotion).swap_remove(0);
-            let units = quantity.as_bytes();
-            setup.call(&[
-                b"HSET",
-                key.as_bytes(),
-                b"o",
-                units,
-                b"b",
-                units,
-                b"c",
-                b"0",
-                b"w",
-                b"0",
-            ])?;
-        }
-        setup.call(&[b"SCRIPT", b"LOAD", text.as_bytes()])
-    });
-    prepared.map_err(|error| LoadTestError::Server(format!("Redis at {address}: {error}")))
-}
-
-/// Loads the published script into qiang and returns its SHA-1.
-pub fn load_published(address: SocketAddr) -> Result<String, LoadTestError> {
-    let load =
-        |mut setup: SetupConnection| setup.call(&[b"SCRIPT", b"LOAD", PUBLISHED_SCRIPT.as_bytes()]);
-    let loaded = SetupConnection::connect(address).and_then(load);
-    loaded.map_err(|error| LoadTestError::Server(format!("qiang's Redis port {address}: {error}")))
-}
-
-/// A blocking connection for setup commands, without pipelining.
-struct SetupConnection {
-    stream: TcpStream,
-    input: Vec<u8>,
-}
-
-impl SetupConnection {
-    fn connect(address: SocketAddr) -> std::io::Result<Self> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        let input = Vec::new();
-        Ok(Self { stream, input })
-    }
-
-    /// Sends a command and returns its reply, which must be a simple string, an integer or a bulk
-    /// string.
-    fn call(&mut self, parts: &[&[u8]]) -> std::io::Result<String> {
-        self.stream.write_all(&command(parts))?;
-        let line = self.line()?;
-        match line.split_at_checked(1) {
-            Some(("+" | ":", rest)) => Ok(rest.to_owned()),
-            Some(("$", length)) => {
-                let length: usize = length.parse().map_err(std::io::Error::other)?;
-                let text = self.take(length)?;
-                self.take(2)?;
-                Ok(text)
-            }
-            _ => Err(std::io::Error::other(line)),
+fn protect(
+    command: &mut Command,
+    secrets: &ServerSecrets,
+    tls_port: u16,
+) -> Result<(), LoadTestError> {
+    if let Some(tls) = &secrets.tls {
+        command.args([
+            "--tls-port",
+            &tls_port.to_string(),
+            "--tls-auth-clients",
+            "no",
+        ]);
+        for (flag, file) in [
+            ("--tls-cert-file", &tls.certificate),
+            ("--tls-key-file", &tls.key),
+        ] {
+            // The server runs in a directory of its own.
+            let file = std::path::absolute(file).map_err(|error| {
+                LoadTestError::Server(format!("cannot locate {}: {error}", file.display()))
+            })?;
+            command.arg(flag).arg(file);
         }
     }
-
-    fn line(&mut self) -> std::io::Result<String> {
-        loop {
-            if let Some(end) = memchr::memchr(b'\n', &self.input) {
-                let line = self.take(end + 1)?;
-                return Ok(line.trim_end().to_owned());
-            }
-            self.read()?;
-        }
+    if let Some(token) = &secrets.client_token {
+        command.args(["--requirepass", token]);
     }
-
-    fn take(&mut self, length: usize) -> std::io::Result<String> {
-        while self.input.len() < length {
-            self.read()?;
-        }
-        let rest = self.input.split_off(length);
-        let taken = std::mem::replace(&mut self.input, rest);
-        String::from_utf8(taken).map_err(std::io::Error::other)
-    }
-
-    fn read(&mut self) -> std::io::Result<()> {
-        let mut buffer = [0; 4096];
-        match self.stream.read(&mut buffer)? {
-            0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
-            bytes => {
-                self.input.extend_from_slice(&buffer[..bytes]);
-                Ok(())
-            }
-        }
-    }
+    Ok(())
 }

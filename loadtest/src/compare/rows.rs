@@ -5,7 +5,8 @@
 
 use super::contender::Contender;
 use super::figures::Figures;
-use super::redis::{Persistence, RedisSettings};
+use super::redis::{PeerProgram, Persistence, RedisSettings};
+use super::security::Protection;
 use crate::client::RedisScript;
 use crate::workload::WorkloadKind;
 
@@ -49,6 +50,18 @@ pub struct Case {
     pub connections: usize,
     /// Requests in flight on each connection.
     pub pipeline: usize,
+    /// Whether the load uses TLS and a token. Only single servers support them.
+    pub protection: Protection,
+    /// Whether the case runs the qiang binary of `--baseline`.
+    pub is_baseline: bool,
+}
+
+impl Case {
+    /// The label, with a suffix for the baseline binary. It is unique within a row.
+    pub fn name(&self) -> String {
+        let suffix = if self.is_baseline { " (baseline)" } else { "" };
+        format!("{}{suffix}", self.label)
+    }
 }
 
 /// A performance goal. Cases are identified by their index in the row.
@@ -60,6 +73,11 @@ pub enum Goal {
         of: usize,
         /// The case in the denominator.
         to: usize,
+        /// The minimum ratio.
+        least: f64,
+    },
+    /// A minimum ratio between the main figures of the first case and the fastest peer.
+    MinRatioToPeers {
         /// The minimum ratio.
         least: f64,
     },
@@ -98,11 +116,56 @@ pub struct ComparisonRow {
     pub goals: Vec<Goal>,
 }
 
+impl ComparisonRow {
+    /// Adds a case with the baseline binary for each case of qiang, and the goal that the main
+    /// figure is at most 5 % worse than the baseline's.
+    pub(super) fn add_baseline(&mut self) {
+        for current in 0..self.cases.len() {
+            let case = self.cases[current];
+            if !case.contender.is_qiang() {
+                continue;
+            }
+            let baseline = self.cases.len();
+            self.cases.push(Case {
+                is_baseline: true,
+                ..case
+            });
+            // For every figure except a rate, less is better.
+            let (of, to) = match self.method {
+                MeasureMethod::Rate => (current, baseline),
+                _ => (baseline, current),
+            };
+            self.goals.push(Goal::MinRatio {
+                of,
+                to,
+                least: 0.95,
+            });
+        }
+    }
+
+    /// The indexes of the cases in the order of their measurement. A baseline is measured next to
+    /// its case: after it in even rounds, and before it in odd rounds.
+    pub(super) fn schedule(&self, round: usize) -> Vec<usize> {
+        let mut indexes: Vec<usize> = (0..self.cases.len()).collect();
+        indexes.sort_by_key(|index| {
+            let case = &self.cases[*index];
+            let first = self
+                .cases
+                .iter()
+                .position(|other| other.label == case.label);
+            (first, case.is_baseline == round.is_multiple_of(2))
+        });
+        indexes
+    }
+}
+
 const fn redis(script: RedisScript, persistence: Persistence, replicas: u16) -> Contender {
     Contender::Redis(RedisSettings {
+        program: PeerProgram::Redis,
         script,
         persistence,
         replicas,
+        io_threads: 1,
     })
 }
 
@@ -115,7 +178,8 @@ const ONE_BY_SCRIPT: &str = "qiang, one node, by the script";
 
 /// All rows.
 pub fn rows() -> Vec<ComparisonRow> {
-    let mut rows = one_node();
+    let mut rows = super::sale_rows::rows();
+    rows.extend(one_node());
     rows.extend(pipelined());
     rows.extend(four_nodes());
     rows.extend(sold_out());
@@ -123,7 +187,8 @@ pub fn rows() -> Vec<ComparisonRow> {
     rows
 }
 
-fn case(
+/// A case without pipelining, TLS or a token.
+pub(super) fn case(
     label: &'static str,
     contender: Contender,
     workload: WorkloadKind,
@@ -135,6 +200,8 @@ fn case(
         workload,
         connections,
         pipeline: 1,
+        protection: Protection::None,
+        is_baseline: false,
     }
 }
 
@@ -450,6 +517,7 @@ mod tests {
                 let cases = match *goal {
                     Goal::MinRatio { of, to, .. } => [of, to],
                     Goal::Min { of, .. } | Goal::Max { of, .. } => [of, of],
+                    Goal::MinRatioToPeers { .. } => [0, 0],
                 };
                 assert!(
                     cases.iter().all(|case| *case < row.cases.len()),
@@ -460,6 +528,18 @@ mod tests {
                 assert!(label.starts_with("qiang"), "goals are qiang's: {label}");
             }
         }
+    }
+
+    #[test]
+    fn a_baseline_is_measured_next_to_its_case_in_alternating_order() {
+        let mut row = rows()
+            .into_iter()
+            .find(|row| row.name == "sale-tls")
+            .unwrap();
+        row.add_baseline();
+        assert_eq!(row.cases[5].name(), "qiang, grabs with TLS (baseline)");
+        assert_eq!(row.schedule(0), [0, 5, 1, 6, 2, 3, 4]);
+        assert_eq!(row.schedule(1), [5, 0, 6, 1, 2, 3, 4]);
     }
 
     #[test]

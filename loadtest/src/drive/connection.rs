@@ -4,34 +4,22 @@
 //! or with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
 
 use std::collections::VecDeque;
-use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::pace::PaceDecision;
 use super::worker::LoadWorker;
-use crate::client::{Codec, ResponseStatus};
-use crate::error::LoadTestError;
+use crate::client::{Codec, Endpoint, ResponseStatus, Transport};
 use crate::workload::{Behaviour, LoadStep, StepGenerator};
-
-/// The initial size of the read buffer. It grows to fit larger responses.
-const READ_BYTES: usize = 8 << 10;
 
 /// The pause between reconnect attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long to keep reconnecting to a target. This is longer than a node takes to restart.
 const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The connect timeout.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Some simulated buyers wait for their response and then disconnect without reading it. This is
 /// the longest that they wait.
@@ -60,7 +48,7 @@ enum ConnectionEnd {
 /// One of a worker's connections.
 pub(super) struct LoadConnection<P> {
     worker: Rc<LoadWorker>,
-    target: SocketAddr,
+    target: Endpoint,
     codec: P,
     generator: StepGenerator,
     /// Notified when a request is due in an open loop.
@@ -69,26 +57,16 @@ pub(super) struct LoadConnection<P> {
     is_idle: bool,
     in_flight: VecDeque<InFlightRequest>,
     responses: Vec<ResponseStatus>,
+    /// Encoded requests that have not been passed to the transport yet.
     out: Vec<u8>,
-    /// The number of bytes of `out` that have been written.
-    written: usize,
+    /// Received bytes that have not been decoded yet.
     input: Vec<u8>,
-    /// The number of valid bytes in `input`.
-    filled: usize,
-}
-
-/// Connects with `TCP_NODELAY`.
-pub(super) async fn connect(target: SocketAddr) -> Result<TcpStream, LoadTestError> {
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await;
-    let connected = connecting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let stream = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    stream.map_err(|error| LoadTestError::Connect(format!("cannot connect to {target}: {error}")))
 }
 
 impl<P: Codec> LoadConnection<P> {
     pub(super) fn new(
         worker: Rc<LoadWorker>,
-        target: SocketAddr,
+        target: Endpoint,
         codec: P,
         generator: StepGenerator,
     ) -> Self {
@@ -102,21 +80,19 @@ impl<P: Codec> LoadConnection<P> {
             in_flight: VecDeque::new(),
             responses: Vec::new(),
             out: Vec::new(),
-            written: 0,
-            input: vec![0; READ_BYTES],
-            filled: 0,
+            input: Vec::new(),
         }
     }
 
     /// Sends requests and reads responses until the run is over. Reconnects if the connection is
     /// lost.
-    pub(super) async fn run(mut self, mut stream: TcpStream) {
+    pub(super) async fn run(mut self, mut stream: Transport) {
         loop {
             let end = self.exchange(&mut stream).await;
             match end {
                 ConnectionEnd::Finished => return,
                 // Close with a reset. Otherwise thousands of sockets would stay in TIME_WAIT.
-                ConnectionEnd::Dropped => drop(stream.set_zero_linger()),
+                ConnectionEnd::Dropped => drop(stream.socket().set_zero_linger()),
                 ConnectionEnd::Lost(broken) => self.worker.on_lost(broken),
             }
             drop(stream);
@@ -129,13 +105,13 @@ impl<P: Codec> LoadConnection<P> {
     }
 
     /// Reconnects. Returns `None` if there is nothing left to send or the target stays unreachable.
-    async fn reconnect(&self) -> Option<TcpStream> {
+    async fn reconnect(&self) -> Option<Transport> {
         let deadline = Instant::now() + RECONNECT_TIMEOUT;
         while Instant::now() < deadline {
             if self.worker.is_over() || self.generator.is_done(&self.worker.state().orders) {
                 return None;
             }
-            if let Ok(stream) = connect(self.target).await {
+            if let Ok(stream) = self.target.connect().await {
                 return Some(stream);
             }
             sleep(RECONNECT_PAUSE).await;
@@ -143,37 +119,33 @@ impl<P: Codec> LoadConnection<P> {
         None
     }
 
-    async fn exchange(&mut self, stream: &mut TcpStream) -> ConnectionEnd {
-        let (mut read, write) = stream.split();
+    async fn exchange(&mut self, stream: &mut Transport) -> ConnectionEnd {
         let timeout = self.worker.timeout();
         let watchdog = sleep(timeout);
         tokio::pin!(watchdog);
         loop {
             let decision = self.fill();
-            if self.write(&write).is_err() {
+            if stream.send(&mut self.out).is_err() {
                 return ConnectionEnd::Lost(None);
             }
             if let Some(behaviour) = self.disconnects() {
-                self.disconnect(behaviour, &mut read, &write).await;
+                disconnect(behaviour, stream).await;
                 return ConnectionEnd::Dropped;
             }
             if self.in_flight.is_empty() && decision == PaceDecision::Finished {
                 return ConnectionEnd::Finished;
             }
             let may_start = self.is_idle;
-            let unsent = self.written < self.out.len();
             tokio::select! {
                 biased;
-                got = read.read(&mut self.input[self.filled..]), if !self.in_flight.is_empty() => {
-                    match got {
-                        Ok(0) | Err(_) => return ConnectionEnd::Lost(None),
-                        Ok(bytes) => self.filled += bytes,
+                received = stream.receive(&mut self.input), if !self.in_flight.is_empty() => {
+                    if received.is_err() {
+                        return ConnectionEnd::Lost(None);
                     }
                     if let Err(broken) = self.read_responses() {
                         return ConnectionEnd::Lost(Some(broken));
                     }
                 }
-                _ = write.writable(), if unsent => {}
                 () = self.wake.notified(), if may_start => self.is_idle = false,
                 () = watchdog.as_mut() => {
                     let oldest = self.in_flight.front().map(|request| request.sent);
@@ -190,10 +162,6 @@ impl<P: Codec> LoadConnection<P> {
     /// Encodes requests into the output buffer, until the pipeline is full or no further request is
     /// due.
     fn fill(&mut self) -> PaceDecision {
-        if self.written == self.out.len() {
-            self.out.clear();
-            self.written = 0;
-        }
         // Read the clock once, because encoding a request takes less than a microsecond.
         let now = Instant::now();
         let mut state = self.worker.state();
@@ -229,25 +197,13 @@ impl<P: Codec> LoadConnection<P> {
         }
     }
 
-    /// Writes until the buffer is empty or the socket would block.
-    fn write(&mut self, write: &WriteHalf<'_>) -> io::Result<()> {
-        while self.written < self.out.len() {
-            match write.try_write(&self.out[self.written..]) {
-                Ok(bytes) => self.written += bytes,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
     /// Decodes all complete responses in the input buffer.
     fn read_responses(&mut self) -> Result<(), String> {
         let now = Instant::now();
         let mut at = 0;
         while let Some(request) = self.in_flight.front() {
             self.responses.clear();
-            let input = &self.input[at..self.filled];
+            let input = &self.input[at..];
             if input.is_empty() {
                 break;
             }
@@ -260,14 +216,10 @@ impl<P: Codec> LoadConnection<P> {
             let request = self.in_flight.pop_front().expect("it is the front");
             self.on_responses(&request, Some(now));
         }
-        if self.in_flight.is_empty() && at < self.filled {
+        if self.in_flight.is_empty() && at < self.input.len() {
             return Err("received a response without a request".to_owned());
         }
-        self.input.copy_within(at..self.filled, 0);
-        self.filled -= at;
-        if self.filled == self.input.len() {
-            self.input.resize(self.input.len() * 2, 0);
-        }
+        self.input.drain(..at);
         Ok(())
     }
 
@@ -291,18 +243,6 @@ impl<P: Codec> LoadConnection<P> {
         disconnects.then_some(behaviour)
     }
 
-    async fn disconnect(&mut self, how: Behaviour, read: &mut ReadHalf<'_>, write: &WriteHalf<'_>) {
-        while self.written < self.out.len() {
-            let can = write.writable().await;
-            if can.and_then(|()| self.write(write)).is_err() {
-                return;
-            }
-        }
-        if how == Behaviour::DropsResponse {
-            drop(tokio::time::timeout(DROPPED_RESPONSE_TIMEOUT, read.readable()).await);
-        }
-    }
-
     /// Reports all requests in flight on a lost connection as having no response.
     fn fail_in_flight(&mut self) {
         while let Some(request) = self.in_flight.pop_front() {
@@ -312,7 +252,14 @@ impl<P: Codec> LoadConnection<P> {
             self.on_responses(&request, None);
         }
         self.out.clear();
-        self.written = 0;
-        self.filled = 0;
+        self.input.clear();
+    }
+}
+
+/// Sends the queued requests and waits as long as a buyer with this behaviour does.
+async fn disconnect(how: Behaviour, stream: &mut Transport) {
+    if stream.flush().await.is_ok() && how == Behaviour::DropsResponse {
+        let arrival = stream.socket().readable();
+        drop(tokio::time::timeout(DROPPED_RESPONSE_TIMEOUT, arrival).await);
     }
 }

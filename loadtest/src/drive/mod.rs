@@ -8,7 +8,6 @@ mod pace;
 mod worker;
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -16,18 +15,16 @@ use std::sync::{Arc, Barrier, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hyper::header::HeaderValue;
-use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
 pub use pace::Pace;
 
-use connection::{LoadConnection, connect};
+use connection::LoadConnection;
 use pace::Pacer;
 use worker::{LoadWorker, WorkerState};
 
-use crate::client::Codec;
+use crate::client::{Codec, Endpoint, Transport};
 use crate::error::LoadTestError;
 use crate::ledger::{RunLedger, WorkerLedger};
 use crate::record::{MeasuredWindow, MeasurementRecorder, Measurements, SecondStats, TimeSeries};
@@ -45,10 +42,8 @@ const START_DELAY: Duration = Duration::from_millis(20);
 pub struct LoadPlan {
     /// The workload.
     pub workload: Arc<Workload>,
-    /// The target addresses. Connections are assigned to them round-robin.
-    pub targets: Vec<SocketAddr>,
-    /// The value of the `Authorization` header, if the targets require a token.
-    pub authorization: Option<HeaderValue>,
+    /// The targets, which all speak the same protocol. Connections are assigned round-robin.
+    pub targets: Vec<Endpoint>,
     /// The total number of connections over all targets and workers.
     pub connections: usize,
     /// The maximum number of requests in flight on one connection.
@@ -97,13 +92,13 @@ pub trait ProgressObserver {
     fn on_seconds(&mut self, seconds: &TimeSeries);
 }
 
-/// Runs the plan. `protocol` creates the codec for each connection to a target.
+/// Runs the plan. `codec` creates the codec for each connection to a target.
 ///
 /// # Errors
 /// An initial connection failed, or a runtime or timer could not be created.
 pub fn drive<P: Codec + 'static>(
     plan: &LoadPlan,
-    codec: &(impl Fn(SocketAddr) -> P + Sync),
+    codec: &(impl Fn(&Endpoint) -> P + Sync),
     progress: &mut impl ProgressObserver,
 ) -> Result<DriveResult, LoadTestError> {
     let start = OnceLock::new();
@@ -181,7 +176,7 @@ struct WorkerSetup<'a> {
 impl WorkerSetup<'_> {
     fn run<P: Codec + 'static>(
         self,
-        codec: &impl Fn(SocketAddr) -> P,
+        codec: &impl Fn(&Endpoint) -> P,
     ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -201,20 +196,20 @@ impl WorkerSetup<'_> {
         local.block_on(&runtime, self.drive(streams, starts_at, codec))
     }
 
-    async fn connect_all(&self) -> Result<Vec<(usize, SocketAddr, TcpStream)>, LoadTestError> {
+    async fn connect_all(&self) -> Result<Vec<(usize, Endpoint, Transport)>, LoadTestError> {
         let mut streams = Vec::new();
         for number in (self.number..self.plan.connections).step_by(self.plan.workers) {
-            let target = self.plan.targets[number % self.plan.targets.len()];
-            streams.push((number, target, connect(target).await?));
+            let target = &self.plan.targets[number % self.plan.targets.len()];
+            streams.push((number, target.clone(), target.connect().await?));
         }
         Ok(streams)
     }
 
     async fn drive<P: Codec + 'static>(
         self,
-        streams: Vec<(usize, SocketAddr, TcpStream)>,
+        streams: Vec<(usize, Endpoint, Transport)>,
         starts_at: Instant,
-        codec: &impl Fn(SocketAddr) -> P,
+        codec: &impl Fn(&Endpoint) -> P,
     ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
         let plan = self.plan;
         let (number, workers) = (self.number as u64, plan.workers as u64);
@@ -249,7 +244,8 @@ impl WorkerSetup<'_> {
         let mut connections = Vec::new();
         for (number, target, stream) in streams {
             let generator = StepGenerator::new(plan.workload.clone(), number as u64);
-            let connection = LoadConnection::new(worker.clone(), target, codec(target), generator);
+            let codec = codec(&target);
+            let connection = LoadConnection::new(worker.clone(), target, codec, generator);
             connections.push(tokio::task::spawn_local(connection.run(stream)));
         }
         let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {

@@ -20,7 +20,7 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::sync::Notify;
 
 use super::pace::Pacer;
-use crate::client::ResponseStatus;
+use crate::client::{OrderState, ResponseStatus};
 use crate::ledger::{GrabResult, LedgerEntry, RequestResult};
 use crate::record::MeasurementRecorder;
 use crate::workload::{LoadStep, OrderSource, StepResult, Workload};
@@ -211,14 +211,23 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
             entry.on_grab(match result {
                 RequestResult::Done => GrabResult::Granted,
                 RequestResult::Unknown => GrabResult::Unknown,
-                _ if denied => GrabResult::Contradicted,
                 _ => GrabResult::Refused,
             });
         }
         LoadStep::Confirm { .. } => entry.on_confirm(result),
         LoadStep::Cancel { .. } => entry.on_cancel(result),
-        LoadStep::ReadOrder { .. } if denied => entry.on_grab(GrabResult::Contradicted),
         LoadStep::ReadOrder { .. } | LoadStep::ReadPromotion { .. } => {}
+    }
+    if denied {
+        entry.on_grab(GrabResult::Contradicted);
+    }
+    // Responses arrive in request order, so the entry reflects only this and earlier requests.
+    let is_stale = response.state.is_some_and(|state| {
+        (entry.cancel() == RequestResult::Done && state != OrderState::Returned)
+            || (entry.confirm() == RequestResult::Done && state == OrderState::Held)
+    });
+    if is_stale {
+        entry.on_stale_read();
     }
 }
 
@@ -228,10 +237,7 @@ mod tests {
     use crate::client::ResponseCode;
 
     fn response(status: u16, code: &str) -> ResponseStatus {
-        ResponseStatus {
-            status,
-            code: ResponseCode::of(code.as_bytes()),
-        }
+        ResponseStatus::new(status, ResponseCode::of(code.as_bytes()))
     }
 
     #[test]
@@ -277,5 +283,41 @@ mod tests {
         );
         assert_eq!(ends_as(&repeat, 409, "order_returned"), GrabResult::Granted);
         assert_eq!(ends_as(&repeat, 429, "overloaded"), GrabResult::Granted);
+        let (order, promotion) = (0, 0);
+        let confirm = LoadStep::Confirm { order, promotion };
+        assert_eq!(
+            ends_as(&confirm, 404, "order_not_found"),
+            GrabResult::Contradicted
+        );
+    }
+
+    #[test]
+    fn a_lookup_must_show_an_acknowledged_confirm_or_cancel() {
+        let (order, promotion) = (0, 0);
+        let is_stale = |acknowledge: fn(&mut LedgerEntry, RequestResult), result, state| {
+            let mut entry = LedgerEntry::default();
+            acknowledge(&mut entry, result);
+            let read = LoadStep::ReadOrder { order, promotion };
+            record_response(&mut entry, &read, ResponseStatus::of_order(state));
+            entry.had_stale_read()
+        };
+        let (done, unknown) = (RequestResult::Done, RequestResult::Unknown);
+        assert!(is_stale(LedgerEntry::on_confirm, done, OrderState::Held));
+        assert!(is_stale(LedgerEntry::on_cancel, done, OrderState::Held));
+        assert!(!is_stale(
+            LedgerEntry::on_confirm,
+            done,
+            OrderState::Confirmed
+        ));
+        assert!(!is_stale(
+            LedgerEntry::on_cancel,
+            done,
+            OrderState::Returned
+        ));
+        assert!(!is_stale(
+            LedgerEntry::on_confirm,
+            unknown,
+            OrderState::Held
+        ));
     }
 }

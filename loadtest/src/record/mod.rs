@@ -255,10 +255,7 @@ mod tests {
     use super::*;
 
     fn granted(count: usize) -> Vec<ResponseStatus> {
-        let response = ResponseStatus {
-            status: 200,
-            code: ResponseCode::GRANTED,
-        };
+        let response = ResponseStatus::new(200, ResponseCode::GRANTED);
         vec![response; count]
     }
 

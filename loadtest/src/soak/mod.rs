@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::client::AdminClient;
+use crate::client::{AdminClient, Credentials};
 use crate::compare::BenchEnv;
-use crate::compare::contender::start_four;
+use crate::compare::node::start_four;
 use crate::compare::process::{Servers, interrupted};
 use crate::error::LoadTestError;
 use crate::usage::ProcessUsage;
@@ -75,10 +75,10 @@ impl Soak {
         print: impl Fn(&str) -> Result<(), LoadTestError>,
     ) -> Result<(), LoadTestError> {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
-        let (targets, pids) = start_four(&mut servers, env, self.base_port, &SETTINGS)?;
+        let (targets, pids) = start_four(&mut servers, env, &env.qiang, self.base_port, &SETTINGS)?;
         let nodes: Vec<AdminClient> = targets
             .iter()
-            .map(|at| AdminClient::new((*at).into()))
+            .map(|at| AdminClient::new((*at).into(), &Credentials::default()))
             .collect();
         let mut curves = CURVES.map(|(name, slack)| Curve {
             name,

@@ -117,10 +117,44 @@ impl StepGenerator {
                 })
             }
             WorkloadKind::Mixed => self.next_mixed(orders),
+            WorkloadKind::Confirm => {
+                let order = orders.begin()?;
+                let promotion = self.workload.items(order)[0].promotion;
+                self.queued
+                    .push_back((LoadStep::Confirm { order, promotion }, 0));
+                Some(LoadStep::Grab { order })
+            }
+            WorkloadKind::Read => {
+                // This workload has no orders, so the limit counts its reads.
+                orders.left = orders.left.checked_sub(1)?;
+                let promotion = self.rng.below(u64::from(self.workload.promotions)) as u32;
+                Some(LoadStep::ReadPromotion { promotion })
+            }
+            WorkloadKind::Checkout => Some(self.begin_checkout(orders.begin()?)),
             _ => Some(LoadStep::Grab {
                 order: orders.begin()?,
             }),
         }
+    }
+
+    /// Returns the first of a buyer's four requests in `checkout`, and queues the others. They do
+    /// not wait for responses, because a server executes a connection's requests in order.
+    fn begin_checkout(&mut self, order: u64) -> LoadStep {
+        let item = self.workload.items(order)[0];
+        let promotion = item.promotion;
+        let close = if self.workload.is_paid(order) {
+            LoadStep::Confirm { order, promotion }
+        } else {
+            let ahead = false;
+            LoadStep::Cancel { order, item, ahead }
+        };
+        let steps = [
+            LoadStep::Grab { order },
+            close,
+            LoadStep::ReadOrder { order, promotion },
+        ];
+        self.queued.extend(steps.map(|step| (step, 0)));
+        LoadStep::ReadPromotion { promotion }
     }
 
     /// Chooses a request for the `mixed` workload: 58 % grabs, 12 % confirms, 10 % cancels, 3 %
@@ -295,6 +329,28 @@ mod tests {
                 return;
             }
         }
+    }
+
+    #[test]
+    fn checkout_has_its_documented_mix() {
+        let (mut generator, mut orders) = generator(WorkloadKind::Checkout);
+        let steps: Vec<_> = std::iter::from_fn(|| generator.next(&mut orders)).collect();
+        assert_eq!(steps.len(), 40_000);
+        let mut confirms = 0;
+        for (order, buyer) in (0..).zip(steps.chunks(4)) {
+            assert!(matches!(
+                buyer,
+                [
+                    LoadStep::ReadPromotion { .. },
+                    LoadStep::Grab { .. },
+                    LoadStep::Confirm { .. } | LoadStep::Cancel { ahead: false, .. },
+                    LoadStep::ReadOrder { .. }
+                ]
+            ));
+            assert!(buyer[1..].iter().all(|step| step.order(0) == Some(order)));
+            confirms += u32::from(buyer[2].kind() == RequestKind::Confirm);
+        }
+        assert!((7_850..8_150).contains(&confirms), "{confirms}");
     }
 
     #[test]

@@ -41,6 +41,9 @@ const CART_ITEMS: (u32, u32) = (2, 5);
 /// Mixed into the seed, so that a buyer's behaviour is independent of the order's content.
 const BEHAVIOUR: u64 = 0x6265_6861_7669_6f75;
 
+/// In `checkout`, this percentage of the orders is confirmed. The others are cancelled.
+const PAID_PERCENT: u64 = 80;
+
 /// The available workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -59,13 +62,23 @@ pub enum WorkloadKind {
     Cart,
     /// Many independent grabs per request
     Batch,
+    /// Every grab is directly followed by its confirm
+    Confirm,
+    /// Promotion reads only
+    Read,
+    /// Each buyer reads a promotion, grabs, confirms (80 %) or cancels, and looks up the order
+    Checkout,
 }
 
 impl WorkloadKind {
     /// The default number of promotions.
     fn promotions(self) -> u32 {
         match self {
-            WorkloadKind::Spread | WorkloadKind::Batch => 1_000,
+            WorkloadKind::Spread
+            | WorkloadKind::Batch
+            | WorkloadKind::Confirm
+            | WorkloadKind::Read
+            | WorkloadKind::Checkout => 1_000,
             WorkloadKind::Hot | WorkloadKind::Stampede => 1,
             WorkloadKind::Retry | WorkloadKind::Mixed | WorkloadKind::Cart => 64,
         }
@@ -80,7 +93,12 @@ impl WorkloadKind {
     /// The default units per promotion. Workloads that should not sell out get plenty.
     fn quantity(self) -> u32 {
         match self {
-            WorkloadKind::Spread | WorkloadKind::Hot | WorkloadKind::Batch => 2_000_000_000,
+            WorkloadKind::Spread
+            | WorkloadKind::Hot
+            | WorkloadKind::Batch
+            | WorkloadKind::Confirm
+            | WorkloadKind::Read
+            | WorkloadKind::Checkout => 2_000_000_000,
             WorkloadKind::Stampede => 100,
             WorkloadKind::Cart => 100_000,
             // Some promotions should sell out within seconds and be restocked by cancels.
@@ -197,10 +215,19 @@ impl Workload {
         }
     }
 
+    /// Whether the buyer confirms the order in `checkout`. Otherwise the buyer cancels it.
+    pub fn is_paid(&self, order: u64) -> bool {
+        SeededRng::new(self.seed ^ BEHAVIOUR, order).below(100) < PAID_PERCENT
+    }
+
+    /// Whether a promotion's unpaid orders expire during the run.
+    pub fn expires(&self, promotion: u32) -> bool {
+        self.name == WorkloadKind::Mixed && promotion % EXPIRING_EVERY == EXPIRING_EVERY - 1
+    }
+
     /// The request body that creates a promotion.
     pub fn create_request(&self, run: &RunId, promotion: u32) -> Value {
-        let expires =
-            self.name == WorkloadKind::Mixed && promotion % EXPIRING_EVERY == EXPIRING_EVERY - 1;
+        let expires = self.expires(promotion);
         json!({
             "promotion_id": run.promotion(promotion),
             "title": "load test",

@@ -71,3 +71,19 @@ fn qiang_is_also_measured_and_audited_through_the_redis_script() {
     let labels = labels(&row);
     assert!(labels.contains(&"qiang, one node, by the script"), "{row}");
 }
+
+#[test]
+fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() {
+    let (row, errors) = compare("sale-checkout");
+    let labels = labels(&row);
+    assert_eq!(labels[..2], ["qiang, HTTP", "qiang, Redis protocol"]);
+    for peer in ["Redis", "Valkey"] {
+        let is_measured = labels.contains(&format!("{peer} q3.lua, in memory").as_str());
+        let is_skipped = errors.contains(&format!("{peer} is not installed"));
+        assert_ne!(is_measured, is_skipped, "{errors}");
+    }
+    assert_eq!(row["fastest_peer"].is_object(), labels.len() > 2, "{row}");
+    for case in row["cases"].as_array().unwrap() {
+        assert_eq!(case["samples"][0]["failed"], 0, "{case}");
+    }
+}

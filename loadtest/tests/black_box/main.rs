@@ -8,5 +8,6 @@ mod compare;
 mod node;
 mod proxy;
 mod rehearsal;
+mod tls;
 mod usage;
 mod workloads;

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use loadtest::client::{AdminClient, Credentials};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -51,11 +52,19 @@ fn free_port() -> u16 {
 pub struct TestNode {
     child: Child,
     pub address: String,
+    /// The address of the Redis port.
+    pub redis: String,
     _home: TempDir,
 }
 
 impl TestNode {
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// Starts a node with `settings` as environment variables.
+    pub fn start_with(settings: &[(&str, &str)]) -> Self {
+        let redis = format!("127.0.0.1:{}", free_port());
         let home = TempDir::with_prefix("qiang-load-test-").expect("a temporary directory");
         let address = format!("127.0.0.1:{}", free_port());
         let child = Command::new(qiang())
@@ -64,6 +73,8 @@ impl TestNode {
             .args(["--listen", &address])
             .args(["--peer-listen", &format!("127.0.0.1:{}", free_port())])
             .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
+            .args(["--redis-listen", &redis])
+            .envs(settings.iter().copied())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -72,10 +83,14 @@ impl TestNode {
         let node = Self {
             child,
             address,
+            redis,
             _home: home,
         };
         let deadline = Instant::now() + START_TIMEOUT;
-        while !node.is_ready() {
+        let ca = settings
+            .iter()
+            .find(|(name, _)| name.ends_with("TLS_CERTIFICATE"));
+        while !ca.map_or_else(|| node.is_ready(), |(_, ca)| node.is_ready_with_tls(ca)) {
             assert!(Instant::now() < deadline, "the node is not ready");
             // This is only the polling interval.
             std::thread::sleep(Duration::from_millis(20));
@@ -86,6 +101,14 @@ impl TestNode {
     fn is_ready(&self) -> bool {
         self.get("/readyz")
             .is_some_and(|response| response.starts_with("HTTP/1.1 200"))
+    }
+
+    fn is_ready_with_tls(&self, ca: &str) -> bool {
+        let credentials = Credentials::default().trusting(Some(ca.as_ref()));
+        let address = format!("https://{}", self.address).parse();
+        let node = AdminClient::new(address.expect("an address"), &credentials.expect("a CA"));
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(node.get("/readyz")).is_ok()
     }
 
     /// Sends a `GET` request and returns the raw response, including its headers.

@@ -23,6 +23,17 @@ fn usage_errors_name_the_argument() {
         2,
         "--count",
     );
+    assert_refused(&["run", "batch", "--redis", "127.0.0.1:1"], 2, "--redis");
+    assert_refused(
+        &["run", "hot", "--target", "rediss://127.0.0.1:1"],
+        2,
+        "--redis",
+    );
+    assert_refused(
+        &["compare", "--baseline", "/nowhere/old"],
+        2,
+        "/nowhere/old",
+    );
     assert_refused(&["compare", "--only", "speed"], 2, "speed");
     assert_refused(
         &["compare", "--qiang", "/nowhere/qiang"],

@@ -85,6 +85,50 @@ fn mixed_confirms_cancels_expires_and_reads() {
 }
 
 #[test]
+fn the_workloads_of_a_sale_run_pipelined_in_both_protocols() {
+    let node = TestNode::start();
+    for protocol in [&[][..], &["--redis", &node.redis]] {
+        let load = |workload, further: &[&str]| {
+            let arguments = ["--count", "200", "--promotions", "2", "--pipeline", "16"];
+            let arguments = [&arguments, &["--connections", "2"][..], protocol, further].concat();
+            node.load(workload, &arguments).clean()
+        };
+        assert_eq!(load("confirm", &[]).number("/orders/confirmed"), 200);
+        assert_eq!(load("read", &[]).responses("ok"), 200);
+        // The stock runs out, so some confirms, cancels and lookups find no order.
+        let run = load("checkout", &["--quantity", "50"]);
+        let orders = |count: &str| run.number(&format!("/orders/{count}"));
+        assert_eq!(orders("confirmed"), 100);
+        assert!(
+            orders("cancelled") > 0 && orders("refused") > 0,
+            "{}",
+            run.summary
+        );
+        assert_eq!(orders("granted"), 100 + orders("cancelled"));
+        assert_eq!(run.responses("order_not_found"), 2 * orders("refused"));
+    }
+}
+
+#[test]
+fn carts_and_early_cancels_work_in_the_redis_protocol() {
+    let node = TestNode::start();
+    let arguments = [
+        "--count",
+        "300",
+        "--promotions",
+        "6",
+        "--redis",
+        &node.redis,
+    ];
+    assert_eq!(
+        node.load("cart", &arguments).clean().responses("granted"),
+        300
+    );
+    let run = node.load("mixed", &arguments).clean();
+    assert!(run.responses("order_returned") > 0, "{}", run.summary);
+}
+
+#[test]
 fn carts_are_all_or_nothing() {
     let run = TestNode::start()
         .load("cart", &["--count", "1500", "--quantity", "60"])

@@ -1,0 +1,274 @@
+//! Encodes requests as calls of Redis scripts, for `compare`.
+//!
+//! Invariant: Redis gets the same order id, pin, IP address and promotion as qiang would, as far as
+//! its script takes them.
+//!
+//! Grabs are pipelined in groups, called rounds. If Redis has replicas, each round ends with a
+//! `WAIT` command. The codec reports it if too few replicas acknowledge the round.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::resp::{RespReply, push_bulk, push_header, push_key, push_stock_read, push_written};
+use super::{BadResponse, Codec, OrderState, ResponseCode, ResponseStatus};
+use crate::ids::{RunId, push_ip, push_number, push_pin};
+use crate::workload::{LoadStep, Workload};
+
+/// The rate limit, per-pin limit and per-IP limit. As in qiang's promotions, they are so high that
+/// the checks run but never fail.
+const ATTEMPTS: &[u8] = b"1099511627776";
+const PIN_LIMIT: &[u8] = b"1000";
+const IP_LIMIT: &[u8] = b"1000000000";
+
+/// The timeout of `WAIT`, in milliseconds.
+const WAIT_MS: &[u8] = b"5000";
+
+/// The Lua script that decides a grab.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RedisScript {
+    /// `q.lua`, which uses four hashes.
+    Full,
+    /// `q_min.lua`, which uses one hash and the fewest calls.
+    Minimal,
+    /// `q3.lua`, which checks only the order id, the pin and the stock. It is the only script with
+    /// confirms, cancels and order lookups.
+    ThreeCommands,
+}
+
+/// The SHA-1 digests of the scripts that a server has loaded.
+#[derive(Debug, Clone)]
+pub struct LoadedScripts {
+    /// Which script decides a grab.
+    pub script: RedisScript,
+    /// The digest of that script.
+    pub grab: String,
+    /// The digest of `q3_confirm.lua`. Empty unless the script is `q3.lua`.
+    pub confirm: String,
+    /// The digest of `q3_cancel.lua`. Empty unless the script is `q3.lua`.
+    pub cancel: String,
+}
+
+/// The constant start of a script call, and the suffixes of the keys that follow it.
+#[derive(Debug)]
+struct ScriptCall {
+    start: Vec<u8>,
+    keys: &'static [u8],
+}
+
+impl ScriptCall {
+    fn new(sha: &str, keys: &'static [u8], arguments: usize) -> Self {
+        let mut start = Vec::new();
+        push_header(3 + keys.len() + arguments, &mut start);
+        push_bulk(b"EVALSHA", &mut start);
+        push_bulk(sha.as_bytes(), &mut start);
+        push_bulk(keys.len().to_string().as_bytes(), &mut start);
+        Self { start, keys }
+    }
+
+    /// Appends the call up to its first argument.
+    fn push(&self, run: RunId, promotion: u32, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.start);
+        for suffix in self.keys {
+            push_written(out, |out| push_key(run, promotion, *suffix, out));
+        }
+    }
+}
+
+/// The encoder and decoder of one connection that calls scripts.
+#[derive(Debug)]
+pub struct ScriptCodec {
+    run: RunId,
+    workload: Arc<Workload>,
+    script: RedisScript,
+    grab: ScriptCall,
+    confirm: ScriptCall,
+    cancel: ScriptCall,
+    /// The encoded limits, which follow the quantity in every grab.
+    limits: Vec<u8>,
+    /// The number of replicas that must acknowledge each round of pipelined grabs.
+    replicas: Option<u64>,
+    /// Grabs per round, which equals the pipeline depth.
+    round: usize,
+    /// The numbers of grabs sent and replies received in the current round.
+    sent: usize,
+    received: usize,
+    /// The cached Unix time, which `q_min.lua` takes as an argument.
+    seconds: u64,
+    /// Commands left until the cached time is refreshed.
+    commands_until_refresh: u32,
+}
+
+impl ScriptCodec {
+    /// Creates a codec that calls the loaded scripts.
+    pub fn new(
+        run: RunId,
+        workload: Arc<Workload>,
+        scripts: &LoadedScripts,
+        replicas: Option<u64>,
+        round: usize,
+    ) -> Self {
+        let (keys, arguments, values): (&[u8], _, &[&[u8]]) = match scripts.script {
+            RedisScript::Full => (b"SPIR", 7, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
+            RedisScript::Minimal => (b"S", 8, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
+            RedisScript::ThreeCommands => (b"SPR", 4, &[PIN_LIMIT]),
+        };
+        let mut limits = Vec::new();
+        for value in values {
+            push_bulk(value, &mut limits);
+        }
+        Self {
+            run,
+            workload,
+            script: scripts.script,
+            grab: ScriptCall::new(&scripts.grab, keys, arguments),
+            confirm: ScriptCall::new(&scripts.confirm, b"R", 1),
+            cancel: ScriptCall::new(&scripts.cancel, b"SPR", 1),
+            limits,
+            replicas,
+            round,
+            sent: 0,
+            received: 0,
+            seconds: 0,
+            commands_until_refresh: 0,
+        }
+    }
+
+    fn push_grab(&mut self, order: u64, out: &mut Vec<u8>) {
+        let item = self.workload.items(order)[0];
+        let is_minimal = self.script == RedisScript::Minimal;
+        // `q_min.lua` keeps everything in one hash, so its field names have prefixes.
+        let prefix = |name: &[u8; 2], out: &mut Vec<u8>| {
+            if is_minimal {
+                out.extend_from_slice(name);
+            }
+        };
+        self.grab.push(self.run, item.promotion, out);
+        push_written(out, |out| {
+            prefix(b"r:", out);
+            self.run.push_order(order, out);
+        });
+        push_written(out, |out| {
+            prefix(b"p:", out);
+            push_pin(order, out);
+        });
+        if self.script != RedisScript::ThreeCommands {
+            push_written(out, |out| {
+                prefix(b"i:", out);
+                push_ip(self.workload.ip(order), out);
+            });
+        }
+        push_written(out, |out| push_number(u64::from(item.quantity), out));
+        out.extend_from_slice(&self.limits);
+        if is_minimal {
+            push_written(out, |out| push_number(self.now(), out));
+        }
+    }
+
+    fn now(&mut self) -> u64 {
+        if self.commands_until_refresh == 0 {
+            let since = SystemTime::now().duration_since(UNIX_EPOCH);
+            self.seconds = since.map_or(0, |since| since.as_secs());
+            self.commands_until_refresh = 256;
+        }
+        self.commands_until_refresh -= 1;
+        self.seconds
+    }
+}
+
+impl Codec for ScriptCodec {
+    fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
+        let run = self.run;
+        match *step {
+            LoadStep::Grab { order } | LoadStep::Repeat { order } => self.push_grab(order, out),
+            LoadStep::Confirm { order, promotion } => {
+                self.confirm.push(run, promotion, out);
+                push_written(out, |out| run.push_order(order, out));
+            }
+            LoadStep::Cancel { order, item, .. } => {
+                self.cancel.push(run, item.promotion, out);
+                push_written(out, |out| run.push_order(order, out));
+            }
+            LoadStep::ReadOrder { order, promotion } => {
+                out.extend_from_slice(b"*3\r\n$4\r\nHGET\r\n");
+                push_written(out, |out| push_key(run, promotion, b'R', out));
+                push_written(out, |out| run.push_order(order, out));
+            }
+            LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
+            LoadStep::Batch { .. } => unreachable!("compare sends no batches to Redis"),
+        }
+        if let Some(replicas) = self.replicas {
+            self.sent = (self.sent + 1) % self.round;
+            if self.sent == 0 {
+                out.extend_from_slice(b"*3\r\n$4\r\nWAIT\r\n");
+                push_written(out, |out| push_number(replicas, out));
+                push_bulk(WAIT_MS, out);
+            }
+        }
+    }
+
+    fn decode(
+        &mut self,
+        step: &LoadStep,
+        input: &[u8],
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse> {
+        let Some((reply, mut end)) = RespReply::parse(input)? else {
+            return Ok(None);
+        };
+        let mut response = status_of(step, reply)
+            .ok_or_else(|| BadResponse(format!("{reply:?} is no reply to {step:?}")))?;
+        if let Some(wanted) = self.replicas {
+            if self.received + 1 == self.round {
+                let Some((waited, length)) = RespReply::parse(&input[end..])? else {
+                    return Ok(None);
+                };
+                end += length;
+                let is_replicated =
+                    matches!(waited, RespReply::Integer(have) if have >= wanted.cast_signed());
+                if response.is_success() && !is_replicated {
+                    response = ResponseStatus::new(504, ResponseCode::NOT_REPLICATED);
+                }
+            }
+            self.received = (self.received + 1) % self.round;
+        }
+        responses.push(response);
+        Ok(Some(end))
+    }
+}
+
+/// The meaning of a reply, as the scripts' headers define it. `None` if it does not fit the step.
+fn status_of(step: &LoadStep, reply: RespReply<'_>) -> Option<ResponseStatus> {
+    let refused = |status, code: &[u8]| ResponseStatus::new(status, ResponseCode::of(code));
+    Some(match (step, reply) {
+        (_, RespReply::Error(message)) => ResponseStatus::of_redis_error(message),
+        (LoadStep::Grab { .. } | LoadStep::Repeat { .. }, RespReply::Integer(1)) => {
+            ResponseStatus::new(200, ResponseCode::GRANTED)
+        }
+        (LoadStep::Confirm { .. } | LoadStep::Cancel { .. }, RespReply::Integer(1))
+        | (LoadStep::ReadPromotion { .. }, RespReply::Bulk(_)) => {
+            ResponseStatus::new(200, ResponseCode::OK)
+        }
+        (LoadStep::ReadOrder { .. }, RespReply::Bulk(record)) => {
+            ResponseStatus::of_order(OrderState::of_initial(*record.first()?)?)
+        }
+        (_, RespReply::Integer(-1)) => refused(429, b"rate_limited"),
+        (_, RespReply::Integer(-2)) => refused(409, b"pin_limit"),
+        (_, RespReply::Integer(-3)) => refused(409, b"ip_limit"),
+        (_, RespReply::Integer(-4)) => ResponseStatus::new(409, ResponseCode::SOLD_OUT),
+        (_, RespReply::Integer(-5)) | (LoadStep::ReadPromotion { .. }, RespReply::Nil) => {
+            refused(404, b"promotion_not_found")
+        }
+        (_, RespReply::Integer(-6)) => refused(422, b"order_mismatch"),
+        (_, RespReply::Integer(-7)) => refused(409, b"order_returned"),
+        (_, RespReply::Integer(-8)) => refused(400, b"invalid_request"),
+        (_, RespReply::Integer(-9)) | (LoadStep::ReadOrder { .. }, RespReply::Nil) => {
+            refused(404, b"order_not_found")
+        }
+        (_, RespReply::Integer(-10)) => refused(409, b"order_confirmed"),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+#[path = "script_tests.rs"]
+mod tests;

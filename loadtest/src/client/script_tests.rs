@@ -1,0 +1,80 @@
+use super::*;
+use crate::client::resp::parts;
+use crate::workload::WorkloadKind;
+
+fn resp(script: RedisScript, replicas: Option<u64>) -> ScriptCodec {
+    let workload = Arc::new(Workload::new(WorkloadKind::Hot, 1));
+    let scripts = LoadedScripts {
+        script,
+        grab: "abc".to_owned(),
+        confirm: String::new(),
+        cancel: String::new(),
+    };
+    ScriptCodec::new(RunId::now(), workload, &scripts, replicas, 1)
+}
+
+#[test]
+fn a_call_has_the_keys_and_arguments_of_its_script() {
+    let mut out = Vec::new();
+    resp(RedisScript::Full, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+    let is_full = parts(&out);
+    assert!(out.starts_with(b"*14\r\n"));
+    assert_eq!(
+        (is_full.len(), &is_full[2][..], &is_full[8][..]),
+        (14, "4", "b9")
+    );
+    out.clear();
+    resp(RedisScript::Minimal, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+    let minimal = parts(&out);
+    assert!(out.starts_with(b"*12\r\n"));
+    assert_eq!((minimal.len(), &minimal[5][..]), (12, "p:b9"));
+    out.clear();
+    resp(RedisScript::ThreeCommands, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
+    assert_eq!(parts(&out)[7..], ["b9", "1", "1000"]);
+}
+
+#[test]
+fn a_replicated_grab_needs_its_replicas() {
+    let mut resp = resp(RedisScript::Minimal, Some(2));
+    let mut read = |input: &[u8]| {
+        let mut responses = Vec::new();
+        let end = resp.decode(&LoadStep::Grab { order: 0 }, input, &mut responses);
+        (
+            end,
+            responses.first().map(|response| response.code.as_str()),
+        )
+    };
+    assert_eq!(read(b":1\r\n:2\r\n"), (Ok(Some(8)), Some("granted")));
+    assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(8)), Some("not_replicated")));
+    assert_eq!(read(b":-4\r\n:0\r\n"), (Ok(Some(9)), Some("sold_out")));
+    assert_eq!(read(b":1\r\n"), (Ok(None), None));
+    let error = read(b"-NOSCRIPT no\r\n:0\r\n");
+    assert_eq!(error, (Ok(Some(18)), Some("redis_error")));
+}
+
+#[test]
+fn a_round_of_grabs_waits_once_for_its_replicas() {
+    let mut resp = resp(RedisScript::Minimal, Some(2));
+    resp.round = 2;
+    let step = LoadStep::Grab { order: 0 };
+    let mut waits = || {
+        let mut out = Vec::new();
+        resp.encode(&step, &mut out);
+        parts(&out).contains(&"WAIT".to_owned())
+    };
+    assert_eq!(
+        [waits(), waits(), waits(), waits()],
+        [false, true, false, true]
+    );
+    let mut read = |input: &[u8]| {
+        let mut responses = Vec::new();
+        let end = resp.decode(&step, input, &mut responses);
+        (
+            end,
+            responses.first().map(|response| response.code.as_str()),
+        )
+    };
+    assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(4)), Some("granted")));
+    assert_eq!(read(b":1\r\n"), (Ok(None), None));
+    assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(8)), Some("not_replicated")));
+}

@@ -1,0 +1,102 @@
+use super::*;
+use crate::compare::disk::DiskLatency;
+use crate::compare::rows;
+
+fn figures(value: f64) -> Figures {
+    Figures {
+        value,
+        rate: value,
+        failed: 0,
+        p50_ms: 1.0,
+        p99_ms: 2.0,
+        max_ms: 3.0,
+        server_cpu_us: 9.0,
+        client_cpu_us: 4.0,
+        written_bytes: f64::NAN,
+        record_bytes: f64::NAN,
+        stored_bytes: f64::NAN,
+        disk: DiskLatency {
+            growing_us: 400,
+            recycled_us: 110,
+        },
+    }
+}
+
+fn row(name: &str) -> ComparisonRow {
+    let mut rows = rows().into_iter();
+    rows.find(|row| row.name == name).unwrap()
+}
+
+#[test]
+fn a_ratio_compares_samples_of_the_same_round() {
+    let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
+    let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
+    let compared = ComparedRow::new(&row("grabs-x16"), samples);
+    let ratio = &compared.goals[0];
+    // The ratio is 5 in each round, although the machine was ten times slower in the second.
+    assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
+    assert!(ratio.is_reached);
+    let by_script = &compared.goals[1];
+    assert!((by_script.reached.median - 3.0).abs() < 1e-9);
+    assert!(!by_script.is_reached);
+}
+
+#[test]
+fn other_contenders_are_reported_without_redis() {
+    let samples = vec![vec![figures(100.0)], vec![], vec![], vec![figures(200.0)]];
+    let without_goal = ComparedRow::new(&row("grabs-64"), samples);
+    assert_eq!((without_goal.cases.len(), without_goal.goals.len()), (2, 0));
+    let samples = vec![vec![figures(180.0)], vec![figures(200.0)], vec![]];
+    let compared = ComparedRow::new(&row("sold-out-64"), samples);
+    assert_eq!(compared.cases.len(), 2);
+    let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
+    assert_eq!(goals, ["qiang, one node / bare hyper"]);
+    let text = tables(&[compared]);
+    assert!(
+        text.contains("bare hyper") && text.contains("reached"),
+        "{text}"
+    );
+}
+
+#[test]
+fn qiang_is_compared_with_the_fastest_peer() {
+    let samples = [300.0, 900.0, 100.0, 200.0, 150.0].map(|value| vec![figures(value)]);
+    let compared = ComparedRow::new(&row("sale-grabs"), samples.to_vec());
+    let goal = &compared.goals[0];
+    assert_eq!(goal.goal, "qiang, plain grabs / Valkey q3.lua, in memory");
+    assert_eq!((goal.reached.median, goal.is_reached), (1.5, false));
+    let text = tables(&[compared]);
+    let line = "plain grabs: 300. Fastest peer, Valkey q3.lua, in memory: 200. Ratio: 1.50";
+    assert!(text.contains(line), "{text}");
+}
+
+#[test]
+fn a_loss_against_the_baseline_is_a_missed_goal() {
+    let is_reached = |name, current, baseline| {
+        let mut row = row(name);
+        row.add_baseline();
+        let mut samples = vec![Vec::new(); row.cases.len()];
+        samples[0].push(figures(current));
+        samples.last_mut().unwrap().push(figures(baseline));
+        ComparedRow::new(&row, samples)
+            .goals
+            .last()
+            .unwrap()
+            .is_reached
+    };
+    assert!(is_reached("batch", 96.0, 100.0) && !is_reached("batch", 94.0, 100.0));
+    assert!(is_reached("memory", 50.0, 100.0) && !is_reached("memory", 110.0, 100.0));
+}
+
+#[test]
+fn a_missed_goal_is_reported() {
+    let compared = ComparedRow::new(&row("batch"), vec![vec![figures(400_000.0)]]);
+    assert!(!compared.goals[0].is_reached);
+    assert!(tables(&[compared]).contains("missed"));
+}
+
+#[test]
+fn precision_depends_on_magnitude() {
+    let output = [f64::NAN, 0.114, 12.345, 123.4, 12_345.6].map(number);
+    assert_eq!(output, ["-", "0.11", "12.35", "123", "12,346"]);
+}

@@ -1,0 +1,220 @@
+//! The data of a Redis or Valkey contender: its scripts and promotions before a run, and the audit
+//! of its orders afterwards.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::audit::{ClientView, Differences, StoredOrders};
+use crate::client::{LoadedScripts, OrderState, RedisScript, command, push_key};
+use crate::ids::RunId;
+use crate::workload::{OrderItem, Workload};
+
+/// The timeout of a setup command.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A blocking plaintext connection for setup commands, without pipelining.
+pub struct SetupConnection(BufReader<TcpStream>);
+
+impl SetupConnection {
+    /// Connects, and authenticates if there is a password.
+    pub fn connect(address: SocketAddr, password: Option<&str>) -> io::Result<Self> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        let mut connection = Self(BufReader::new(stream));
+        if let Some(password) = password {
+            connection.call(&[b"AUTH", password.as_bytes()])?;
+        }
+        Ok(connection)
+    }
+
+    /// Loads into qiang the published script, which takes the same arguments as `q.lua`.
+    pub fn load_published(&mut self) -> io::Result<LoadedScripts> {
+        self.load_grab(
+            RedisScript::Full,
+            include_str!("../../../docs/redis/grab.lua"),
+        )
+    }
+
+    /// Creates the run's promotions and loads the scripts.
+    pub fn prepare(
+        &mut self,
+        script: RedisScript,
+        run: RunId,
+        workload: &Workload,
+    ) -> io::Result<LoadedScripts> {
+        let quantity = workload.quantity.to_string();
+        let units = quantity.as_bytes();
+        for promotion in 0..workload.promotions {
+            let key = key(run, promotion, b'S');
+            self.call(&[
+                b"HSET", &key, b"o", units, b"b", units, b"c", b"0", b"w", b"0",
+            ])?;
+        }
+        match script {
+            RedisScript::Full => self.load_grab(script, include_str!("../../peers/redis/q.lua")),
+            RedisScript::Minimal => {
+                self.load_grab(script, include_str!("../../peers/redis/q_min.lua"))
+            }
+            RedisScript::ThreeCommands => Ok(LoadedScripts {
+                script,
+                grab: self.load(include_str!("../../peers/redis/q3.lua"))?,
+                confirm: self.load(include_str!("../../peers/redis/q3_confirm.lua"))?,
+                cancel: self.load(include_str!("../../peers/redis/q3_cancel.lua"))?,
+            }),
+        }
+    }
+
+    /// Reads every stored order and the stock, and compares them with the client's record.
+    pub fn audit(
+        &mut self,
+        script: RedisScript,
+        client: ClientView<'_>,
+    ) -> io::Result<Differences> {
+        let (suffix, prefix) = match script {
+            RedisScript::Minimal => (b'S', "r:"),
+            RedisScript::Full | RedisScript::ThreeCommands => (b'R', ""),
+        };
+        let mut stored = StoredOrders::new(client);
+        for promotion in 0..client.workload.promotions {
+            let count = self.call(&[b"HGETALL", &key(*client.run, promotion, suffix)])?;
+            for _ in 0..count.parse::<u64>().map_err(io::Error::other)? / 2 {
+                let (field, record) = (self.reply()?, self.reply()?);
+                let Some(order) = field.strip_prefix(prefix) else {
+                    continue;
+                };
+                let (state, quantity) = parse_record(&record).ok_or_else(|| {
+                    io::Error::other(format!("order {order} has the invalid record {record:?}"))
+                })?;
+                stored.check_order(
+                    order,
+                    OrderItem {
+                        promotion,
+                        quantity,
+                    },
+                    state,
+                );
+            }
+            let stock = self.call(&[b"HGET", &key(*client.run, promotion, b'S'), b"b"])?;
+            stored.check_stock(promotion, stock.parse().map_err(io::Error::other)?);
+        }
+        Ok(stored.finish())
+    }
+
+    /// Sends a command and returns its reply. For an array, it returns the number of elements, and
+    /// the caller must read them.
+    pub fn call(&mut self, parts: &[&[u8]]) -> io::Result<String> {
+        self.0.get_mut().write_all(&command(parts))?;
+        self.reply()
+    }
+
+    fn reply(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        if self.0.read_line(&mut line)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        match line.trim_end().split_at_checked(1) {
+            Some(("+" | ":" | "*", rest)) => Ok(rest.to_owned()),
+            Some(("$", length)) => {
+                let mut text = vec![0; length.parse().map_err(io::Error::other)?];
+                self.0.read_exact(&mut text)?;
+                self.0.read_exact(&mut [0; 2])?;
+                String::from_utf8(text).map_err(io::Error::other)
+            }
+            _ => Err(io::Error::other(line.trim_end())),
+        }
+    }
+
+    fn load(&mut self, text: &str) -> io::Result<String> {
+        self.call(&[b"SCRIPT", b"LOAD", text.as_bytes()])
+    }
+
+    fn load_grab(&mut self, script: RedisScript, text: &str) -> io::Result<LoadedScripts> {
+        Ok(LoadedScripts {
+            script,
+            grab: self.load(text)?,
+            confirm: String::new(),
+            cancel: String::new(),
+        })
+    }
+}
+
+fn key(run: RunId, promotion: u32, suffix: u8) -> Vec<u8> {
+    let mut key = Vec::new();
+    push_key(run, promotion, suffix, &mut key);
+    key
+}
+
+/// The state and quantity in an order record of any script. Only `q3.lua` stores a state.
+fn parse_record(record: &str) -> Option<(OrderState, u32)> {
+    let (state, rest) = match OrderState::of_initial(record.bytes().next()?) {
+        Some(state) => (state, &record[1..]),
+        None => (OrderState::Held, record),
+    };
+    Some((state, rest.split('|').next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::compare::process::Servers;
+    use crate::compare::redis::{self, PeerProgram, Persistence, RedisSettings};
+    use crate::compare::security::ServerSecrets;
+    use crate::workload::WorkloadKind;
+
+    #[test]
+    fn the_three_command_scripts_keep_the_rules_of_a_sale() {
+        if PeerProgram::Redis.version().is_none() {
+            return qiang_testkit::skip_missing("redis-server");
+        }
+        let mut servers = Servers::new(&std::env::temp_dir(), Arc::default()).unwrap();
+        let settings = RedisSettings {
+            program: PeerProgram::Redis,
+            script: RedisScript::ThreeCommands,
+            persistence: Persistence::Memory,
+            replicas: 0,
+            io_threads: 1,
+        };
+        let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
+        let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
+        let workload = Workload::new(WorkloadKind::Hot, 1);
+        let scripts = setup
+            .prepare(settings.script, RunId::now(), &workload)
+            .unwrap();
+        for (call, expected) in [
+            ("HSET S b 3", "1"),
+            ("grab o1 ann 2 2", "1"),
+            ("grab o1 ann 2 2", "1"),
+            ("grab o1 bob 2 2", "-6"),
+            ("grab o2 ann 1 2", "-2"),
+            ("grab o3 bob 2 2", "-4"),
+            ("grab o3 bob 2 2", "-4"),
+            ("HGET S b", "1"),
+            ("HLEN P", "1"),
+            ("confirm o3", "-9"),
+            ("cancel o3", "-9"),
+            ("cancel o1", "1"),
+            ("cancel o1", "1"),
+            ("HGET S b", "3"),
+            ("HGET P ann", "0"),
+            ("grab o1 ann 2 2", "-7"),
+            ("confirm o1", "-7"),
+            ("grab o3 bob 2 2", "1"),
+            ("confirm o3", "1"),
+            ("confirm o3", "1"),
+            ("cancel o3", "-10"),
+            ("HGET R o3", "c2|bob"),
+            ("HGET S b", "1"),
+        ] {
+            let text = call
+                .replace("grab", &format!("EVALSHA {} 3 S P R", scripts.grab))
+                .replace("confirm", &format!("EVALSHA {} 1 R", scripts.confirm))
+                .replace("cancel", &format!("EVALSHA {} 3 S P R", scripts.cancel));
+            let parts: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
+            assert_eq!(setup.call(&parts).unwrap(), expected, "{call}");
+        }
+    }
+}
