@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -16,6 +17,7 @@ use super::{OutputFormat, print};
 use crate::compare::{
     BenchEnv, CompareObserver, ComparisonPlan, ComparisonRow, Effort, compare, rows, tables,
 };
+use crate::drive::RunLimit;
 use crate::error::LoadTestError;
 
 /// The value of `--only` that selects all rows with this prefix.
@@ -53,6 +55,9 @@ pub(super) struct CompareArgs {
     /// Measurements per contender. Default: 5, or 2 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
+    /// End each measurement after this many orders (reads, in `sale-read`), without a warm-up
+    #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    count: Option<u64>,
     /// Directory for the servers' data, on the disk to be measured. Default: the temporary
     /// directory, or /var/tmp if that is a tmpfs
     #[arg(long, value_name = "DIRECTORY")]
@@ -122,9 +127,15 @@ fn effort(args: &CompareArgs) -> Effort {
     } else {
         Effort::FULL
     };
-    Effort {
-        rounds: args.rounds.map_or(effort.rounds, |rounds| rounds as usize),
-        ..effort
+    let rounds = args.rounds.map_or(effort.rounds, |rounds| rounds as usize);
+    match args.count {
+        Some(orders) => Effort {
+            rounds,
+            warm_up: Duration::ZERO,
+            limit: RunLimit::Orders(orders),
+            orders,
+        },
+        None => Effort { rounds, ..effort },
     }
 }
 

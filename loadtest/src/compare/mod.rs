@@ -49,8 +49,8 @@ pub struct Effort {
     pub rounds: usize,
     /// The warm-up before each measurement.
     pub warm_up: Duration,
-    /// The duration of each measurement.
-    pub measured: Duration,
+    /// When each measurement ends.
+    pub limit: RunLimit,
     /// The number of orders, for rows that measure a fixed count instead of a duration.
     pub orders: u64,
 }
@@ -60,7 +60,7 @@ impl Effort {
     pub const FULL: Effort = Effort {
         rounds: 5,
         warm_up: Duration::from_secs(2),
-        measured: Duration::from_secs(5),
+        limit: RunLimit::Duration(Duration::from_secs(5)),
         orders: 1_000_000,
     };
 
@@ -68,7 +68,7 @@ impl Effort {
     pub const QUICK: Effort = Effort {
         rounds: 2,
         warm_up: Duration::from_secs(1),
-        measured: Duration::from_secs(2),
+        limit: RunLimit::Duration(Duration::from_secs(2)),
         orders: 100_000,
     };
 }
@@ -226,7 +226,7 @@ fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
         pace: Pace::Closed,
         workers: 1,
         warm_up: effort.warm_up,
-        limit: RunLimit::Duration(effort.measured),
+        limit: effort.limit,
         timeout: TIMEOUT,
         stop: Arc::<AtomicBool>::clone(&env.stop),
     }

@@ -1,13 +1,16 @@
 //! Runs the shortest possible comparison. The tests check that results exist and are plausible, not
 //! how fast anything is.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
 use serde_json::Value;
 
 use super::node::{qiang, qiang_load};
 
 /// Runs one short round of a row and checks that every contender has results. Returns the row and
 /// stderr.
-fn compare(row: &str) -> (Value, String) {
+fn compare(row: &str, further: &[&str]) -> (Value, String) {
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path().to_str().expect("a plain path");
     let qiang = qiang();
@@ -25,7 +28,7 @@ fn compare(row: &str) -> (Value, String) {
         "--data-dir",
         directory,
     ];
-    let output = qiang_load(&arguments);
+    let output = qiang_load(&[&arguments, further].concat());
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}");
     let compared: Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -54,7 +57,7 @@ fn labels(row: &Value) -> Vec<&str> {
 
 #[test]
 fn a_row_is_compared_and_everything_is_stopped() {
-    let (row, errors) = compare("sold-out-64");
+    let (row, errors) = compare("sold-out-64", &[]);
     let labels = labels(&row);
     assert_eq!(labels[..2], ["qiang, one node", "bare hyper"]);
     let has_redis = labels.len() == 3;
@@ -67,14 +70,14 @@ fn a_row_is_compared_and_everything_is_stopped() {
 
 #[test]
 fn qiang_is_also_measured_and_audited_through_the_redis_script() {
-    let (row, _) = compare("sold-out-x16");
+    let (row, _) = compare("sold-out-x16", &[]);
     let labels = labels(&row);
     assert!(labels.contains(&"qiang, one node, by the script"), "{row}");
 }
 
 #[test]
 fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() {
-    let (row, errors) = compare("sale-checkout");
+    let (row, errors) = compare("sale-checkout", &["--count", "3000"]);
     let labels = labels(&row);
     assert_eq!(labels[..2], ["qiang, HTTP", "qiang, Redis protocol"]);
     for peer in ["Redis", "Valkey"] {
@@ -86,4 +89,31 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][0]["failed"], 0, "{case}");
     }
+}
+
+#[test]
+fn the_baseline_cases_run_the_second_binary() {
+    let home = tempfile::tempdir().unwrap();
+    let (wrapper, started) = (home.path().join("old"), home.path().join("started"));
+    let (log, qiang) = (started.display(), qiang());
+    let script = format!(
+        "#!/bin/sh\necho >>'{log}'\nexec '{}' \"$@\"\n",
+        qiang.display()
+    );
+    std::fs::write(&wrapper, script).unwrap();
+    std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
+    let arguments = [
+        "--count",
+        "10000",
+        "--qiang-only",
+        "--baseline",
+        wrapper.to_str().unwrap(),
+    ];
+    let (row, _) = compare("sold-out-64", &arguments);
+    assert_eq!(
+        labels(&row),
+        ["qiang, one node", "qiang, one node (baseline)"]
+    );
+    assert_eq!(row["goals"][0]["target"], 0.95);
+    assert_eq!(std::fs::read_to_string(started).unwrap(), "\n");
 }
