@@ -7,6 +7,7 @@
 //! to a state that never existed.
 //!
 //! The records of each shard are stored together, so a reader of one shard can skip the others.
+//! The order details for the change feed have sections of their own, which replicas skip.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
+use crate::details::OrderDetails;
 use crate::ids::ShardIndex;
 use crate::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES};
 use crate::record::FlowRecord;
@@ -53,6 +55,8 @@ pub struct ShardRecords {
 pub(crate) struct EncodedRecords {
     count: usize,
     bytes: Vec<u8>,
+    /// Order details, each after the position of its record.
+    details: Vec<u8>,
 }
 
 impl EncodedRecords {
@@ -68,10 +72,17 @@ impl EncodedRecords {
         codec::put(record, &mut self.bytes);
     }
 
+    /// Adds the details of a decision whose records on this shard are the last `records` ones.
+    pub(crate) fn push_details(&mut self, records: usize, details: &OrderDetails) {
+        codec::put(&(self.count - records, details), &mut self.details);
+    }
+
     pub(crate) fn clear(&mut self) {
         self.count = 0;
-        self.bytes.clear();
-        self.bytes.shrink_to(Self::KEPT_BYTES_MAX);
+        for buffer in [&mut self.bytes, &mut self.details] {
+            buffer.clear();
+            buffer.shrink_to(Self::KEPT_BYTES_MAX);
+        }
     }
 }
 
@@ -111,9 +122,15 @@ impl AddAssign for ChangeSetSize {
 /// The maximum encoded size of a section's record count, in bytes.
 const COUNT_BYTES_MAX: usize = 5;
 
-/// The current encoding: a version byte, both change set ids, then each section as its shard index,
-/// its length and its records.
+/// The encoding without details: a version byte, both change set ids, then each section as its
+/// shard index, its length and its records.
 const VERSION: u8 = 2;
+
+/// Like [`VERSION`], but a shard's section may be followed by a section with its order details.
+const VERSION_DETAILS: u8 = 3;
+
+/// The bit in a section's shard index that marks a section with order details.
+const DETAILS_BIT: u8 = 0x80;
 
 /// The legacy encoding of a log with one shard: a version byte, both change set ids, then the
 /// records.
@@ -173,7 +190,7 @@ impl ChangeSet {
     ) -> Bytes {
         let sections = sections.filter(|(_, records)| !records.is_empty());
         let section_bytes = |(_, records): (_, &EncodedRecords)| {
-            SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len()
+            2 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + records.details.len()
         };
         let mut out =
             Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
@@ -187,15 +204,17 @@ impl ChangeSet {
             out.extend_from_slice(&number.to_le_bytes());
         }
         for (shard, records) in sections {
-            out.push(shard.0);
-            let length_at = out.len();
-            out.extend_from_slice(&[0; SECTION_HEADER_BYTES - 1]);
-            let start = out.len();
-            // The count followed by the records has the same encoding as a `Vec` of records.
-            codec::put(&records.count, &mut out);
-            out.extend_from_slice(&records.bytes);
-            let length = u32::try_from(out.len() - start).expect("a batch is bounded");
-            out[length_at..start].copy_from_slice(&length.to_le_bytes());
+            put_section(shard.0, &mut out, |out| {
+                // The count followed by the records has the same encoding as a `Vec` of records.
+                codec::put(&records.count, out);
+                out.extend_from_slice(&records.bytes);
+            });
+            if !records.details.is_empty() {
+                out[0] = VERSION_DETAILS;
+                put_section(shard.0 | DETAILS_BIT, &mut out, |out| {
+                    out.extend_from_slice(&records.details);
+                });
+            }
         }
         out.into()
     }
@@ -268,7 +287,7 @@ impl ChangeSet {
     pub fn peek(bytes: &[u8]) -> Result<(ChangeSetId, ChangeSetId), DecodeError> {
         match bytes.first() {
             None => return Err(DecodeError::Empty),
-            Some(&(VERSION | VERSION_ONE_SHARD)) => {}
+            Some(&(VERSION | VERSION_DETAILS | VERSION_ONE_SHARD)) => {}
             Some(&found) => return Err(DecodeError::Newer { found }),
         }
         let Some((head, _)) = bytes.split_at_checked(HEADER_BYTES) else {
@@ -284,10 +303,45 @@ impl ChangeSet {
     }
 }
 
-/// The encoded sections of a change set. The change set's header must be intact.
+/// Appends one section: its header, then the bytes that `put` appends.
+fn put_section(shard: u8, out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
+    out.push(shard);
+    let length_at = out.len();
+    out.extend_from_slice(&[0; SECTION_HEADER_BYTES - 1]);
+    let start = out.len();
+    put(out);
+    let length = u32::try_from(out.len() - start).expect("a batch is bounded");
+    out[length_at..start].copy_from_slice(&length.to_le_bytes());
+}
+
+/// The encoded records of each shard in a change set. The change set's header must be intact.
 pub(crate) fn sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
+    let has_details = bytes[0] == VERSION_DETAILS;
+    let is_details = move |shard: ShardIndex| has_details && shard.0 & DETAILS_BIT != 0;
+    all_sections_in(bytes)
+        .filter(move |section| !matches!(section, Ok((shard, _)) if is_details(*shard)))
+}
+
+/// The order details of a shard, each with the position of its record in the shard's section. The
+/// change set's header must be intact.
+pub(crate) fn details_of(
+    shard: ShardIndex,
+    bytes: &[u8],
+) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
+    let mut details = Vec::new();
+    for section in all_sections_in(bytes) {
+        let (found, mut bytes) = section?;
+        while found.0 == shard.0 | DETAILS_BIT && !bytes.is_empty() {
+            details.push(codec::take(&mut bytes)?);
+        }
+    }
+    Ok(details)
+}
+
+/// The sections of a change set, whether they hold records or details.
+fn all_sections_in(bytes: &[u8]) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
     let of_one_shard = bytes[0] == VERSION_ONE_SHARD;
     let mut rest = &bytes[HEADER_BYTES..];
     std::iter::from_fn(move || {

@@ -155,17 +155,21 @@ const ITEM_BYTES_MAX: usize = ID_BYTES_MAX + 32;
 /// Bytes of a record without its items and terms: an order id, two pins and numbers.
 const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 
+/// Bytes of a record's order details without their items: a pin and numbers.
+const DETAILS_BYTES_MAX: usize = ID_BYTES_MAX + 16;
+
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
 /// shard's list, in the first shard's list of the whole order, and in the original grant. The last
 /// order may have a sub-order on every shard.
 const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET + SHARDS as usize) * ITEMS_MAX;
 
 /// The largest log entry in bytes. It must fit into one message between nodes. The record on an
-/// order's first shard lists the order's items twice.
+/// order's first shard lists the order's items twice, and its details list them again.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
-    + 2 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
-    + 2 * CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
+    + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
+    + 3 * CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
+    + ENTRY_RECORDS_MAX * DETAILS_BYTES_MAX
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 

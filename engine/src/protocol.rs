@@ -8,4 +8,4 @@
 pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 13;
+pub const NEWEST: u16 = 14;

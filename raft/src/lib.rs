@@ -33,6 +33,7 @@ mod start;
 #[cfg(test)]
 mod testing;
 
+pub use across_nodes::feed::FeedChunk;
 pub use across_nodes::timeline::LogChunk;
 pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
 pub use cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal};
@@ -44,6 +45,7 @@ pub use commands::router::CONTIGUOUS_COMMANDS_MAX;
 pub use control::admin::StaleRead;
 pub use control::recover::{RecoverError, Recovered};
 pub use flows::compactor::LOG_RESERVE_BYTES;
+pub use flows::feed_entry::FeedEntry;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;

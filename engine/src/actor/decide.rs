@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::{Actors, RunQueue, ShardActor};
 use crate::command::{Command, CommandChunk, CommandResult, Refusal};
+use crate::details::{self, OrderDetails};
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
@@ -173,7 +174,15 @@ impl DecideJob {
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;
         accepted.first_chunk.get_or_insert(task.chunk as usize);
-        Ok(Ok(self.shard_set(actors, task).answer_to(records, context)))
+        let answer = self.shard_set(actors, task).answer_to(records, context);
+        let (first_shard, first) = &records[0];
+        if context.protocol_version >= details::PROTOCOL
+            && let Some(details) = OrderDetails::of(first, &answer, Some(command))
+            && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
+        {
+            owner.describe(records, &details);
+        }
+        Ok(Ok(answer))
     }
 
     fn command(&self, task: Task) -> &Command {

@@ -5,9 +5,11 @@ use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
 use crate::actor::{ShardActor, for_each};
 use crate::change_set::{ChangeSet, ChangeSetId, ChangeSetSize};
 use crate::command::Refusal;
+use crate::details::{self, OrderDetails};
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
+use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {
@@ -124,7 +126,23 @@ impl<R> Sequencer<R> {
             actor.accept(record).map_err(Fatal::undecided)?;
             self.batch.size.add_record(record);
         }
+        self.describe(records);
         Ok(())
+    }
+
+    /// Adds the order details of a change that was just accepted, if it closes an order.
+    fn describe(&mut self, records: &Records) {
+        let (context, (shard, first)) = (&self.batch.context, &records[0]);
+        let closes_order = matches!(
+            first,
+            FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. }
+        );
+        if closes_order && context.protocol_version >= details::PROTOCOL {
+            let answer = self.shard_set().answer_to(records, context);
+            if let Some(details) = OrderDetails::of(first, &answer, None) {
+                self.replica.actors[shard.index()].describe(records, &details);
+            }
+        }
     }
 
     /// Releases the replies that were decided before the batch had a record.

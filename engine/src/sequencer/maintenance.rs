@@ -159,7 +159,7 @@ impl<R> Sequencer<R> {
         (first..count).chain(0..first).map(ShardIndex::from_index)
     }
 
-    fn shard_set(&self) -> ShardSet<'_> {
+    pub(super) fn shard_set(&self) -> ShardSet<'_> {
         ShardSet::new(self.replica.shards())
     }
 }

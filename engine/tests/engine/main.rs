@@ -7,6 +7,7 @@
 )]
 
 mod against_model;
+mod changes;
 mod early_refusal;
 mod legacy_orders;
 mod model;

@@ -411,7 +411,7 @@ fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
-fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
+pub fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/records/{name}.hex"));
     if !path.exists() && std::env::var("QIANG_GOLDEN").is_ok_and(|value| value == "write") {

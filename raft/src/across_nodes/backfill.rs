@@ -123,7 +123,11 @@ impl Node {
     }
 
     /// Fetches the earliest entries in `missing` that any other node has.
-    async fn find_entries(&self, group: GroupId, missing: Range<u64>) -> Option<EntryPage> {
+    pub(super) async fn find_entries(
+        &self,
+        group: GroupId,
+        missing: Range<u64>,
+    ) -> Option<EntryPage> {
         let request = ShardRequest::Entries {
             group: group.0,
             range: missing.clone(),
@@ -244,7 +248,7 @@ impl Node {
         leaves && self.groups().liveness.silent_for(node) >= LOST_AFTER
     }
 
-    async fn fetch_log_ranges(&self, node: u64, group: GroupId) -> Option<LogRanges> {
+    pub(super) async fn fetch_log_ranges(&self, node: u64, group: GroupId) -> Option<LogRanges> {
         if node == self.node_id() {
             return self.log_ranges(group).await.ok();
         }

@@ -78,6 +78,7 @@ fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
         | Route::PromotionStop(_)
         | Route::PromotionResume(_)
         | Route::PromotionCallOff(_)
+        | Route::Changes
         | Route::Flows
         | Route::Events
         | Route::Timeline

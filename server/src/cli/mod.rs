@@ -4,6 +4,7 @@
 //! Invariant: the exit code depends only on the kind of `Failure`, so the same cause gives the
 //! same exit code in every command.
 
+mod changes;
 mod config;
 mod flows;
 mod generate;
@@ -124,7 +125,9 @@ enum TopLevelCommand {
     /// Show or change the cluster configuration, or check a node's configuration file
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Flows (the change feed): follow, export, verify, rebuild
+    /// Print or follow the change feed: one event for each decision, in commit order
+    Changes(changes::ChangesArgs),
+    /// Flows (each shard's records): follow, export, verify, rebuild
     #[command(subcommand)]
     Flows(flows::FlowsCommand),
     /// Deliver every flow to a database, a webhook or Kafka
@@ -194,6 +197,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Config(command) => {
             block_on(config::run(command, prompt, &client()?, &mut out))
         }
+        TopLevelCommand::Changes(args) => block_on(changes::run(args, &client()?, &mut out)),
         TopLevelCommand::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
         TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),

@@ -9,6 +9,7 @@
 
 pub(crate) mod address;
 pub(crate) mod backup;
+pub(crate) mod change_reader;
 mod cluster_view;
 mod download;
 mod failover;

@@ -165,7 +165,8 @@ async fn serve_requests(
         let in_flight = tracker.begin();
         async move {
             let route = Route::of(request.uri().path());
-            let (may_wait, is_fast) = (route == Route::Flows, suits_fast_path(route, &request));
+            let may_wait = matches!(route, Route::Changes | Route::Flows);
+            let is_fast = suits_fast_path(route, &request);
             let mut response = tokio::select! {
                 biased;
                 response = respond(context, request, tracker) => response,

@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 pub(crate) mod browser;
+pub(crate) mod changes;
 pub(crate) mod cli;
 pub(crate) mod events;
 pub(crate) mod flows;

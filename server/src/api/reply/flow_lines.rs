@@ -109,7 +109,7 @@ struct OrderChangedJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct CreatedJson<'a> {
+pub(super) struct CreatedJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u64,
     #[serde(flatten)]
@@ -117,7 +117,7 @@ struct CreatedJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct ChangedJson<'a> {
+pub(super) struct ChangedJson<'a> {
     promotion_id: &'a PromotionId,
     add_quantity: i64,
     stopped: bool,
@@ -302,7 +302,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
     }
 }
 
-fn created(promotion: &Promotion) -> CreatedJson<'_> {
+pub(super) fn created(promotion: &Promotion) -> CreatedJson<'_> {
     CreatedJson {
         promotion_id: &promotion.id,
         quantity: promotion.counters.original,
@@ -310,7 +310,7 @@ fn created(promotion: &Promotion) -> CreatedJson<'_> {
     }
 }
 
-fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
+pub(super) fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
     ChangedJson {
         promotion_id: &changed.promotion_id,
         add_quantity: changed.add_quantity,

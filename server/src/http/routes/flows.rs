@@ -17,13 +17,13 @@ use crate::api::{Phase, Problem, ServerContext, wait_past_phase};
 use crate::service::FlowQuery;
 
 /// Maximum number of flows per response. The response is built in memory.
-const FLOWS_MAX: u64 = 10_000;
+pub(super) const FLOWS_MAX: u64 = 10_000;
 
 /// Default number of flows per response.
-const FLOWS_DEFAULT: u64 = 1000;
+pub(super) const FLOWS_DEFAULT: u64 = 1000;
 
 /// Maximum long-poll wait in milliseconds, chosen to stay within proxy timeouts.
-const WAIT_MS_MAX: u64 = 60_000;
+pub(super) const WAIT_MS_MAX: u64 = 60_000;
 
 /// Estimated size of one line, used for the initial buffer capacity.
 const LINE_BYTES: usize = 256;
@@ -83,7 +83,7 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>), Probl
     Ok((query, history))
 }
 
-fn problem_of(error: FlowError) -> Problem {
+pub(super) fn problem_of(error: FlowError) -> Problem {
     match error {
         FlowError::Forgotten { oldest } => Problem::flows_forgotten(FlowCursor(oldest).to_string()),
         FlowError::Unavailable => Problem::unavailable(),

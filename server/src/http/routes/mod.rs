@@ -2,6 +2,7 @@
 
 pub(crate) mod availability;
 pub(crate) mod batches;
+pub(crate) mod changes;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod console;

@@ -26,6 +26,9 @@ const LAST_KIND: u8 = 13;
 const LAST_QUESTION: u8 = 6;
 const LAST_RECORD: u8 = 13;
 
+/// The newest encoding of a change set that the older binary knows.
+const LAST_CHANGE_SET_VERSION: u8 = 2;
+
 /// The message kinds for log entries, forwarded client commands, and replica queries.
 const APPEND: u8 = 1;
 const FORWARD: u8 = 7;
@@ -140,6 +143,9 @@ fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     if group != SALES_GROUP || head.last() != Some(&1) {
         // The entry is not a change set, so its payload is a versioned value or empty.
         return check_message(0, payload);
+    }
+    if payload.first() > Some(&LAST_CHANGE_SET_VERSION) {
+        return Err("a change set with order details".to_owned());
     }
     let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
     let mut records = change_set.records().map(|(_, record)| record);

@@ -5,6 +5,7 @@
 //! rejected requests have changed nothing. The tests print their timings but do not assert them.
 
 mod batches;
+mod changes;
 mod clocks;
 mod failover;
 mod founder;

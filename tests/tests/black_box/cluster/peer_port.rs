@@ -199,17 +199,17 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
         ),
         (
             Hello {
-                protocol: 14,
+                protocol: 15,
                 ..own()
             },
-            "protocol 13, not 14",
+            "protocol 14, not 15",
         ),
         (
             Hello {
                 protocol: 11,
                 ..own()
             },
-            "protocol 13, not 11",
+            "protocol 14, not 11",
         ),
         (
             Hello {

@@ -401,6 +401,22 @@ fn backup_and_restore_overwrite_no_existing_data() {
 }
 
 #[test]
+fn a_cursor_from_before_the_oldest_retained_change_is_refused() {
+    let (node, file) = saved();
+    let old = node.changes("")[0]["cursor"].clone();
+    let home = tempfile::tempdir().expect("a temporary directory");
+    // A restored node has none of the log entries from before its backup.
+    let again = restored(&file, home.path());
+    again.grab("after", "alice").of("A", 1).granted();
+    let path = format!("/v1/changes?after={}", old.as_str().expect("a cursor"));
+    let problem = again.get(&path).refused(410, "flows_forgotten");
+    let retained = again.changes_after(qiang_tests::cursor_in(&problem, "oldest"), "");
+    assert_eq!(retained.len(), 1);
+    assert_eq!(retained[0]["order_id"], "after");
+    assert_eq!(again.changes(""), retained);
+}
+
+#[test]
 fn a_restore_accepts_an_existing_empty_directory() {
     let (_node, file) = saved();
     let home = tempfile::tempdir().expect("a temporary directory");

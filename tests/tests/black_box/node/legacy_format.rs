@@ -122,6 +122,33 @@ fn has_the_same_flows(node: &Node, name: &str) {
         let after: Vec<&str> = after.text.lines().collect();
         assert_eq!(read[known.len()..], after);
     }
+    changes_explain_the_counters(node);
+}
+
+/// Asserts that the change feed has one grant for each order, and accounts for every unit.
+#[track_caller]
+fn changes_explain_the_counters(node: &Node) {
+    let changes = node.changes("&type=order.*&limit=7");
+    let grants = changes
+        .iter()
+        .filter(|change| change["type"] == "order.granted");
+    let mut orders: Vec<&str> = grants
+        .filter_map(|grant| grant["order_id"].as_str())
+        .collect();
+    orders.sort_unstable();
+    assert!(orders.is_sorted_by(|one, next| one < next), "{orders:?}");
+    for promotion in ["A", "B", "C", "D", "E", "F", "G", "H"] {
+        let units = |kind: &str| -> i64 {
+            let of_kind = changes.iter().filter(|change| change["type"] == kind);
+            let items = of_kind.flat_map(|change| change["items"].as_array().expect("items"));
+            let items = items.filter(|item| item["promotion_id"] == promotion);
+            items.filter_map(|item| item["quantity"].as_i64()).sum()
+        };
+        let shown = node.promotion_by_id(promotion);
+        let taken = units("order.granted") - units("order.returned");
+        assert_eq!(taken, 100 - shown.remaining(), "{promotion}");
+        assert_eq!(units("order.confirmed"), shown.number("confirmed"));
+    }
 }
 
 #[test]

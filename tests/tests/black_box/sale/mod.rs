@@ -2,6 +2,7 @@
 
 mod batches;
 mod carts;
+mod changes;
 mod deadlines;
 mod event_filters;
 mod events;

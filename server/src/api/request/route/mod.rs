@@ -31,6 +31,7 @@ pub(crate) enum Route<'a> {
     PromotionResume(&'a str),
     PromotionCallOff(&'a str),
     Availability,
+    Changes,
     Flows,
     Events,
     Timeline,
@@ -59,6 +60,7 @@ impl<'a> Route<'a> {
             "/v1/sheets/preview" => Route::SheetPreview,
             "/v1/promotions" => Route::Promotions,
             "/v1/availability" => Route::Availability,
+            "/v1/changes" => Route::Changes,
             "/v1/flows" => Route::Flows,
             "/v1/events" => Route::Events,
             "/v1/timeline" => Route::Timeline,
@@ -122,6 +124,7 @@ impl<'a> Route<'a> {
             Route::PromotionResume(_) => "promotion_resume",
             Route::PromotionCallOff(_) => "promotion_call_off",
             Route::Availability => "availability",
+            Route::Changes => "changes",
             Route::Flows => "flows",
             Route::Events => "events",
             Route::Timeline => "timeline",
@@ -161,6 +164,7 @@ impl<'a> Route<'a> {
             Route::Orders
             | Route::OrdersCsv
             | Route::PromotionsCsv
+            | Route::Changes
             | Route::Flows
             | Route::Events
             | Route::Timeline

@@ -1,0 +1,169 @@
+//! Finds the decisions in a change set, which stores each shard's records separately.
+//!
+//! A decision about an order writes a record on each of the order's shards. So the n-th record
+//! about an order on one shard belongs to the n-th record about it on the others.
+//!
+//! Invariant: every record is in exactly one decision, and the decisions keep the order of each
+//! shard's records. Applying them one after the other therefore passes only through valid states.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::ops::Range;
+
+use smallvec::{SmallVec, smallvec};
+
+use crate::change_set::{ChangeSet, decode_records, details_of, sections_in};
+use crate::codec::DecodeError;
+use crate::details::OrderDetails;
+use crate::ids::{OrderId, ShardIndex};
+use crate::record::{FlowRecord, ReturnedFrom};
+
+/// A record of a change set, with its shard and its details.
+#[derive(Debug)]
+pub(super) struct StoredRecord {
+    pub(super) shard: ShardIndex,
+    pub(super) record: FlowRecord,
+    pub(super) details: Option<OrderDetails>,
+    /// The position of its shard's section in the change set.
+    section: usize,
+}
+
+/// The records of one decision, as positions in the list of all records.
+type Positions = SmallVec<[usize; 2]>;
+
+/// Calls `visit` with the records of each decision in an encoded change set, in order.
+pub(super) fn decisions_in(
+    change_set: &[u8],
+    mut visit: impl FnMut(&[&StoredRecord]),
+) -> Result<(), DecodeError> {
+    let (records, mut unvisited) = decode(change_set)?;
+    let mut members = members_of(&records);
+    while let Some(first_left) = unvisited.iter().position(|section| !section.is_empty()) {
+        let mut has_advanced = false;
+        for section in first_left..unvisited.len() {
+            while let Some(next) = unvisited[section].clone().next()
+                && is_ready(&members[next], &records, &unvisited)
+            {
+                let decision = members[next].iter().map(|member| &records[*member]);
+                let decision: SmallVec<[_; 2]> = decision.collect();
+                for stored in &decision {
+                    unvisited[stored.section].start += 1;
+                }
+                visit(&decision);
+                has_advanced = true;
+            }
+        }
+        if !has_advanced {
+            // Legacy orders may share an id. Records of two such orders were joined, and now wait
+            // for each other. Treat each as a decision of its own.
+            for member in members[unvisited[first_left].start].clone() {
+                members[member] = smallvec![member];
+            }
+        }
+    }
+    Ok(())
+}
+
+/// All records of a change set, and the range that each shard's section takes among them.
+fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), DecodeError> {
+    ChangeSet::peek(change_set)?;
+    let (mut records, mut sections) = (Vec::new(), Vec::new());
+    for section in sections_in(change_set) {
+        let (shard, bytes) = section?;
+        let start = records.len();
+        let stored = |record| StoredRecord {
+            shard,
+            record,
+            details: None,
+            section: sections.len(),
+        };
+        records.extend(decode_records(bytes)?.into_iter().map(stored));
+        for (position, details) in details_of(shard, change_set)? {
+            if let Some(stored) = records[start..].get_mut(position) {
+                stored.details = Some(details);
+            }
+        }
+        sections.push(start..records.len());
+    }
+    Ok((records, sections))
+}
+
+/// Whether all earlier records on the shards of a decision have been visited.
+fn is_ready(members: &Positions, records: &[StoredRecord], unvisited: &[Range<usize>]) -> bool {
+    members.iter().all(|member| {
+        let next = unvisited[records[*member].section].start;
+        *member == next || *member == next + 1 && members.contains(&next)
+    })
+}
+
+/// For each record, the records of its decision.
+fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
+    let mut by_order: BTreeMap<&OrderId, SmallVec<[Positions; 1]>> = BTreeMap::new();
+    for (position, stored) in records.iter().enumerate() {
+        if let Some(order_id) = order_to_join(&stored.record) {
+            join(by_order.entry(order_id).or_default(), position, records);
+        }
+    }
+    let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
+    for mut decisions in by_order.into_values() {
+        // A change that releases all units without restocking them is stored as a change and a
+        // return. It can only be the order's last decision.
+        if let [.., changed, returned] = decisions.as_mut_slice()
+            && matches!(records[changed[0]].record, FlowRecord::OrderChanged(_))
+            && returned.iter().all(|at| returns_nothing(&records[*at]))
+        {
+            changed.append(returned);
+        }
+        for decision in decisions.iter().filter(|decision| decision.len() > 1) {
+            for member in decision {
+                members[*member].clone_from(decision);
+            }
+        }
+    }
+    members
+}
+
+/// The order of a record that may be one part of a decision over several shards.
+fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
+    match record {
+        FlowRecord::GrantedTogether(granted) => Some(&granted.order_id),
+        FlowRecord::OrderChanged(changed) => Some(&changed.order_id),
+        FlowRecord::Returned {
+            from: ReturnedFrom::Unknown { .. },
+            ..
+        } => None,
+        FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
+            Some(order_id)
+        }
+        _ => None,
+    }
+}
+
+/// Adds the record at `position` to the first of an order's decisions that can take it, or to a new
+/// one.
+fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[StoredRecord]) {
+    let stored = &records[position];
+    let has_shard = |members: &Positions| {
+        members
+            .iter()
+            .any(|at| records[*at].section == stored.section)
+    };
+    let first = decisions.iter().rposition(has_shard).map_or(0, |at| at + 1);
+    // Only one record of a decision has details.
+    let fits = |other: &StoredRecord| {
+        discriminant(&other.record) == discriminant(&stored.record)
+            && (other.details.is_none() || stored.details.is_none())
+    };
+    let mut candidates = decisions[first..].iter_mut();
+    match candidates.find(|members| members.iter().all(|at| fits(&records[*at]))) {
+        Some(members) => members.push(position),
+        None => decisions.push(smallvec![position]),
+    }
+}
+
+fn returns_nothing(stored: &StoredRecord) -> bool {
+    let FlowRecord::Returned { lines, .. } = &stored.record else {
+        return false;
+    };
+    lines.iter().all(|line| line.quantity == 0)
+}

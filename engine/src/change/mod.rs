@@ -1,0 +1,155 @@
+//! Change events: one event for each decision in a log entry, whatever shards it concerns.
+//!
+//! An entry stores each shard's records separately. `decisions` joins the records of each decision
+//! and puts the decisions in one order. `order_event` describes a decision about an order.
+//!
+//! Invariant: the events of an entry and their order depend on the entry's bytes alone, and are the
+//! same in every version. Cursors of the change feed number them.
+
+mod decisions;
+mod order_event;
+
+pub use order_event::{EventItem, OrderEvent, OrderEventKind};
+
+use self::decisions::{StoredRecord, decisions_in};
+use crate::change_set::ChangeSet;
+use crate::codec::DecodeError;
+pub use crate::details::Release;
+use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::promotion::{CloseReason, Promotion};
+use crate::record::{FlowRecord, PromotionChanged};
+
+/// The position of the last event of an entry, in a cursor.
+const LAST: u16 = u16::MAX;
+
+/// One decision, as readers of the change feed see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeEvent {
+    /// An order was granted, paid, changed or returned.
+    Order(OrderEvent),
+    /// A promotion was created.
+    PromotionCreated(Box<Promotion>),
+    /// A promotion was changed, stopped, resumed or reopened.
+    PromotionChanged(Box<PromotionChanged>),
+    /// A promotion ended or was deleted.
+    PromotionClosed {
+        /// The promotion.
+        promotion_id: PromotionId,
+        /// Whether it ended or was deleted.
+        reason: CloseReason,
+        /// The time of the decision.
+        at: UnixMs,
+    },
+}
+
+impl ChangeEvent {
+    /// The names of all types of event.
+    pub const TYPE_NAMES: [&str; 7] = [
+        "order.granted",
+        "order.confirmed",
+        "order.returned",
+        "order.changed",
+        "promotion.created",
+        "promotion.changed",
+        "promotion.closed",
+    ];
+
+    /// The event's type in the API.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            ChangeEvent::Order(order) => match order.kind {
+                OrderEventKind::Granted { .. } => "order.granted",
+                OrderEventKind::Confirmed => "order.confirmed",
+                OrderEventKind::Returned { .. } => "order.returned",
+                OrderEventKind::Changed { .. } => "order.changed",
+            },
+            ChangeEvent::PromotionCreated(_) => "promotion.created",
+            ChangeEvent::PromotionChanged(_) => "promotion.changed",
+            ChangeEvent::PromotionClosed { .. } => "promotion.closed",
+        }
+    }
+
+    /// When it was decided.
+    pub fn at(&self) -> UnixMs {
+        match self {
+            ChangeEvent::Order(order) => order.at,
+            ChangeEvent::PromotionCreated(promotion) => promotion.created_at,
+            ChangeEvent::PromotionChanged(changed) => changed.at,
+            ChangeEvent::PromotionClosed { at, .. } => *at,
+        }
+    }
+
+    /// Whether it is about this promotion, or about an order with an item of it.
+    pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
+        match self {
+            ChangeEvent::Order(order) => order.items.iter().any(|item| item.promotion_id == *id),
+            ChangeEvent::PromotionCreated(promotion) => promotion.id == *id,
+            ChangeEvent::PromotionChanged(changed) => changed.promotion_id == *id,
+            ChangeEvent::PromotionClosed { promotion_id, .. } => promotion_id == id,
+        }
+    }
+
+    /// Whether it is about this order.
+    pub fn concerns_order(&self, id: &OrderId) -> bool {
+        matches!(self, ChangeEvent::Order(order) if order.order_id == *id)
+    }
+
+    /// The event of one decision. `None` for bookkeeping.
+    fn of(decision: &[&StoredRecord]) -> Option<Self> {
+        Some(match &decision.first()?.record {
+            FlowRecord::PromotionCreated { promotion } => Self::PromotionCreated(promotion.clone()),
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => {
+                Self::PromotionChanged(changed.clone())
+            }
+            FlowRecord::PromotionClosed {
+                promotion_id,
+                reason,
+                at,
+                ..
+            } => Self::PromotionClosed {
+                promotion_id: promotion_id.clone(),
+                reason: *reason,
+                at: *at,
+            },
+            _ => Self::Order(OrderEvent::of(decision)?),
+        })
+    }
+}
+
+/// The events of an encoded change set, in order.
+pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
+    let mut events = Vec::new();
+    decisions_in(change_set, |decision| {
+        events.extend(ChangeEvent::of(decision))
+    })?;
+    Ok(events)
+}
+
+/// An encoded change set, cut after its event at `position`. Applying the result gives the state at
+/// that event's cursor.
+pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, DecodeError> {
+    if position == LAST {
+        return ChangeSet::decode(change_set);
+    }
+    // A purge spans shards without being one decision, and a checkpoint covers the whole change
+    // set. Both come after the commands of a batch, so no other record depends on them.
+    let is_kept = |stored: &&&StoredRecord| {
+        !matches!(
+            stored.record,
+            FlowRecord::Forgotten { .. }
+                | FlowRecord::PromotionForgotten { .. }
+                | FlowRecord::Checkpoint { .. }
+        )
+    };
+    let (mut events, mut records) = (0, Vec::new());
+    decisions_in(change_set, |decision| {
+        if events <= usize::from(position) {
+            events += usize::from(ChangeEvent::of(decision).is_some());
+            let kept = decision.iter().filter(is_kept);
+            records.extend(kept.map(|stored| (stored.shard, stored.record.clone())));
+        }
+    })?;
+    let (change_set_id, prev_id) = ChangeSet::peek(change_set)?;
+    Ok(ChangeSet::of(change_set_id, prev_id, &records))
+}

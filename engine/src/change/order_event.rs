@@ -1,0 +1,300 @@
+//! Describes a decision about an order, from its records on all shards and their details.
+//!
+//! Invariant: a fact that the log entry lacks is `None`. It is never guessed.
+
+use std::net::IpAddr;
+
+use smallvec::SmallVec;
+
+use super::decisions::StoredRecord;
+use crate::details::{OrderDetails, Release};
+use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::order::{CartRole, GrantedItem, Item, OrderState, ReturnReason, UnitPrice};
+use crate::promotion::Channel;
+use crate::record::{FlowRecord, GrantRecord, OrderChanged, ReturnedFrom};
+
+/// One decision about an order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OrderEvent {
+    /// The order.
+    pub order_id: OrderId,
+    /// The buyer after the decision.
+    pub pin: Option<Pin>,
+    /// The items that had units before the decision, on all shards.
+    pub items: SmallVec<[EventItem; 1]>,
+    /// What was decided.
+    pub kind: OrderEventKind,
+    /// The time of the decision.
+    pub at: UnixMs,
+}
+
+/// One item of an [`OrderEvent`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EventItem {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The units that the order has after the decision. For a return, the units that it last had.
+    pub quantity: Option<u32>,
+    /// The units that the decision released.
+    pub released: u32,
+    /// The unit price at the time of the grant.
+    pub price: Option<UnitPrice>,
+}
+
+/// What was decided about an order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OrderEventKind {
+    /// Units were reserved.
+    Granted {
+        /// The buyer's address.
+        ip: Option<IpAddr>,
+        /// The sales channel.
+        channel: Option<Channel>,
+        /// The payment deadline.
+        pay_by: UnixMs,
+    },
+    /// The order was paid.
+    Confirmed,
+    /// The order was cancelled or expired.
+    Returned {
+        /// Why, and whether the units are on sale again.
+        release: Release,
+        /// Whether the order had been paid.
+        paid: bool,
+        /// Whether the cancel arrived before the grab.
+        before_grab: bool,
+    },
+    /// The order keeps some units, and has fewer units, another deadline or another buyer.
+    Changed {
+        /// Set if units were released.
+        release: Option<Release>,
+        /// Whether the order is paid.
+        paid: bool,
+        /// The new payment deadline, if it changed.
+        pay_by: Option<UnixMs>,
+        /// The previous buyer, if the buyer changed.
+        previous_pin: Option<Pin>,
+    },
+}
+
+/// The records of one decision.
+#[derive(Clone, Copy)]
+struct DecisionRecords<'a> {
+    all: &'a [&'a StoredRecord],
+    /// The record that has the details, or else the first one.
+    main: &'a FlowRecord,
+    details: Option<&'a OrderDetails>,
+}
+
+impl OrderEvent {
+    /// The event of one decision. `None` for bookkeeping, and for decisions about promotions.
+    pub(super) fn of(all: &[&StoredRecord]) -> Option<Self> {
+        let main = all.iter().find(|stored| stored.details.is_some());
+        let main = main.or(all.first())?;
+        let decision = DecisionRecords {
+            all,
+            main: &main.record,
+            details: main.details.as_ref(),
+        };
+        match decision.main {
+            FlowRecord::Granted(granted) if granted.cart.is_none() => {
+                Some(decision.granted(granted))
+            }
+            FlowRecord::GrantedTogether(granted) => Some(decision.granted(granted)),
+            // In the legacy two-phase commit, the seal of the first shard granted the order.
+            FlowRecord::Sealed {
+                order_id,
+                pay_by,
+                items,
+                ..
+            } if !items.is_empty() => Some(decision.sealed(order_id, *pay_by, items)),
+            FlowRecord::Confirmed { order_id, .. } => Some(decision.confirmed(order_id)),
+            FlowRecord::Returned {
+                order_id,
+                reason,
+                from,
+                ..
+            } => Some(decision.returned(order_id, *reason, from)),
+            FlowRecord::OrderChanged(changed) => Some(decision.changed(changed)),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> DecisionRecords<'a> {
+    fn granted(self, granted: &GrantRecord) -> OrderEvent {
+        let kind = OrderEventKind::Granted {
+            ip: Some(granted.ip),
+            channel: Some(granted.channel),
+            pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
+        };
+        let items = match self.all.iter().find_map(|stored| cart_of(&stored.record)) {
+            Some(cart) => self.priced(cart.iter().map(|item| (&item.promotion_id, item.quantity))),
+            None => self.priced(granted.items.iter().map(units_of)),
+        };
+        OrderEvent {
+            pin: Some(granted.pin.clone()),
+            ..self.event(&granted.order_id, items, kind)
+        }
+    }
+
+    fn sealed(self, order_id: &OrderId, pay_by: UnixMs, items: &[GrantedItem]) -> OrderEvent {
+        let kind = OrderEventKind::Granted {
+            ip: None,
+            channel: None,
+            pay_by,
+        };
+        let items = items.iter().map(|item| (&item.promotion_id, item.quantity));
+        self.event(order_id, self.priced(items), kind)
+    }
+
+    fn confirmed(self, order_id: &OrderId) -> OrderEvent {
+        let mut items = self.items();
+        items.retain(|item| item.quantity != Some(0));
+        self.event(order_id, items, OrderEventKind::Confirmed)
+    }
+
+    fn returned(self, order_id: &OrderId, reason: ReturnReason, from: &ReturnedFrom) -> OrderEvent {
+        let before_grab = matches!(from, ReturnedFrom::Unknown { .. });
+        let mut items = self.items();
+        items.retain(|item| before_grab || item.quantity != Some(0));
+        for item in &mut items {
+            item.released = item.quantity.unwrap_or_default();
+        }
+        let kind = OrderEventKind::Returned {
+            release: Release {
+                reason,
+                restocked: true,
+            },
+            paid: matches!(from, ReturnedFrom::Confirmed { .. }),
+            before_grab,
+        };
+        self.event(order_id, items, kind)
+    }
+
+    fn changed(self, changed: &OrderChanged) -> OrderEvent {
+        let mut items = self.items();
+        for item in &mut items {
+            let line = self
+                .lines()
+                .find(|line| line.promotion_id == item.promotion_id);
+            item.released = line.map_or(0, |line| line.quantity);
+            // Without details, the quantities are those of the records: the released units.
+            item.quantity = item.quantity.filter(|_| self.details.is_some());
+        }
+        let paid = matches!(changed.state, OrderState::Confirmed { .. });
+        if let Some(FlowRecord::Returned { reason, .. }) = self.all.last().map(|last| &last.record)
+        {
+            return self.emptied(&changed.order_id, items, *reason, paid);
+        }
+        items.retain(|item| item.released > 0 || item.quantity != Some(0));
+        let has_released = items.iter().any(|item| item.released > 0);
+        let release = self.details.and_then(|details| details.release);
+        let (previous_pin, pin) = changed.pin.clone().unzip();
+        let kind = OrderEventKind::Changed {
+            release: release.filter(|_| has_released),
+            paid,
+            pay_by: changed.pay_by.map(|(_, after)| after),
+            previous_pin,
+        };
+        let mut event = self.event(&changed.order_id, items, kind);
+        event.pin = pin.or(event.pin);
+        event
+    }
+
+    /// The return of an order whose units were all released without being restocked.
+    fn emptied(
+        self,
+        order_id: &OrderId,
+        mut items: SmallVec<[EventItem; 1]>,
+        reason: ReturnReason,
+        paid: bool,
+    ) -> OrderEvent {
+        items.retain(|item| item.released > 0);
+        for item in &mut items {
+            item.quantity = Some(item.released);
+        }
+        let kind = OrderEventKind::Returned {
+            release: Release {
+                reason,
+                restocked: false,
+            },
+            paid,
+            before_grab: false,
+        };
+        self.event(order_id, items, kind)
+    }
+
+    fn event(
+        self,
+        order_id: &OrderId,
+        items: SmallVec<[EventItem; 1]>,
+        kind: OrderEventKind,
+    ) -> OrderEvent {
+        OrderEvent {
+            order_id: order_id.clone(),
+            pin: self.details.and_then(|details| details.pin.clone()),
+            items,
+            kind,
+            at: self.main.at(),
+        }
+    }
+
+    /// The items of the whole order.
+    fn items(self) -> SmallVec<[EventItem; 1]> {
+        match self.details {
+            Some(details) if details.items.is_empty() => {
+                self.priced(lines_of(self.main).iter().map(units_of))
+            }
+            Some(details) => self.priced(details.items.iter().map(units_of)),
+            None => self.priced(self.lines().map(units_of)),
+        }
+    }
+
+    /// The lines of the main record, and of its counterparts on the other shards.
+    fn lines(self) -> impl Iterator<Item = &'a Item> {
+        let kind = std::mem::discriminant(self.main);
+        let records = self.all.iter().map(|stored| &stored.record);
+        records
+            .filter(move |record| std::mem::discriminant(*record) == kind)
+            .flat_map(lines_of)
+    }
+
+    /// Adds the prices to the promotions and quantities of the whole order.
+    fn priced<'i>(
+        self,
+        units: impl Iterator<Item = (&'i PromotionId, u32)>,
+    ) -> SmallVec<[EventItem; 1]> {
+        let prices = self.details.map_or(&[][..], |details| &details.prices);
+        let item = |(at, (promotion_id, quantity)): (usize, (&PromotionId, u32))| EventItem {
+            promotion_id: promotion_id.clone(),
+            quantity: Some(quantity),
+            released: 0,
+            price: prices.get(at).copied().flatten(),
+        };
+        units.enumerate().map(item).collect()
+    }
+}
+
+fn units_of(item: &Item) -> (&PromotionId, u32) {
+    (&item.promotion_id, item.quantity)
+}
+
+fn lines_of(record: &FlowRecord) -> &[Item] {
+    match record {
+        FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. } => lines,
+        FlowRecord::OrderChanged(changed) => &changed.lines,
+        _ => &[],
+    }
+}
+
+/// The items of the whole order, if this is the grant on a cart's first shard.
+fn cart_of(record: &FlowRecord) -> Option<&[GrantedItem]> {
+    let FlowRecord::GrantedTogether(granted) = record else {
+        return None;
+    };
+    match &granted.cart.as_deref()?.role {
+        CartRole::First { items, .. } => Some(items),
+        CartRole::Other { .. } => None,
+    }
+}

@@ -1,0 +1,88 @@
+//! Order details: facts that the change feed shows and that records lack, such as the buyer of a
+//! paid order. The leader copies them from the response to a decision and stores them in the log
+//! entry, beside the records.
+//!
+//! Invariant: details never affect the state. Replicas skip them without decoding them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Answer, Command};
+use crate::ids::Pin;
+use crate::order::{GrantedItem, Item, Items, Prices, ReturnReason};
+use crate::record::FlowRecord;
+
+/// The protocol that a cluster must use before details may be written.
+pub(crate) const PROTOCOL: u16 = 14;
+
+/// The details of one decision about an order. They belong to the decision's first record.
+///
+/// The order of the fields is the stored format (see [`crate::codec`]).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct OrderDetails {
+    /// The buyer after the decision. `None` for a grant, whose record has the buyer.
+    pub(crate) pin: Option<Pin>,
+    /// The items of the whole order after the decision. Empty if the record lists them.
+    pub(crate) items: Items,
+    /// The unit prices of the whole order's items. Empty if no item has a price.
+    pub(crate) prices: Prices,
+    /// How a change of the order releases units.
+    pub(crate) release: Option<Release>,
+}
+
+/// Why a change of an order released units, and whether they are on sale again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// The reason.
+    pub reason: ReturnReason,
+    /// Whether the units are on sale again.
+    pub restocked: bool,
+}
+
+impl OrderDetails {
+    /// The details of a decision, from its first record, its response and its command. `None` if
+    /// the records need no details, as for a grant without prices.
+    pub(crate) fn of(
+        first: &FlowRecord,
+        answer: &Answer,
+        command: Option<&Command>,
+    ) -> Option<Self> {
+        match answer {
+            Answer::Granted(granted) if !granted.prices.is_empty() => Some(OrderDetails {
+                prices: granted.prices.clone(),
+                ..Self::default()
+            }),
+            Answer::Order(order) => {
+                let is_change = matches!(first, FlowRecord::OrderChanged(_));
+                let items = if is_change || order.cart.is_some() {
+                    order.all_items().iter().map(item_of).collect()
+                } else {
+                    Items::new()
+                };
+                Some(OrderDetails {
+                    pin: Some(order.buyer.as_ref()?.pin.clone()),
+                    items,
+                    prices: order.prices.clone(),
+                    release: command.filter(|_| is_change).and_then(release_of),
+                })
+            }
+            _ => None,
+        }
+    }
+}
+
+fn item_of(item: &GrantedItem) -> Item {
+    Item {
+        promotion_id: item.promotion_id.clone(),
+        quantity: item.quantity,
+    }
+}
+
+fn release_of(command: &Command) -> Option<Release> {
+    let Command::ChangeOrder(change) = command else {
+        return None;
+    };
+    Some(Release {
+        reason: change.reason,
+        restocked: change.restock,
+    })
+}

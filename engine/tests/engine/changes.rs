@@ -1,0 +1,326 @@
+//! Change events: an entry with many decisions over several shards has one event for each, and the
+//! entry cut after any event gives the state that the events up to there describe.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in};
+use qiang_engine::command::OrderChange;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::key_filter::KnownKeys;
+use qiang_engine::order::{Item, OrderState, ReturnReason};
+use qiang_engine::promotion::{Price, Terms};
+use qiang_engine::routing::{SHARDS, shard_of};
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
+use qiang_engine::shard::DecisionContext;
+use qiang_engine::{
+    ChangeSet, ChangeSetId, Command, FlowRecord, OrderId, PromotionId, Replica, ShardIndex, UnixMs,
+    protocol,
+};
+
+use crate::records::golden;
+use crate::support::{SingleStep, grab, order_id, pin, promotion_id};
+
+/// The promotions are on four shards. The first two share one. The last has no price.
+const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
+
+/// The last protocol without order details.
+const BEFORE_DETAILS: u16 = 13;
+
+fn shard_index_of(promotion: &PromotionId) -> ShardIndex {
+    ShardIndex(u8::try_from(shard_of(promotion).0).unwrap())
+}
+
+struct Leader {
+    sequencer: Sequencer<()>,
+    index: u64,
+    context: DecisionContext,
+}
+
+impl Leader {
+    fn with_promotions(protocol: u16) -> Self {
+        let shards = usize::from(SHARDS);
+        let (replica, keys) = (Replica::new(shards, 1), KnownKeys::new(shards, 1));
+        let mut leader = Leader {
+            sequencer: Sequencer::new(replica, 0, keys, Arc::new(SingleThread)),
+            index: 1,
+            context: DecisionContext {
+                protocol_version: protocol,
+                ..DecisionContext::at(UnixMs(1_750_000_000_000))
+            },
+        };
+        leader.sequencer.handle_blank(1, Some(7)).unwrap();
+        let create = |(cents, name): (u64, &str)| Command::CreatePromotion {
+            promotion_id: promotion_id(name),
+            quantity: 100,
+            terms: Box::new(Terms {
+                price: (name != "E").then(|| Price {
+                    original_cents: 999,
+                    promotion_cents: cents,
+                    currency: "CNY".to_owned(),
+                }),
+                ..Terms::default()
+            }),
+        };
+        leader.decide(&(101..).zip(PROMOTIONS).map(create).collect::<Vec<_>>());
+        leader
+    }
+
+    /// Decides the commands in one batch, and returns its committed change set if it has one.
+    fn decide(&mut self, commands: &[Command]) -> Option<Bytes> {
+        self.sequencer.begin_batch(self.context);
+        for command in commands {
+            let shard = match command {
+                Command::Grab(grab) => shard_index_of(&grab.items[0].promotion_id),
+                Command::CreatePromotion { promotion_id, .. } => shard_index_of(promotion_id),
+                _ => ShardIndex(0),
+            };
+            self.sequencer.handle_command(shard, command, ()).unwrap();
+        }
+        self.sequencer.end_batch(true);
+        let mut actions = Vec::new();
+        self.sequencer.take_actions(&mut actions);
+        let bytes = actions.into_iter().find_map(|action| match action {
+            SequencerAction::Propose { bytes, .. } => Some(bytes),
+            _ => None,
+        })?;
+        self.index += 1;
+        self.sequencer
+            .handle_change_set(self.index, &bytes)
+            .unwrap();
+        Some(bytes)
+    }
+}
+
+fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
+    Command::Grab(grab(order, "alice", "1.2.3.4", items))
+}
+
+fn confirm(order: &str) -> Command {
+    Command::Confirm {
+        order_id: order_id(order),
+        promotion_hint: None,
+    }
+}
+
+fn refund(order: &str) -> Command {
+    Command::Cancel {
+        order_id: order_id(order),
+        reason: ReturnReason::User,
+        refund: true,
+        promotion_ids: Default::default(),
+        promotion_hint: None,
+    }
+}
+
+fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>) -> Command {
+    let item = |(name, quantity): &(&str, u32)| Item {
+        promotion_id: promotion_id(name),
+        quantity: *quantity,
+    };
+    Command::ChangeOrder(Box::new(OrderChange {
+        order_id: order_id(order),
+        promotion_hint: None,
+        items: kept.iter().map(item).collect(),
+        reason: ReturnReason::Stock,
+        refund: true,
+        restock,
+        pay_by: None,
+        pin: to.map(pin),
+    }))
+}
+
+fn commands() -> impl Strategy<Value = Vec<Command>> {
+    let order = || (0..4_u8).prop_map(|number| format!("o-{number}"));
+    let items = |count, units: std::ops::RangeInclusive<u32>| {
+        let names = proptest::sample::subsequence(PROMOTIONS.to_vec(), count).prop_shuffle();
+        (names, units).prop_map(|(names, units)| {
+            let items = names.into_iter().map(|name| (name, units));
+            items.collect::<Vec<_>>()
+        })
+    };
+    let to = proptest::option::of(proptest::sample::select(&["alice", "bob"][..]));
+    let command = prop_oneof![
+        3 => (order(), items(1..=4, 1..=2)).prop_map(|(order, items)| grab_of(&order, &items)),
+        2 => order().prop_map(|order| confirm(&order)),
+        1 => order().prop_map(|order| refund(&order)),
+        8 => (order(), items(0..=2, 0..=1), any::<bool>(), to)
+            .prop_map(|(order, kept, restock, to)| change(&order, &kept, restock, to)),
+    ];
+    proptest::collection::vec(command, 1..60)
+}
+
+fn order_events(change_set: &[u8]) -> impl Iterator<Item = OrderEvent> + use<> {
+    let events = events_in(change_set).unwrap().into_iter();
+    events.filter_map(|event| match event {
+        ChangeEvent::Order(event) => Some(event),
+        _ => None,
+    })
+}
+
+/// The units of a promotion that remain after these events.
+fn remaining_after(events: &[ChangeEvent], id: &PromotionId) -> i64 {
+    let taken = |event: &ChangeEvent| match event {
+        ChangeEvent::Order(order) => {
+            let item = order.items.iter().find(|item| item.promotion_id == *id);
+            item.map_or(0, |item| match order.kind {
+                OrderEventKind::Granted { .. } => i64::from(item.quantity.unwrap()),
+                _ => -i64::from(item.released),
+            })
+        }
+        ChangeEvent::PromotionChanged(changed) if changed.promotion_id == *id => {
+            -changed.add_quantity
+        }
+        _ => 0,
+    };
+    100 - events.iter().map(taken).sum::<i64>()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn one_entry_has_the_same_events_as_one_entry_for_each_command(
+        commands in commands(),
+        protocol in BEFORE_DETAILS..=protocol::NEWEST,
+    ) {
+        let mut expected: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
+        let mut serial = Leader::with_promotions(protocol);
+        for change_set in commands.chunks(1).filter_map(|command| serial.decide(command)) {
+            let events: Vec<OrderEvent> = order_events(&change_set).collect();
+            prop_assert_eq!(events.len(), 1);
+            expected.entry(events[0].order_id.clone()).or_default().extend(events);
+        }
+        let mut found: BTreeMap<OrderId, Vec<OrderEvent>> = BTreeMap::new();
+        let change_set = Leader::with_promotions(protocol).decide(&commands);
+        for event in change_set.iter().flat_map(|change_set| order_events(change_set)) {
+            found.entry(event.order_id.clone()).or_default().push(event);
+        }
+        prop_assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn a_change_set_cut_after_an_event_gives_the_state_at_that_event(
+        commands in commands(),
+        protocol in BEFORE_DETAILS..=protocol::NEWEST,
+    ) {
+        let mut leader = Leader::with_promotions(protocol);
+        let before = leader.sequencer.replica().clone();
+        let Some(change_set) = leader.decide(&commands) else { return Ok(()) };
+        let events = events_in(&change_set).unwrap();
+        for (position, count) in (0..).zip(1..=events.len()) {
+            let mut replica = before.clone();
+            replica.apply_change_set(3, &change_set_until(&change_set, position).unwrap()).unwrap();
+            for id in PROMOTIONS.map(promotion_id) {
+                let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
+                let remaining = i64::try_from(promotion.counters.remaining).unwrap();
+                prop_assert_eq!(remaining, remaining_after(&events[..count], &id));
+            }
+            let is_whole = replica.shards().eq(leader.sequencer.replica().shards());
+            prop_assert_eq!(is_whole, count == events.len());
+        }
+    }
+}
+
+/// One entry with every kind of decision about orders.
+fn mixed_change_set(protocol: u16) -> Bytes {
+    let commands = [
+        grab_of("cart", &[("D", 2), ("A", 2), ("E", 1), ("B", 1)]),
+        grab_of("one", &[("C", 1)]),
+        confirm("cart"),
+        change("cart", &[("A", 1), ("B", 0)], true, Some("bob")),
+        refund("one"),
+        change("cart", &[("D", 0), ("A", 0), ("E", 0)], false, None),
+    ];
+    Leader::with_promotions(protocol).decide(&commands).unwrap()
+}
+
+/// Each event as its type, order and pin, and the quantity, released units and price of each item.
+fn summary(change_set: &[u8]) -> Vec<String> {
+    let shown = |value: Option<String>| value.unwrap_or_else(|| "?".to_owned());
+    let line = |event: ChangeEvent| {
+        let mut line = event.type_name().to_owned();
+        if let ChangeEvent::Order(order) = event {
+            let pin = shown(order.pin.map(|pin| pin.to_string()));
+            write!(line, " {} {pin}", order.order_id).unwrap();
+            for item in order.items {
+                let quantity = shown(item.quantity.map(|units| units.to_string()));
+                let price = shown(item.price.map(|price| price.cents.to_string()));
+                let (id, released) = (item.promotion_id, item.released);
+                write!(line, " {id}:{quantity}-{released}@{price}").unwrap();
+            }
+        }
+        line
+    };
+    events_in(change_set)
+        .unwrap()
+        .into_iter()
+        .map(line)
+        .collect()
+}
+
+/// Cursors number the events, so their order must never change.
+#[test]
+fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
+    let change_set = mixed_change_set(protocol::NEWEST);
+    let bytes = golden("change_set_with_details", &change_set);
+    assert_eq!((bytes[0], &bytes[..]), (3, &change_set[..]));
+    let expected = [
+        "order.granted cart alice D:2-0@104 A:2-0@101 E:1-0@? B:1-0@102",
+        "order.confirmed cart alice D:2-0@104 A:2-0@101 E:1-0@? B:1-0@102",
+        "order.changed cart bob D:2-0@104 A:1-1@101 E:1-0@? B:0-1@102",
+        "order.returned cart bob D:2-2@104 A:1-1@101 E:1-1@?",
+        "promotion.changed",
+        "order.granted one alice C:1-0@103",
+        "order.returned one alice C:1-1@103",
+        "promotion.changed",
+        "promotion.changed",
+    ];
+    assert_eq!(summary(&bytes), expected);
+}
+
+#[test]
+fn details_are_not_written_before_their_protocol_and_change_no_record() {
+    let (old, new) = (
+        mixed_change_set(BEFORE_DETAILS),
+        mixed_change_set(protocol::NEWEST),
+    );
+    assert_eq!(old[0], 2);
+    assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);
+    let expected = [
+        "order.granted cart alice D:2-0@? A:2-0@? E:1-0@? B:1-0@?",
+        "order.confirmed cart ? A:2-0@? B:1-0@? D:2-0@? E:1-0@?",
+        "order.changed cart bob A:?-1@? B:?-1@? D:?-0@? E:?-0@?",
+        "order.returned cart ? A:1-1@? D:2-2@? E:1-1@?",
+    ];
+    assert_eq!(summary(&old)[..4], expected);
+}
+
+#[test]
+fn legacy_orders_that_share_ids_in_opposite_order_all_have_their_events() {
+    let confirmed = |(shard, order, promotion): (u8, &str, &str)| {
+        let item = Item {
+            promotion_id: promotion_id(promotion),
+            quantity: 1,
+        };
+        let record = FlowRecord::Confirmed {
+            order_id: order_id(order),
+            lines: [item].into(),
+            from: OrderState::Held,
+            at: UnixMs(1),
+        };
+        (ShardIndex(shard), record)
+    };
+    let records = [(0, "x", "A"), (0, "y", "A"), (1, "y", "C"), (1, "x", "C")].map(confirmed);
+    let change_set =
+        ChangeSet::of(ChangeSetId::default(), ChangeSetId::default(), &records).encode();
+    let expected = [
+        "order.confirmed x ? A:1-0@?",
+        "order.confirmed y ? A:1-0@? C:1-0@?",
+        "order.confirmed x ? C:1-0@?",
+    ];
+    assert_eq!(summary(&change_set), expected);
+}

@@ -1,0 +1,71 @@
+//! A committed log entry as the change feed reads it: with the records of all shards.
+//!
+//! Cursors have the form of flow cursors (see `reader`), but their position counts the entry's
+//! change events.
+//!
+//! Invariant: a cursor names the same event on every node.
+
+use bytes::Bytes;
+use qiang_engine::ChangeSet;
+use qiang_engine::change::{ChangeEvent, events_in};
+use qiang_engine::codec::DecodeError;
+use qiang_engine::routing::LogLayout;
+use smallvec::SmallVec;
+
+use super::reader::{Flow, FlowError, cursors_of, flows_of};
+
+/// The change sets at one log index. There are several only for a cluster that once had several
+/// logs.
+#[derive(Debug)]
+pub struct FeedEntry {
+    pub(crate) index: u64,
+    pub(crate) log_layout: LogLayout,
+    /// Each change set with the number of its log.
+    pub(crate) change_sets: SmallVec<[(u16, Bytes); 1]>,
+}
+
+impl FeedEntry {
+    /// The cursor after which only later entries follow.
+    pub fn end(&self) -> u64 {
+        *cursors_of(self.index).end()
+    }
+
+    /// The encoded size in bytes.
+    pub fn bytes(&self) -> usize {
+        self.change_sets
+            .iter()
+            .map(|(_, change_set)| change_set.len())
+            .sum()
+    }
+
+    /// The entry's change events, each with its cursor. The last one has the cursor
+    /// [`FeedEntry::end`]. Several legacy logs together may have more events than there are
+    /// positions. The excess then shares that cursor.
+    pub fn events(&self) -> Result<impl Iterator<Item = (u64, ChangeEvent)> + use<>, FlowError> {
+        let mut events = Vec::new();
+        for (_, change_set) in &self.change_sets {
+            events.append(&mut events_in(change_set).map_err(|error| self.damaged(&error))?);
+        }
+        let (first, end) = cursors_of(self.index).into_inner();
+        let last = first + events.len().saturating_sub(1) as u64;
+        let cursors = (first..last).map(move |cursor| cursor.min(end));
+        Ok(cursors.chain([end]).zip(events))
+    }
+
+    /// The entry's flows, shard by shard.
+    pub fn flows(&self) -> Result<Vec<Flow>, FlowError> {
+        let mut flows = Vec::new();
+        for (log, change_set) in &self.change_sets {
+            let change_set = ChangeSet::decode(change_set).map_err(|error| self.damaged(&error))?;
+            for part in change_set.sections {
+                let shard = self.log_layout.shard_at(*log, part.shard_index);
+                flows.extend(flows_of(shard, self.index, part.records));
+            }
+        }
+        Ok(flows)
+    }
+
+    fn damaged(&self, error: &DecodeError) -> FlowError {
+        FlowError::Storage(format!("log entry {}: {error}", self.index))
+    }
+}

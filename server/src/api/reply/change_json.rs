@@ -1,0 +1,168 @@
+//! Serializes the events of `GET /v1/changes`.
+//!
+//! Invariant: an order event of one type always has the same fields. A fact that the log lacks is
+//! `null`.
+
+use std::net::IpAddr;
+
+use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
+use qiang_engine::order::{ReturnReason, UnitPrice};
+use qiang_engine::promotion::{Channel, CloseReason};
+use qiang_engine::{OrderId, Pin, PromotionId};
+use serde::{Serialize, Serializer};
+
+use super::flow_lines::{ChangedJson, CreatedJson, FlowCursor, changed_json, created};
+use super::time::Time;
+
+#[derive(Serialize)]
+struct ChangeEventJson<'a> {
+    cursor: FlowCursor,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    at: Time,
+    #[serde(flatten)]
+    body: ChangeBodyJson<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ChangeBodyJson<'a> {
+    Order {
+        order_id: &'a OrderId,
+        pin: Option<&'a Pin>,
+        #[serde(flatten)]
+        facts: OrderFactsJson<'a>,
+        items: EventItemsJson<'a>,
+    },
+    Created(CreatedJson<'a>),
+    Changed(ChangedJson<'a>),
+    Closed {
+        promotion_id: &'a PromotionId,
+        reason: CloseReason,
+    },
+}
+
+/// The fields that depend on the type of an order event.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum OrderFactsJson<'a> {
+    Granted {
+        ip: Option<IpAddr>,
+        channel: Option<&'static str>,
+        pay_by: Time,
+    },
+    Confirmed {},
+    Returned {
+        reason: ReturnReason,
+        paid: bool,
+        restocked: bool,
+        before_grab: bool,
+    },
+    Changed {
+        previous_pin: Option<&'a Pin>,
+        pay_by: Option<Time>,
+        reason: Option<ReturnReason>,
+        paid: bool,
+        restocked: Option<bool>,
+    },
+}
+
+/// The items of an order event.
+struct EventItemsJson<'a>(&'a OrderEvent);
+
+#[derive(Serialize)]
+struct EventItemJson<'a> {
+    promotion_id: &'a PromotionId,
+    quantity: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    released: Option<u32>,
+    price_cents: Option<u64>,
+    currency: Option<&'a str>,
+}
+
+impl Serialize for EventItemsJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let may_release = matches!(
+            self.0.kind,
+            OrderEventKind::Returned { .. } | OrderEventKind::Changed { .. }
+        );
+        serializer.collect_seq(self.0.items.iter().map(|item| item_json(item, may_release)))
+    }
+}
+
+/// Appends one event.
+pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, out: &mut Vec<u8>) {
+    let body = match event {
+        ChangeEvent::Order(order) => ChangeBodyJson::Order {
+            order_id: &order.order_id,
+            pin: order.pin.as_ref(),
+            facts: facts_of(&order.kind),
+            items: EventItemsJson(order),
+        },
+        ChangeEvent::PromotionCreated(promotion) => ChangeBodyJson::Created(created(promotion)),
+        ChangeEvent::PromotionChanged(changed) => ChangeBodyJson::Changed(changed_json(changed)),
+        ChangeEvent::PromotionClosed {
+            promotion_id,
+            reason,
+            ..
+        } => ChangeBodyJson::Closed {
+            promotion_id,
+            reason: *reason,
+        },
+    };
+    let change = ChangeEventJson {
+        cursor: FlowCursor(cursor),
+        kind: event.type_name(),
+        at: Time(event.at()),
+        body,
+    };
+    serde_json::to_writer(out, &change)
+        .expect("writing to memory cannot fail, and all keys are strings");
+}
+
+fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
+    match kind {
+        OrderEventKind::Granted {
+            ip,
+            channel,
+            pay_by,
+        } => OrderFactsJson::Granted {
+            ip: *ip,
+            channel: channel.map(Channel::as_str),
+            pay_by: Time(*pay_by),
+        },
+        OrderEventKind::Confirmed => OrderFactsJson::Confirmed {},
+        OrderEventKind::Returned {
+            release,
+            paid,
+            before_grab,
+        } => OrderFactsJson::Returned {
+            reason: release.reason,
+            paid: *paid,
+            restocked: release.restocked,
+            before_grab: *before_grab,
+        },
+        OrderEventKind::Changed {
+            release,
+            paid,
+            pay_by,
+            previous_pin,
+        } => OrderFactsJson::Changed {
+            previous_pin: previous_pin.as_ref(),
+            pay_by: pay_by.map(Time),
+            reason: release.map(|release| release.reason),
+            paid: *paid,
+            restocked: release.map(|release| release.restocked),
+        },
+    }
+}
+
+fn item_json(item: &EventItem, may_release: bool) -> EventItemJson<'_> {
+    EventItemJson {
+        promotion_id: &item.promotion_id,
+        quantity: item.quantity,
+        released: may_release.then_some(item.released),
+        price_cents: item.price.map(|price| price.cents),
+        currency: item.price.as_ref().map(UnitPrice::currency),
+    }
+}
