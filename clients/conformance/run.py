@@ -1,0 +1,128 @@
+"""Runs the conformance suite, and reports in the format of Rust's test runner. `clients/check test` calls it."""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import cases_api
+import cases_mock
+import failover
+from adapters import Adapter
+from cluster import demo, secure_node
+from fixture import Fixture
+
+CASE_TIMEOUT_S = 60
+# Most cases wait for timers, so several run at a time in each adapter.
+CONCURRENT_CASES = 4
+# A thread that is blocked in Python cannot be interrupted by another thread.
+NOT_APPLICABLE = {"python_blocking::mock::an_aborted_grab_is_cancelled"}
+
+Case = Callable[[Fixture], Awaitable[None]]
+CASES: dict[str, Case] = {
+    f"{group}::{name.removeprefix('test_')}": case
+    for group, module in (("api", cases_api), ("mock", cases_mock))
+    for name, case in vars(module).items()
+    if name.startswith("test_")
+}
+
+
+class Report:
+    def __init__(self) -> None:
+        self.start = time.monotonic()
+        self.passed = self.skipped = 0
+        self.failures: dict[str, BaseException] = {}
+
+    def add(self, name: str, error: BaseException | None) -> None:
+        print(f"test clients::{name} ... {'FAILED' if error else 'ok'}", flush=True)
+        if error:
+            self.failures[f"clients::{name}"] = error
+        else:
+            self.passed += 1
+
+    def skip(self, name: str, reason: str) -> None:
+        print(f"test clients::{name} ... ignored, {reason}")
+        self.skipped += 1
+
+    def finish(self) -> int:
+        for name, error in self.failures.items():
+            print(f"\n---- {name} ----\n{''.join(traceback.format_exception(error))[-6000:]}")
+        if self.failures:
+            print("failures:", *(f"    {name}" for name in self.failures), sep="\n")
+        counts = f"{self.passed} passed; {len(self.failures)} failed; {self.skipped} ignored;"
+        verdict = "FAILED" if self.failures else "ok"
+        print(f"\ntest result: {verdict}. {counts} finished in {time.monotonic() - self.start:.2f}s\n")
+        return 1 if self.failures else 0
+
+
+async def run_case(name: str, case: Case, fixture: Fixture, slots: asyncio.Semaphore, report: Report) -> None:
+    try:
+        async with slots, asyncio.timeout(CASE_TIMEOUT_S):
+            await case(fixture)
+        report.add(name, None)
+    except Exception as error:
+        report.add(name, error)
+    for mock in fixture.mocks:
+        mock.stop()
+
+
+async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Report) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="qiang-clients-")))
+        cluster = await stack.enter_async_context(demo(qiang, folder, 4))
+        secure = await stack.enter_async_context(secure_node(qiang, folder))
+        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.certificate)}
+        adapters, cases, fixtures = [], [], []
+        log = stack.enter_context((folder / "adapters.log").open("w+"))
+        for adapter_name, command in commands.items():
+            adapters.append(adapter := await Adapter.start(adapter_name, command, env, log))
+            stack.push_async_callback(adapter.stop)
+            slots = asyncio.Semaphore(CONCURRENT_CASES)
+            for case_name, case in CASES.items():
+                name = f"{adapter_name}::{case_name}"
+                if wanted in name and name not in NOT_APPLICABLE:
+                    # The list keeps each fixture's ports bound until the end.
+                    fixtures.append(Fixture(adapter, cluster, secure, folder))
+                    cases.append(run_case(name, case, fixtures[-1], slots, report))
+        await asyncio.gather(*cases)
+        if selected := [adapter for adapter in adapters if wanted in f"{adapter.name}::failover::"]:
+            results, notes = await failover.run(cluster, selected)
+            print(*notes, sep="\n")
+            for name, error in results.items():
+                report.add(name, error)
+        if report.failures:
+            log.seek(0)
+            print(f"\n---- stderr of the adapters ----\n{log.read()[-3000:]}")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--qiang", required=True, help="the server binary")
+    parser.add_argument("--filter", default="", help="run only the tests whose name contains this")
+    for option, value, text in (
+        ("--adapter", "COMMAND", "a client to test"),
+        ("--skipped", "REASON", "a client to report as skipped"),
+        ("--failed", "REASON", "a client to report as failed"),
+    ):
+        parser.add_argument(option, nargs=2, action="append", default=[], metavar=("NAME", value), help=text)
+    arguments = parser.parse_args()
+    report = Report()
+    for name, reason in arguments.skipped:
+        report.skip(name, reason)
+    for name, reason in arguments.failed:
+        report.add(name, RuntimeError(reason))
+    try:
+        if arguments.adapter:
+            asyncio.run(run_all(arguments.qiang, dict(arguments.adapter), arguments.filter, report))
+    except Exception as error:
+        report.add("suite", error)
+    return report.finish()
+
+
+sys.exit(main())

@@ -1,0 +1,182 @@
+// Package qiang is a client for the qiang flash-sale engine, with automatic batching and failover.
+//
+// A business refusal such as sold_out is a result. An error is an [*APIError], or wraps
+// [ErrUnavailable] or [ErrOutcomeUnknown].
+package qiang
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// Config configures a Client. Only Nodes is required.
+type Config struct {
+	// Nodes has the URL of each node, such as http://10.0.0.1:7400.
+	Nodes []string
+	// Token is the bearer token.
+	Token string
+	// TLS can name a private CA, for example.
+	TLS *tls.Config
+	// Timeout is the deadline of a call whose context has none. It includes all retries.
+	// The default is 10 s.
+	Timeout time.Duration
+	// HedgeDelay is how long a node may be silent before a health check, and how long that check
+	// may take. The default is 300 ms.
+	HedgeDelay time.Duration
+	// KeepAbandoned turns off the cancel of a grab that may still be granted after its call has ended.
+	KeepAbandoned bool
+	// Logger receives failures of background work. The default is slog.Default().
+	Logger *slog.Logger
+}
+
+// Client is a client for one cluster. Share it among all goroutines: only the calls of one client
+// are batched together.
+type Client struct {
+	config    Config
+	transport *transport
+	batcher   *batcher
+	orders    orderQueues
+	closing   atomic.Bool
+	abort     context.CancelFunc
+}
+
+var errClosed = fmt.Errorf("%w: the client is closed", ErrUnavailable)
+
+// NewClient checks the configuration. It does not connect yet.
+func NewClient(config Config) (*Client, error) {
+	nodes, err := parseNodes(config.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	if strings.ContainsFunc(config.Token, func(r rune) bool { return r < '!' || r > '~' }) {
+		return nil, errors.New("qiang: the token must be printable ASCII without whitespace")
+	}
+	if config.Timeout < 0 || config.HedgeDelay < 0 {
+		return nil, errors.New("qiang: Timeout and HedgeDelay must not be negative")
+	}
+	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
+	config.Logger = cmp.Or(config.Logger, slog.Default())
+	open, abort := context.WithCancel(context.Background())
+	t := &transport{
+		nodes:      nodes,
+		token:      config.Token,
+		hedgeDelay: cmp.Or(config.HedgeDelay, 300*time.Millisecond),
+		open:       open,
+		http: &http.Client{
+			Transport: &http.Transport{
+				TLSClientConfig:     config.TLS,
+				TLSHandshakeTimeout: 10 * time.Second,
+				MaxIdleConnsPerHost: 256,
+				IdleConnTimeout:     5 * time.Second, // below the node's idle timeout of 10 s
+			},
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+	}
+	client := &Client{config: config, transport: t, batcher: &batcher{transport: t}, abort: abort}
+	client.orders.last = map[string]chan struct{}{}
+	return client, nil
+}
+
+// Close rejects new calls, and waits up to the timeout for calls on orders and for background
+// cancels. It always returns nil.
+func (c *Client) Close() error {
+	c.closing.Store(true)
+	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
+	defer cancel()
+	c.orders.drain(ctx)
+	c.abort()
+	c.transport.http.CloseIdleConnections()
+	return nil
+}
+
+func (c *Client) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.config.Timeout)
+}
+
+// execute sends a request that is not batched, with retries.
+func (c *Client) execute(ctx context.Context, req request) (reply, error) {
+	kind := idempotent
+	if req.method == http.MethodGet {
+		kind = read
+	} else if req.once {
+		kind = once
+	}
+	return c.transport.retry(ctx, kind, func(ctx context.Context) reply { return c.transport.exchange(ctx, req) })
+}
+
+// call is a whole call that does not concern an order. It returns the node that responded.
+func (c *Client) call(ctx context.Context, req request, response any) (*node, error) {
+	if c.closing.Load() {
+		return nil, errClosed
+	}
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	result, err := c.execute(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return result.node, decode(req.method, result, response)
+}
+
+func decode(method string, result reply, response any) error {
+	if result.problem != nil {
+		return &APIError{*result.problem}
+	}
+	err := json.Unmarshal(result.body, response)
+	if err == nil {
+		return nil
+	}
+	class := ErrOutcomeUnknown
+	if method == http.MethodGet {
+		class = ErrUnavailable
+	}
+	return fmt.Errorf("%w: the response is malformed: %w", class, err)
+}
+
+type listPage struct {
+	Orders     []Order     `json:"orders"`
+	Promotions []Promotion `json:"promotions"`
+	Next       string      `json:"next"`
+}
+
+func list[T any](ctx context.Context, c *Client, path string, filter url.Values, of func(listPage) []T) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		values := maps.Clone(filter)
+		req := request{method: http.MethodGet}
+		for {
+			req.path = path + "?" + values.Encode()
+			var page listPage
+			var err error
+			// A node remembers the lists that it serves, so all pages come from the same node.
+			if req.node, err = c.call(ctx, req, &page); err != nil {
+				var none T
+				yield(none, err)
+				return
+			}
+			for _, value := range of(page) {
+				if !yield(value, nil) {
+					return
+				}
+			}
+			if page.Next == "" {
+				return
+			}
+			values.Set("after", page.Next)
+		}
+	}
+}

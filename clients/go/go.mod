@@ -1,0 +1,3 @@
+module qiang
+
+go 1.23

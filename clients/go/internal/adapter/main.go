@@ -1,0 +1,217 @@
+// Command adapter lets the conformance suite drive the Go client.
+// The protocol is in clients/conformance/adapters.py.
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"iter"
+	"os"
+	"sync"
+	"time"
+
+	"qiang"
+)
+
+type command struct {
+	Call       int
+	Op, Client string
+	TimeoutMs  time.Duration `json:"timeout_ms"`
+	Args       json.RawMessage
+}
+
+// arguments has the arguments that are not a body of the API.
+type arguments struct {
+	ID, Token, CA, Pin, State string
+	Nodes, Types              []string
+	Call, Count               int
+	Refund                    bool
+	Follow                    *bool
+	After                     qiang.FeedPosition
+	TimeoutMs                 time.Duration `json:"timeout_ms"`
+	HedgeDelayMs              time.Duration `json:"hedge_delay_ms"`
+	CancelAbandoned           *bool         `json:"cancel_abandoned"`
+	PromotionID               string        `json:"promotion_id"`
+	PromotionIDs              []string      `json:"promotion_ids"`
+	SkuID                     string        `json:"sku_id"`
+	PayBefore                 time.Time     `json:"pay_before"`
+}
+
+type object = map[string]any
+
+var clients, running sync.Map
+
+func parse[T any](data []byte) (value T) {
+	if err := json.Unmarshal(data, &value); err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func collect[T any](values iter.Seq2[T, error], count int) ([]T, error) {
+	all := []T{}
+	for value, err := range values {
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, value); len(all) == count {
+			break
+		}
+	}
+	return all, nil
+}
+
+func open(name string, args arguments) error {
+	config := qiang.Config{
+		Nodes:         args.Nodes,
+		Token:         args.Token,
+		Timeout:       args.TimeoutMs * time.Millisecond,
+		HedgeDelay:    args.HedgeDelayMs * time.Millisecond,
+		KeepAbandoned: args.CancelAbandoned != nil && !*args.CancelAbandoned,
+	}
+	if args.CA != "" {
+		pem, err := os.ReadFile(args.CA)
+		if err != nil {
+			panic(err)
+		}
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(pem)
+	}
+	client, err := qiang.NewClient(config)
+	clients.Store(name, client)
+	return err
+}
+
+func grab(result qiang.GrabResult, err error) (any, error) {
+	if result.Refusal == nil {
+		return result, err
+	}
+	return struct {
+		Granted bool `json:"granted"`
+		*qiang.Problem
+	}{result.Granted, result.Refusal}, err
+}
+
+func order(result qiang.OrderResult, err error) (any, error) {
+	if result.Refusal == nil {
+		return result, err
+	}
+	return struct {
+		OK bool `json:"ok"`
+		*qiang.Problem
+	}{result.OK, result.Refusal}, err
+}
+
+func execute(ctx context.Context, cmd command) (any, error) {
+	args := parse[arguments](cmd.Args)
+	switch cmd.Op {
+	case "abort":
+		cancel, _ := running.Load(args.Call)
+		cancel.(context.CancelFunc)()
+		return nil, nil
+	case "open":
+		return nil, open(cmd.Client, args)
+	}
+	stored, _ := clients.Load(cmd.Client)
+	c := stored.(*qiang.Client)
+	switch cmd.Op {
+	case "close":
+		return nil, c.Close()
+	case "grab":
+		return grab(c.Grab(ctx, parse[qiang.Grab](cmd.Args)))
+	case "confirm":
+		return order(c.Confirm(ctx, args.ID))
+	case "cancel":
+		return order(c.Cancel(ctx, args.ID, parse[qiang.Cancel](cmd.Args)))
+	case "get_order":
+		return c.GetOrder(ctx, args.ID)
+	case "change_order":
+		return order(c.ChangeOrder(ctx, args.ID, parse[qiang.OrderChange](cmd.Args)))
+	case "list_orders":
+		filter := qiang.OrderFilter{PromotionID: args.PromotionID, Pin: args.Pin, State: args.State, PayBefore: args.PayBefore}
+		return collect(c.ListOrders(ctx, filter), 0)
+	case "create_promotion":
+		return c.CreatePromotion(ctx, parse[qiang.NewPromotion](cmd.Args))
+	case "get_promotion":
+		return c.GetPromotion(ctx, args.ID)
+	case "list_promotions":
+		filter := qiang.PromotionFilter{PromotionIDs: args.PromotionIDs, SkuID: args.SkuID, State: args.State}
+		return collect(c.ListPromotions(ctx, filter), 0)
+	case "change_promotion":
+		change := parse[qiang.PromotionChange](cmd.Args)
+		for name, value := range parse[object](cmd.Args) {
+			if value == nil {
+				change.Clear = append(change.Clear, name)
+			}
+		}
+		return c.ChangePromotion(ctx, args.ID, change)
+	case "stop_promotion":
+		return c.StopPromotion(ctx, args.ID)
+	case "resume_promotion":
+		return c.ResumePromotion(ctx, args.ID)
+	case "call_off_promotion":
+		return c.CallOffPromotion(ctx, args.ID, args.Refund)
+	case "delete_promotion":
+		return c.DeletePromotion(ctx, args.ID)
+	case "availability":
+		return c.Availability(ctx, args.ID)
+	case "changes":
+		stop := args.Follow != nil && !*args.Follow
+		feed := c.Changes(qiang.FeedOptions{After: args.After, Types: args.Types, PromotionID: args.PromotionID, StopAtEnd: stop})
+		changes, err := collect(feed.All(ctx), args.Count)
+		return object{"changes": changes, "position": feed.Position()}, err
+	}
+	panic("no operation " + cmd.Op)
+}
+
+func serve(ctx context.Context, cmd command) object {
+	start := time.Now()
+	if cmd.TimeoutMs > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, cmd.TimeoutMs*time.Millisecond)
+		defer cancel()
+	}
+	value, err := execute(ctx, cmd)
+	outcome := object{"call": cmd.Call, "ms": time.Since(start).Seconds() * 1000}
+	var rejected *qiang.APIError
+	switch {
+	case err == nil:
+		outcome["value"] = value
+		return outcome
+	case errors.As(err, &rejected):
+		outcome["error"], outcome["problem"] = "api", rejected.Problem
+	case errors.Is(err, qiang.ErrUnavailable):
+		outcome["error"] = "unavailable"
+	case errors.Is(err, qiang.ErrOutcomeUnknown):
+		outcome["error"] = "unknown"
+	default:
+		outcome["error"] = "argument"
+	}
+	outcome["message"] = err.Error()
+	return outcome
+}
+
+func main() {
+	var output sync.Mutex
+	for input := json.NewDecoder(os.Stdin); ; {
+		var cmd command
+		if input.Decode(&cmd) != nil {
+			return
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		running.Store(cmd.Call, cancel)
+		go func() {
+			defer cancel()
+			outcome := serve(ctx, cmd)
+			running.Delete(cmd.Call)
+			output.Lock()
+			defer output.Unlock()
+			if err := json.NewEncoder(os.Stdout).Encode(outcome); err != nil {
+				panic(err)
+			}
+		}()
+	}
+}

@@ -1,0 +1,180 @@
+package qiang
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// cancelTimeout is how long the cancel of an abandoned grab is retried in the background.
+const cancelTimeout = time.Minute
+
+// closingRequest is a confirm or a cancel in a batch.
+type closingRequest struct {
+	OrderID string `json:"order_id"`
+	*Cancel
+}
+
+// Grab reserves stock for an order. A refusal such as sold_out is a result, not an error.
+func (c *Client) Grab(ctx context.Context, grab Grab) (GrabResult, error) {
+	if c.closing.Load() {
+		return GrabResult{}, errClosed
+	}
+	body, err := encodeGrab(grab)
+	if err != nil {
+		return GrabResult{}, err
+	}
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	leave := c.orders.enter(ctx, grab.OrderID)
+	last, err := c.batched(ctx, body)
+	result, err := grabResult(last, err)
+	result.OrderID = grab.OrderID
+
+	// A promotion may have refused this copy, but could still grant a copy that is stuck in another node.
+	mayBeGranted := errors.Is(err, ErrOutcomeUnknown) ||
+		(last.uncertain && last.isRefusal() && last.problem.PromotionID != "" && last.problem.Order == nil)
+	if mayBeGranted && !c.config.KeepAbandoned {
+		go c.cancelAbandoned(grab.OrderID, slices.Clone(grab.Items), leave)
+	} else {
+		leave()
+	}
+	return result, err
+}
+
+func encodeGrab(grab Grab) ([]byte, error) {
+	if body, ok := encodeGrabFast(grab); ok {
+		return body, nil
+	}
+	return encode(map[string]Grab{"grab": grab})
+}
+
+func grabResult(last reply, err error) (GrabResult, error) {
+	if err != nil {
+		return GrabResult{}, err
+	}
+	if last.isRefusal() {
+		return GrabResult{Refusal: last.problem}, nil
+	}
+	if grant, ok := decodeGrantFast(last.body); ok {
+		return grant, nil
+	}
+	var grant struct {
+		Outcome  string
+		Replayed bool
+		PayBy    time.Time `json:"pay_by"`
+		Items    []GrantedItem
+	}
+	if err := decode(http.MethodPost, last, &grant); err != nil {
+		return GrabResult{}, err
+	}
+	if grant.Outcome != "granted" {
+		return GrabResult{}, fmt.Errorf("%w: the outcome %q is not known", ErrOutcomeUnknown, grant.Outcome)
+	}
+	return GrabResult{Granted: true, Replayed: grant.Replayed, PayBy: grant.PayBy, Items: grant.Items}, nil
+}
+
+// cancelAbandoned takes over the grab's place in the queue of its order.
+func (c *Client) cancelAbandoned(orderID string, items []Units, leave func()) {
+	defer leave()
+	body := &Cancel{Reason: "downstream"}
+	for _, item := range items {
+		if !slices.Contains(body.PromotionIDs, item.PromotionID) {
+			body.PromotionIDs = append(body.PromotionIDs, item.PromotionID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), cancelTimeout)
+	defer cancel()
+	if _, err := orderResult(c.closeOrder(ctx, "cancel", closingRequest{orderID, body})); err != nil {
+		c.config.Logger.Warn("qiang: cannot cancel an abandoned order; it may hold stock until it expires",
+			"order_id", orderID, "error", err)
+	}
+}
+
+// Confirm marks an order as paid. If it is refused with CodeOrderReturned, refund the payment.
+func (c *Client) Confirm(ctx context.Context, orderID string) (OrderResult, error) {
+	return orderResult(c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) {
+		return c.closeOrder(ctx, "confirm", closingRequest{OrderID: orderID})
+	}))
+}
+
+// Cancel releases all units of an order.
+func (c *Client) Cancel(ctx context.Context, orderID string, cancel Cancel) (OrderResult, error) {
+	return orderResult(c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) {
+		return c.closeOrder(ctx, "cancel", closingRequest{orderID, &cancel})
+	}))
+}
+
+// GetOrder reads an order.
+func (c *Client) GetOrder(ctx context.Context, orderID string) (order Order, err error) {
+	req := request{method: http.MethodGet}
+	result, err := c.requestOnOrder(ctx, orderID, req)
+	if err == nil {
+		err = decode(req.method, result, &order)
+	}
+	return order, err
+}
+
+// ChangeOrder releases some units, moves the payment deadline or transfers the order.
+// It is not retried after an unknown outcome.
+func (c *Client) ChangeOrder(ctx context.Context, orderID string, change OrderChange) (OrderResult, error) {
+	body, err := encode(change)
+	if err != nil {
+		return OrderResult{}, err
+	}
+	return orderResult(c.requestOnOrder(ctx, orderID, request{method: http.MethodPatch, body: body, once: true}))
+}
+
+// ListOrders reads the matching orders page by page. An error ends the sequence.
+func (c *Client) ListOrders(ctx context.Context, filter OrderFilter) iter.Seq2[Order, error] {
+	values := query("promotion_id", filter.PromotionID, "pin", filter.Pin, "state", filter.State)
+	if !filter.PayBefore.IsZero() {
+		values.Set("pay_before", filter.PayBefore.Format(time.RFC3339Nano))
+	}
+	return list(ctx, c, "/v1/orders", values, func(page listPage) []Order { return page.Orders })
+}
+
+func (c *Client) closeOrder(ctx context.Context, kind string, req closingRequest) (reply, error) {
+	body, err := encode(map[string]closingRequest{kind: req})
+	if err != nil {
+		return reply{}, err
+	}
+	return c.batched(ctx, body)
+}
+
+func (c *Client) batched(ctx context.Context, body []byte) (reply, error) {
+	return c.transport.retry(ctx, idempotent, func(ctx context.Context) reply { return c.batcher.send(ctx, body) })
+}
+
+func (c *Client) onOrder(ctx context.Context, orderID string, run func(context.Context) (reply, error)) (reply, error) {
+	if c.closing.Load() {
+		return reply{}, errClosed
+	}
+	ctx, cancel := c.withDeadline(ctx)
+	defer cancel()
+	defer c.orders.enter(ctx, orderID)()
+	return run(ctx)
+}
+
+func (c *Client) requestOnOrder(ctx context.Context, orderID string, req request) (result reply, err error) {
+	if req.path, err = resourcePath("orders", orderID, ""); err != nil {
+		return reply{}, err
+	}
+	return c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) { return c.execute(ctx, req) })
+}
+
+func orderResult(last reply, err error) (result OrderResult, _ error) {
+	if err != nil {
+		return result, err
+	}
+	if last.isRefusal() {
+		return OrderResult{Refusal: last.problem}, nil
+	}
+	err = decode(http.MethodPost, last, &result.Order)
+	result.OK = err == nil
+	return result, err
+}

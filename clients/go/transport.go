@@ -1,0 +1,170 @@
+package qiang
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+const (
+	// copiesMax is the most copies of one request that are in flight at a time.
+	copiesMax = 3
+	// After stallDelays hedge delays, the connection counts as lost even though its node is ready.
+	stallDelays = 10
+	// longPollCheck is the shortest interval between health checks during a long poll.
+	longPollCheck = time.Second
+	// preallocatedBytesMax limits the trust in Content-Length.
+	preallocatedBytesMax = 1 << 20
+)
+
+type request struct {
+	method string
+	path   string
+	body   []byte
+	// once means that a second or late copy of the request would do harm.
+	once bool
+	// wait is how long the node may hold the request, for a long poll.
+	wait time.Duration
+	// node is used unless it fails.
+	node *node
+}
+
+// transport sends one request, and a copy to another node if the first node is silent and fails
+// a health check.
+type transport struct {
+	nodes      *nodes
+	http       *http.Client
+	token      string
+	hedgeDelay time.Duration
+	// open is cancelled when the client is closed.
+	open context.Context
+}
+
+// exchange returns the first reply, when ctx ends at the latest.
+func (t *transport) exchange(ctx context.Context, req request) reply {
+	if t.open.Err() != nil {
+		return failure("the client is closed", false)
+	}
+	if ctx.Err() != nil {
+		return failure("the request was not sent", false)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.open, cancel)()
+
+	replies := make(chan reply, copiesMax)
+	silent := make(chan struct{}, copiesMax)
+	for copies := 1; ; copies++ {
+		target := t.nodes.pick(req.node)
+		go func() { replies <- t.send(ctx, target, req) }()
+		go func() {
+			if t.untilSilent(ctx, target, req.wait); ctx.Err() == nil {
+				t.nodes.failed(target)
+				if !req.once && copies < copiesMax {
+					silent <- struct{}{}
+				}
+			}
+		}()
+		select {
+		case first := <-replies:
+			first.uncertain = first.uncertain || copies > 1
+			return first
+		case <-silent:
+		}
+	}
+}
+
+func (t *transport) fetch(ctx context.Context, method, url string, body []byte) (*http.Response, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	if t.token != "" {
+		req.Header.Set("Authorization", "Bearer "+t.token)
+	}
+	response, err := t.http.Do(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer response.Body.Close()
+	var content bytes.Buffer
+	content.Grow(int(min(max(response.ContentLength, 0), preallocatedBytesMax)) + bytes.MinRead)
+	_, err = content.ReadFrom(response.Body)
+	return response, content.Bytes(), err
+}
+
+func (t *transport) send(ctx context.Context, target *node, req request) reply {
+	response, content, err := t.fetch(ctx, req.method, target.url+req.path, req.body)
+	if err != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			t.nodes.failed(target)
+		}
+		return failure(err.Error(), !notSent(err))
+	}
+	result := reply{body: content}
+	if response.StatusCode >= 300 {
+		var problem Problem
+		// A body that is not a problem leaves the code empty.
+		_ = json.Unmarshal(content, &problem)
+		problem.Status = response.StatusCode
+		result = rejection(problem)
+	} else if !bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")) {
+		result = malformed()
+	}
+	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 30); err == nil {
+		retryAfter := time.Duration(seconds) * time.Second
+		result.retryAfter = &retryAfter
+	}
+	if result.isNodeFailure() {
+		t.nodes.failed(target)
+	} else {
+		t.nodes.responded(target, response.Header.Get("Qiang-Leader"))
+	}
+	result.node = target
+	return result
+}
+
+// untilSilent returns when the node fails a health check, when the request has stalled, or when
+// ctx ends.
+func (t *transport) untilSilent(ctx context.Context, target *node, wait time.Duration) {
+	interval := t.hedgeDelay
+	if wait > 0 {
+		interval = max(interval, longPollCheck)
+	}
+	stalledAt := time.Now().Add(wait + stallDelays*t.hedgeDelay)
+	for time.Now().Before(stalledAt) && sleep(ctx, interval) {
+		check, cancel := context.WithTimeout(ctx, t.hedgeDelay)
+		response, _, err := t.fetch(check, http.MethodGet, target.url+"/readyz", nil)
+		cancel()
+		if err != nil || response.StatusCode >= 500 {
+			return
+		}
+	}
+}
+
+// notSent reports whether err proves that the request was not sent.
+func notSent(err error) bool {
+	var dial *net.OpError
+	var certificate *tls.CertificateVerificationError
+	return (errors.As(err, &dial) && dial.Op == "dial") || errors.As(err, &certificate) ||
+		errors.Is(err, http.ErrSchemeMismatch)
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, delay time.Duration) bool {
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

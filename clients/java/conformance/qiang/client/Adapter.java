@@ -1,0 +1,281 @@
+package qiang.client;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.lang.reflect.RecordComponent;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/**
+ * Lets the conformance suite drive the Java client. The protocol is in clients/conformance/adapters.py. The argument is
+ * "async" or "blocking".
+ */
+final class Adapter {
+    private final Map<String, QiangClient> clients = new ConcurrentHashMap<>();
+    private final Map<Long, Runnable> aborts = new ConcurrentHashMap<>();
+    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final boolean isAsync;
+
+    private Adapter(boolean isAsync) {
+        this.isAsync = isAsync;
+    }
+
+    public static void main(String[] arguments) throws IOException {
+        Adapter adapter = new Adapter(arguments[0].equals("async"));
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            adapter.serve(new JsonObject((Map<?, ?>) JsonParser.parse(line)));
+        }
+        System.exit(0);
+    }
+
+    private void serve(JsonObject command) {
+        long start = System.nanoTime();
+        long call = command.number("call");
+        new Command(command).start().whenComplete((value, error) -> {
+            aborts.remove(call);
+            Map<String, Object> outcome = new LinkedHashMap<>();
+            outcome.put("call", call);
+            outcome.put("ms", (System.nanoTime() - start) / 1e6);
+            if (error == null) {
+                outcome.put("value", toJson(value));
+            } else {
+                outcome.put("error", kind(error));
+                outcome.put("message", error.toString());
+                outcome.put("problem", error instanceof ApiException rejected ? toJson(rejected.problem()) : null);
+            }
+            System.out.println(Encoding.json(outcome));
+        });
+    }
+
+    private static String kind(Throwable error) {
+        Map<Class<?>, String> kinds = Map.of(
+                ApiException.class, "api",
+                UnavailableException.class, "unavailable",
+                OutcomeUnknownException.class, "unknown",
+                CancellationException.class, "cancelled",
+                IllegalArgumentException.class, "argument");
+        return kinds.getOrDefault(error.getClass(), "other");
+    }
+
+    /** Converts the typed results back, so that the driver sees what an application would see. */
+    private static Object toJson(Object value) {
+        if (value instanceof List<?> elements) {
+            return elements.stream().map(Adapter::toJson).toList();
+        } else if (!(value instanceof Record)) {
+            return value;
+        }
+        Map<String, Object> fields = new LinkedHashMap<>();
+        Object record = value instanceof Refusal refusal ? refusal.problem() : value;
+        for (RecordComponent component : record.getClass().getRecordComponents()) {
+            String name = component.getName().replaceAll("([A-Z])", "_$1").toLowerCase(Locale.ROOT);
+            try {
+                fields.put(name, toJson(component.getAccessor().invoke(record)));
+            } catch (ReflectiveOperationException error) {
+                throw new IllegalStateException(error);
+            }
+        }
+        if (value instanceof GrabResult result) {
+            fields.put("granted", result.granted());
+        }
+        if (value instanceof OrderResult result) {
+            fields.put("ok", result.ok());
+        }
+        if (value instanceof Order) {
+            fields.put("order", new LinkedHashMap<>(fields));
+        }
+        return fields;
+    }
+
+    private record FeedResult(List<Change> changes, FeedPosition position) {}
+
+    private final class Command {
+        private final JsonObject command;
+        private final JsonObject args;
+
+        Command(JsonObject command) {
+            this.command = command;
+            args = command.object("args", fields -> fields);
+        }
+
+        CompletableFuture<?> start() {
+            String op = command.string("op");
+            if (op.equals("abort")) {
+                return inThread(() -> run(aborts.get(args.number("call"))));
+            } else if (op.equals("open")) {
+                return inThread(() -> run(this::open));
+            }
+            QiangClient shared = clients.get(command.string("client"));
+            long timeoutMs = command.number("timeout_ms");
+            QiangClient c = timeoutMs == 0 ? shared : shared.withTimeout(Duration.ofMillis(timeoutMs));
+            AsyncQiangClient a = c.async();
+            String id = args.string("id");
+            boolean refund = args.flag("refund");
+            return switch (op) {
+                case "close" -> inThread(() -> run(c::close));
+                case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
+                case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
+                case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
+                case "get_order" -> either(() -> c.getOrder(id), () -> a.getOrder(id));
+                case "change_order" -> either(
+                        () -> c.changeOrder(id, orderChange()), () -> a.changeOrder(id, orderChange()));
+                case "list_orders" -> inThread(() -> c.listOrders(orderFilter()).toList());
+                case "create_promotion" -> either(
+                        () -> c.createPromotion(newPromotion()), () -> a.createPromotion(newPromotion()));
+                case "get_promotion" -> either(() -> c.getPromotion(id), () -> a.getPromotion(id));
+                case "list_promotions" -> inThread(() -> c.listPromotions(promotionFilter()).toList());
+                case "change_promotion" -> either(
+                        () -> c.changePromotion(id, promotionChange()), () -> a.changePromotion(id, promotionChange()));
+                case "stop_promotion" -> either(() -> c.stopPromotion(id), () -> a.stopPromotion(id));
+                case "resume_promotion" -> either(() -> c.resumePromotion(id), () -> a.resumePromotion(id));
+                case "call_off_promotion" -> either(
+                        () -> c.callOffPromotion(id, refund), () -> a.callOffPromotion(id, refund));
+                case "delete_promotion" -> either(() -> c.deletePromotion(id), () -> a.deletePromotion(id));
+                case "availability" -> either(() -> c.availability(id), () -> a.availability(id));
+                case "changes" -> inThread(() -> readFeed(c));
+                default -> throw new IllegalStateException("no operation " + op);
+            };
+        }
+
+        private CompletableFuture<?> either(Callable<?> blocking, Supplier<CompletableFuture<?>> async) {
+            if (!isAsync) {
+                return inThread(blocking);
+            }
+            CompletableFuture<?> future = async.get();
+            aborts.put(command.number("call"), () -> future.cancel(true));
+            return future;
+        }
+
+        private CompletableFuture<?> inThread(Callable<?> work) {
+            CompletableFuture<Object> result = new CompletableFuture<>();
+            Future<?> task = threads.submit(() -> {
+                try {
+                    result.complete(work.call());
+                } catch (Exception error) {
+                    result.completeExceptionally(error);
+                }
+            });
+            aborts.put(command.number("call"), () -> task.cancel(true));
+            return result;
+        }
+
+        private Object run(Runnable action) {
+            action.run();
+            return null;
+        }
+
+        private void ifSet(String name, Consumer<String> action) {
+            if (args.fields().containsKey(name)) {
+                action.accept(name);
+            }
+        }
+
+        private void open() {
+            QiangClient.Builder builder = QiangClient.builder(args.strings("nodes")).token(args.string("token"));
+            ifSet("timeout_ms", name -> builder.timeout(Duration.ofMillis(args.number(name))));
+            ifSet("hedge_delay_ms", name -> builder.hedgeDelay(Duration.ofMillis(args.number(name))));
+            ifSet("cancel_abandoned", name -> builder.cancelAbandoned(args.flag(name)));
+            ifSet("ca", name -> {
+                try {
+                    builder.trust(Path.of(args.string(name)));
+                } catch (IOException | GeneralSecurityException error) {
+                    throw new IllegalStateException(error);
+                }
+            });
+            clients.put(command.string("client"), builder.build());
+        }
+
+        private Grab grab() {
+            Grab grab = Grab.order(args.string("order_id")).pin(args.string("pin")).ip(args.string("ip"));
+            args.objects("items", item -> grab.item(item.string("promotion_id"), item.number("quantity")));
+            return grab.channel(args.string("channel"));
+        }
+
+        private Cancel cancel() {
+            Cancel cancel = Cancel.because(Cancel.Reason.valueOf(args.string("reason").toUpperCase(Locale.ROOT)));
+            ifSet("promotion_ids", name -> cancel.promotionIds(args.strings(name)));
+            return cancel.refund(args.flag("refund"));
+        }
+
+        private OrderChange orderChange() {
+            OrderChange change = new OrderChange();
+            args.objects("items", item -> change.keep(item.string("promotion_id"), item.number("quantity")));
+            ifSet("refund", name -> change.refund(args.flag(name)));
+            ifSet("restock", name -> change.restock(args.flag(name)));
+            ifSet("pay_by", name -> change.payBy(args.time(name)));
+            ifSet("pin", name -> change.pin(args.string(name)));
+            return change;
+        }
+
+        private OrderFilter orderFilter() {
+            OrderFilter filter = new OrderFilter().promotionId(args.string("promotion_id")).pin(args.string("pin"));
+            return filter.state(args.string("state")).payBefore(args.time("pay_before"));
+        }
+
+        private PromotionFilter promotionFilter() {
+            PromotionFilter filter = new PromotionFilter().skuId(args.string("sku_id")).state(args.string("state"));
+            ifSet("promotion_ids", name -> filter.promotionIds(args.strings(name)));
+            return filter;
+        }
+
+        private NewPromotion newPromotion() {
+            NewPromotion promotion = new NewPromotion(args.string("promotion_id"), args.number("quantity"));
+            ifSet("kind", name -> promotion.kind(args.number(name)));
+            ifSet("sku_ids", name -> promotion.skuIds(args.strings(name)));
+            return withTerms(promotion);
+        }
+
+        private PromotionChange promotionChange() {
+            PromotionChange change = new PromotionChange();
+            ifSet("add_quantity", name -> change.addQuantity(args.number(name)));
+            ifSet("expected_version", name -> change.expectedVersion(args.number(name)));
+            return withTerms(change);
+        }
+
+        private <T extends PromotionTerms<T>> T withTerms(T terms) {
+            ifSet("title", name -> terms.title(args.string(name)));
+            ifSet("starts_at", name -> terms.startsAt(args.time(name)));
+            ifSet("ends_at", name -> terms.endsAt(args.time(name)));
+            ifSet("limits", name -> terms.limits(args.object(name, Limits::of)));
+            ifSet("rate", name -> terms.rate(args.object(name, Rate::of)));
+            ifSet("payment_timeout_ms", name -> terms.paymentTimeout(Duration.ofMillis(args.number(name))));
+            ifSet("channels", name -> terms.channels(args.strings(name)));
+            ifSet("price", name -> terms.price(args.object(name, Price::of)));
+            return terms;
+        }
+
+        private FeedResult readFeed(QiangClient client) {
+            FeedPosition after =
+                    args.object("after", json -> new FeedPosition(json.string("cursor"), json.string("history")));
+            FeedOptions options = FeedOptions.after(after == null ? FeedPosition.OLDEST : after);
+            ifSet("types", name -> options.types(args.strings(name).toArray(String[]::new)));
+            ifSet("follow", name -> options.follow(args.flag(name)));
+            ChangeFeed feed = client.changes(options.promotionId(args.string("promotion_id")));
+            List<Change> changes = new ArrayList<>();
+            for (Change change : feed) {
+                changes.add(change);
+                if (changes.size() == args.number("count")) {
+                    break;
+                }
+            }
+            return new FeedResult(changes, feed.position());
+        }
+    }
+}

@@ -1,0 +1,6 @@
+/** Client for the qiang flash-sale engine. */
+module qiang.client {
+    requires java.net.http;
+
+    exports qiang.client;
+}

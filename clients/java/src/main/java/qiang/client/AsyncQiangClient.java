@@ -1,0 +1,87 @@
+package qiang.client;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * The calls of {@link QiangClient}, with futures. A future fails with a {@link QiangException}.
+ *
+ * <p>Calls on one order take effect in the order in which they were made, even if you do not wait for their futures.
+ * Cancelling a future has the same effect as reaching the timeout.
+ */
+public final class AsyncQiangClient {
+    private final Session session;
+    private final Operations operations;
+    private final Duration timeout;
+
+    AsyncQiangClient(Session session, Duration timeout) {
+        this.session = session;
+        this.operations = session.operations;
+        this.timeout = timeout;
+    }
+
+    /** See {@link QiangClient#grab}. */
+    public CompletableFuture<GrabResult> grab(Grab grab) {
+        return session.async(timeout, () -> operations.grab(grab));
+    }
+
+    /** See {@link QiangClient#confirm}. */
+    public CompletableFuture<OrderResult> confirm(String orderId) {
+        return session.async(timeout, () -> operations.confirm(orderId));
+    }
+
+    /** See {@link QiangClient#cancel}. */
+    public CompletableFuture<OrderResult> cancel(String orderId, Cancel cancel) {
+        return session.async(timeout, () -> operations.cancel(orderId, cancel));
+    }
+
+    /** See {@link QiangClient#getOrder}. */
+    public CompletableFuture<Order> getOrder(String orderId) {
+        return session.async(timeout, () -> operations.getOrder(orderId));
+    }
+
+    /** See {@link QiangClient#changeOrder}. */
+    public CompletableFuture<OrderResult> changeOrder(String orderId, OrderChange change) {
+        return session.async(timeout, () -> operations.changeOrder(orderId, change));
+    }
+
+    /** See {@link QiangClient#createPromotion}. */
+    public CompletableFuture<Promotion> createPromotion(NewPromotion promotion) {
+        return session.async(timeout, () -> operations.createPromotion(promotion));
+    }
+
+    /** See {@link QiangClient#getPromotion}. */
+    public CompletableFuture<Promotion> getPromotion(String promotionId) {
+        return session.async(timeout, () -> operations.getPromotion(promotionId));
+    }
+
+    /** See {@link QiangClient#changePromotion}. */
+    public CompletableFuture<Promotion> changePromotion(String promotionId, PromotionChange change) {
+        return session.async(timeout, () -> operations.changePromotion(promotionId, change));
+    }
+
+    /** See {@link QiangClient#stopPromotion}. */
+    public CompletableFuture<Promotion> stopPromotion(String promotionId) {
+        return session.async(timeout, () -> operations.stopPromotion(promotionId));
+    }
+
+    /** See {@link QiangClient#resumePromotion}. */
+    public CompletableFuture<Promotion> resumePromotion(String promotionId) {
+        return session.async(timeout, () -> operations.resumePromotion(promotionId));
+    }
+
+    /** See {@link QiangClient#callOffPromotion}. */
+    public CompletableFuture<Promotion> callOffPromotion(String promotionId, boolean refund) {
+        return session.async(timeout, () -> operations.callOffPromotion(promotionId, refund));
+    }
+
+    /** See {@link QiangClient#deletePromotion}. */
+    public CompletableFuture<Promotion> deletePromotion(String promotionId) {
+        return session.async(timeout, () -> operations.deletePromotion(promotionId));
+    }
+
+    /** See {@link QiangClient#availability}. */
+    public CompletableFuture<Availability> availability(String promotionId) {
+        return session.async(timeout, () -> operations.availability(promotionId));
+    }
+}

@@ -1,0 +1,56 @@
+package qiang.client;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+
+/** The deadline of one call, and what is known about its earlier attempts. Used on the event loop. */
+final class Call {
+    /** On the scale of {@link System#nanoTime}. */
+    final long deadline;
+
+    /** The deadline has passed, or the caller has aborted the call. */
+    boolean expired;
+
+    boolean aborted;
+
+    /** An attempt got no definite response, so it may have taken effect, or may still do so. */
+    boolean uncertain;
+
+    private Future<?> timer;
+    private CompletableFuture<?> waiting;
+
+    Call(long deadline) {
+        this.deadline = deadline;
+    }
+
+    /** Runs the call's work under its timer. */
+    <T> CompletableFuture<T> run(ScheduledExecutorService loop, Function<Call, CompletableFuture<T>> work) {
+        timer = loop.schedule(this::expire, deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
+        return CompletableFuture.completedFuture(this).thenCompose(work).whenComplete((value, error) -> {
+            timer.cancel(false);
+            waiting = null;
+        });
+    }
+
+    /** A future that completes with null when the call expires. A call waits for one future at a time. */
+    <T> CompletableFuture<T> newWait() {
+        CompletableFuture<T> future = expired ? CompletableFuture.completedFuture(null) : new CompletableFuture<>();
+        waiting = future;
+        return future;
+    }
+
+    void abort() {
+        aborted = true;
+        expire();
+    }
+
+    private void expire() {
+        expired = true;
+        if (waiting != null) {
+            waiting.complete(null);
+        }
+    }
+}

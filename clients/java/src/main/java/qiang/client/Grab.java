@@ -1,0 +1,49 @@
+package qiang.client;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+
+/** A request for units, such as {@code Grab.order("o-1").pin("alice").ip(ip).channel("app").item("phone", 1)}. */
+public final class Grab {
+    final String orderId;
+    final Map<String, Object> fields = new LinkedHashMap<>();
+    final List<Map<String, Object>> items = new ArrayList<>();
+
+    private Grab(String orderId) {
+        this.orderId = Objects.requireNonNull(orderId, "orderId");
+        fields.put("order_id", orderId);
+        fields.put("items", items);
+    }
+
+    /** The order id is the idempotency key. Choose it before the call, and store it with your order. */
+    public static Grab order(String orderId) {
+        return new Grab(orderId);
+    }
+
+    /** The buyer's account id. */
+    public Grab pin(String pin) {
+        fields.put("pin", pin);
+        return this;
+    }
+
+    /** The buyer's IP address. */
+    public Grab ip(String ip) {
+        fields.put("ip", ip);
+        return this;
+    }
+
+    /** The sales channel: {@code app}, {@code wechat}, {@code qq} or {@code web}. */
+    public Grab channel(String channel) {
+        fields.put("channel", channel);
+        return this;
+    }
+
+    /** Adds an item. Either all items are granted or none is. */
+    public Grab item(String promotionId, long quantity) {
+        items.add(Map.of("promotion_id", promotionId, "quantity", quantity));
+        return this;
+    }
+}

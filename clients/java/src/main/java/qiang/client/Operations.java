@@ -1,0 +1,170 @@
+package qiang.client;
+
+import java.time.Duration;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import qiang.client.Request.Effect;
+
+/** Builds the operation for each method of the API. The blocking and the asynchronous client share them. */
+final class Operations {
+    /** How long the cancel of an abandoned grab is retried in the background. */
+    private static final long CANCEL_TIMEOUT_NANOS = Duration.ofMinutes(1).toNanos();
+
+    private final Transport transport;
+    private final Batcher batcher;
+    private final OrderQueues orders;
+    private final boolean cancelAbandoned;
+
+    Operations(Transport transport, OrderQueues orders, boolean cancelAbandoned) {
+        this.transport = transport;
+        this.batcher = new Batcher(transport);
+        this.orders = orders;
+        this.cancelAbandoned = cancelAbandoned;
+    }
+
+    Operation<GrabResult> grab(Grab grab) {
+        Operation<Reply> send = batched("grab", grab.fields);
+        String orderId = grab.orderId;
+        List<Map<String, Object>> items = List.copyOf(grab.items);
+        return call -> {
+            OrderQueues.Ticket ticket = orders.enter(orderId);
+            CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
+            return reply.thenApply(Operations::grabResult).whenComplete((result, error) -> {
+                // A promotion refused this copy, but it could still grant a copy that is stuck in another node.
+                boolean abandoned = result instanceof Refusal refusal
+                        ? call.uncertain && refusal.problem().promotionId() != null && refusal.problem().order() == null
+                        : error != null && error.getCause() instanceof OutcomeUnknownException;
+                if (abandoned && cancelAbandoned) {
+                    cancelAbandoned(orderId, items).thenRun(ticket::leave);
+                } else {
+                    ticket.leave();
+                }
+            });
+        };
+    }
+
+    private static GrabResult grabResult(Reply reply) {
+        if (reply.isRefusal()) {
+            return new Refusal(reply.problem());
+        }
+        String outcome = reply.bodyOrThrow().string("outcome");
+        if (!"granted".equals(outcome)) {
+            throw new OutcomeUnknownException("the outcome \"" + outcome + "\" is not known", null);
+        }
+        return Grant.of(reply.body());
+    }
+
+    private CompletableFuture<?> cancelAbandoned(String orderId, List<Map<String, Object>> items) {
+        List<Object> promotionIds = items.stream().map(item -> item.get("promotion_id")).distinct().toList();
+        Map<String, ?> cancel = Map.of("order_id", orderId, "reason", "downstream", "promotion_ids", promotionIds);
+        return new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS)
+                .run(transport.loop, call -> batched("cancel", cancel).apply(call))
+                .thenApply(Operations::orderResult)
+                .exceptionally(error -> {
+                    String message = "cannot cancel the abandoned order %s; it may hold stock until it expires";
+                    Session.LOG.log(System.Logger.Level.WARNING, message.formatted(orderId), error.getCause());
+                    return null;
+                });
+    }
+
+    Operation<OrderResult> confirm(String orderId) {
+        return onOrder(orderId, batched("confirm", Map.of("order_id", orderId)), Operations::orderResult);
+    }
+
+    Operation<OrderResult> cancel(String orderId, Cancel cancel) {
+        Map<String, Object> fields = new LinkedHashMap<>(cancel.fields);
+        fields.put("order_id", Objects.requireNonNull(orderId, "orderId"));
+        return onOrder(orderId, batched("cancel", fields), Operations::orderResult);
+    }
+
+    Operation<Order> getOrder(String orderId) {
+        Request request = Request.read("/v1/orders/" + Encoding.segment(orderId));
+        return onOrder(orderId, send(request), reply -> Order.of(reply.bodyOrThrow()));
+    }
+
+    Operation<OrderResult> changeOrder(String orderId, OrderChange change) {
+        String path = "/v1/orders/" + Encoding.segment(orderId);
+        Request request = Request.write("PATCH", path, Encoding.body(change.fields), Effect.ONCE);
+        return onOrder(orderId, send(request), Operations::orderResult);
+    }
+
+    Operation<Promotion> createPromotion(NewPromotion promotion) {
+        return promotion(Request.write("POST", "/v1/promotions", Encoding.body(promotion.fields), Effect.IDEMPOTENT));
+    }
+
+    Operation<Promotion> getPromotion(String id) {
+        return promotion(Request.read(path(id)));
+    }
+
+    Operation<Promotion> changePromotion(String id, PromotionChange change) {
+        return promotion(Request.write("PATCH", path(id), Encoding.body(change.fields), Effect.ONCE));
+    }
+
+    Operation<Promotion> stopPromotion(String id) {
+        return promotion(Request.write("POST", path(id) + "/stop", null, Effect.ONCE));
+    }
+
+    Operation<Promotion> resumePromotion(String id) {
+        return promotion(Request.write("POST", path(id) + "/resume", null, Effect.ONCE));
+    }
+
+    Operation<Promotion> callOffPromotion(String id, boolean refund) {
+        String body = Encoding.body(Map.of("refund", refund));
+        Operation<Reply> step = send(Request.write("POST", path(id) + "/call-off", body, Effect.IDEMPOTENT));
+        return call -> callOff(step, call, false);
+    }
+
+    private CompletableFuture<Promotion> callOff(Operation<Reply> step, Call call, boolean started) {
+        return step.apply(call)
+                .thenApply(Reply::bodyOrThrow)
+                .exceptionallyCompose(error -> CompletableFuture.failedFuture(started
+                        ? new OutcomeUnknownException("the call-off may be incomplete", error.getCause())
+                        : error))
+                .thenCompose(json -> Boolean.FALSE.equals(json.fields().get("done"))
+                        ? callOff(step, call, true)
+                        : CompletableFuture.completedFuture(Promotion.of(json)));
+    }
+
+    Operation<Promotion> deletePromotion(String id) {
+        return promotion(Request.write("DELETE", path(id), null, Effect.IDEMPOTENT));
+    }
+
+    Operation<Availability> availability(String promotionId) {
+        Request request = Request.read("/v1/availability" + Encoding.query(Map.of("promotion_id", promotionId)));
+        return call -> send(request).apply(call).thenApply(reply -> Availability.of(reply.bodyOrThrow()));
+    }
+
+    /** Sends a request that is not batched, with retries. */
+    Operation<Reply> send(Request request) {
+        return call -> new Retry(transport, call, request.effect(), () -> transport.exchange(request, call)).run();
+    }
+
+    private Operation<Reply> batched(String kind, Map<String, ?> fields) {
+        String json = Encoding.body(Map.of(kind, fields));
+        return call -> new Retry(transport, call, Effect.IDEMPOTENT, () -> batcher.send(json, call)).run();
+    }
+
+    private <T> Operation<T> onOrder(String orderId, Operation<Reply> send, Function<Reply, T> convert) {
+        return call -> {
+            OrderQueues.Ticket ticket = orders.enter(orderId);
+            CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
+            return reply.whenComplete((value, error) -> ticket.leave()).thenApply(convert);
+        };
+    }
+
+    private Operation<Promotion> promotion(Request request) {
+        return call -> send(request).apply(call).thenApply(reply -> Promotion.of(reply.bodyOrThrow()));
+    }
+
+    private static OrderResult orderResult(Reply reply) {
+        return reply.isRefusal() ? new Refusal(reply.problem()) : Order.of(reply.bodyOrThrow());
+    }
+
+    private static String path(String promotionId) {
+        return "/v1/promotions/" + Encoding.segment(promotionId);
+    }
+}

@@ -1,0 +1,47 @@
+package qiang.client;
+
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/** The desired state of an order. Fields that are not set stay unchanged. */
+public final class OrderChange {
+    final Map<String, Object> fields = new LinkedHashMap<>();
+    private final List<Map<String, Object>> items = new ArrayList<>();
+
+    /** Creates a change that changes nothing yet. */
+    public OrderChange() {}
+
+    /** Keeps this many units of a promotion, and releases the others. */
+    public OrderChange keep(String promotionId, long quantity) {
+        items.add(Map.of("promotion_id", promotionId, "quantity", quantity));
+        return set("items", items);
+    }
+
+    /** Required to release units of a confirmed order. */
+    public OrderChange refund(boolean refund) {
+        return set("refund", refund);
+    }
+
+    /** If false, the released units do not go back on sale. */
+    public OrderChange restock(boolean restock) {
+        return set("restock", restock);
+    }
+
+    /** Moves the payment deadline. */
+    public OrderChange payBy(Instant payBy) {
+        return set("pay_by", payBy);
+    }
+
+    /** Transfers the order to another account. */
+    public OrderChange pin(String pin) {
+        return set("pin", pin);
+    }
+
+    private OrderChange set(String name, Object value) {
+        fields.put(name, value);
+        return this;
+    }
+}

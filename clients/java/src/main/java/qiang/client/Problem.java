@@ -1,0 +1,51 @@
+package qiang.client;
+
+import java.util.List;
+
+/**
+ * An error response.
+ *
+ * @param code empty if the response came from something else than a node, such as a gateway
+ * @param field the path of the invalid field
+ * @param promotionId the promotion that rejected the request
+ * @param order the existing order with this id
+ * @param orders the orders that count towards the limit
+ * @param oldest a cursor just before the oldest available change
+ * @param history the current id of the change feed
+ */
+public record Problem(
+        int status,
+        String code,
+        String detail,
+        String field,
+        String promotionId,
+        Long remaining,
+        Order order,
+        List<String> orders,
+        Long version,
+        String oldest,
+        String history) {
+
+    static Problem of(int status, String code, String detail) {
+        return new Problem(status, code, detail, null, null, null, null, List.of(), null, null, null);
+    }
+
+    static Problem of(int status, JsonObject json) {
+        return new Problem(
+                status,
+                json.string("code"),
+                json.string("detail"),
+                json.string("field"),
+                json.string("promotion_id"),
+                json.longOrNull("remaining"),
+                json.object("order", Order::of),
+                json.strings("orders"),
+                json.longOrNull("version"),
+                json.string("oldest"),
+                json.string("history"));
+    }
+
+    String summary() {
+        return status == 0 ? detail : status + " " + code + ": " + detail;
+    }
+}

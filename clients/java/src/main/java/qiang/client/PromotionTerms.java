@@ -1,0 +1,59 @@
+package qiang.client;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * The settings that a {@link NewPromotion} and a {@link PromotionChange} share.
+ *
+ * @param <T> the subclass, which the setters return
+ */
+public abstract sealed class PromotionTerms<T extends PromotionTerms<T>> permits NewPromotion, PromotionChange {
+    final Map<String, Object> fields = new LinkedHashMap<>();
+
+    PromotionTerms() {}
+
+    public T title(String title) {
+        return set("title", title);
+    }
+
+    /** Null means now. */
+    public T startsAt(Instant time) {
+        return set("starts_at", time);
+    }
+
+    /** Null means never. */
+    public T endsAt(Instant time) {
+        return set("ends_at", time);
+    }
+
+    /** Replaces all limits. */
+    public T limits(Limits limits) {
+        return set("limits", limits.toJson());
+    }
+
+    /** Null means the cluster's default. */
+    public T rate(Rate rate) {
+        return set("rate", rate == null ? null : rate.toJson());
+    }
+
+    /** How long a reservation lasts without payment. */
+    public T paymentTimeout(Duration timeout) {
+        return set("payment_timeout_ms", timeout.toMillis());
+    }
+
+    public T channels(Collection<String> channels) {
+        return set("channels", List.copyOf(channels));
+    }
+
+    /** Null means no price. */
+    public T price(Price price) {
+        return set("price", price == null ? null : price.toJson());
+    }
+
+    abstract T set(String name, Object value);
+}

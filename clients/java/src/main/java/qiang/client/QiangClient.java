@@ -1,0 +1,232 @@
+package qiang.client;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateException;
+import java.security.cert.CertificateFactory;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Executor;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
+
+/**
+ * A blocking client for one cluster. {@link #async} has the same calls with futures.
+ *
+ * <p>Create one client and share it among all threads: only the calls of one client are batched together. Every call
+ * may throw a {@link QiangException}. An interrupt has the same effect as reaching the timeout.
+ */
+public final class QiangClient implements AutoCloseable {
+    private final Session session;
+    private final Operations operations;
+    private final Duration timeout;
+
+    private QiangClient(Session session, Duration timeout) {
+        this.session = session;
+        this.operations = session.operations;
+        this.timeout = timeout;
+    }
+
+    /** Takes the URL of each node, such as {@code http://10.0.0.1:7400}. */
+    public static Builder builder(List<String> nodes) {
+        return new Builder(nodes);
+    }
+
+    /** A view of this client whose calls have another timeout. It shares the connections and the batches. */
+    public QiangClient withTimeout(Duration timeout) {
+        return new QiangClient(session, checked("timeout", timeout));
+    }
+
+    /** A view of this client that returns futures. */
+    public AsyncQiangClient async() {
+        return new AsyncQiangClient(session, timeout);
+    }
+
+    /** Reserves stock for an order. A refusal such as {@code sold_out} is a result, not an exception. */
+    public GrabResult grab(Grab grab) {
+        return session.block(timeout, operations.grab(grab));
+    }
+
+    /** Marks an order as paid. If the result's code is {@code order_returned}, refund the payment. */
+    public OrderResult confirm(String orderId) {
+        return session.block(timeout, operations.confirm(orderId));
+    }
+
+    /** Releases all units of an order. */
+    public OrderResult cancel(String orderId, Cancel cancel) {
+        return session.block(timeout, operations.cancel(orderId, cancel));
+    }
+
+    /** Reads an order. */
+    public Order getOrder(String orderId) {
+        return session.block(timeout, operations.getOrder(orderId));
+    }
+
+    /** Releases some units, moves the payment deadline or transfers the order. Not retried after an unknown outcome. */
+    public OrderResult changeOrder(String orderId, OrderChange change) {
+        return session.block(timeout, operations.changeOrder(orderId, change));
+    }
+
+    /** Creates a promotion. Creating it again with the same values is not an error. */
+    public Promotion createPromotion(NewPromotion promotion) {
+        return session.block(timeout, operations.createPromotion(promotion));
+    }
+
+    /** Reads a promotion. */
+    public Promotion getPromotion(String promotionId) {
+        return session.block(timeout, operations.getPromotion(promotionId));
+    }
+
+    /** Changes a promotion. Not retried after an unknown outcome. */
+    public Promotion changePromotion(String promotionId, PromotionChange change) {
+        return session.block(timeout, operations.changePromotion(promotionId, change));
+    }
+
+    /** Pauses a sale. Not retried after an unknown outcome. */
+    public Promotion stopPromotion(String promotionId) {
+        return session.block(timeout, operations.stopPromotion(promotionId));
+    }
+
+    /** Continues a sale. Not retried after an unknown outcome. */
+    public Promotion resumePromotion(String promotionId) {
+        return session.block(timeout, operations.resumePromotion(promotionId));
+    }
+
+    /** Ends a sale and releases its held orders, and with {@code refund} its paid orders. */
+    public Promotion callOffPromotion(String promotionId, boolean refund) {
+        return session.block(timeout, operations.callOffPromotion(promotionId, refund));
+    }
+
+    /** Deletes a promotion. Its orders remain. */
+    public Promotion deletePromotion(String promotionId) {
+        return session.block(timeout, operations.deletePromotion(promotionId));
+    }
+
+    /** The state, stock and price for a product page. The data can be up to 2 s old. */
+    public Availability availability(String promotionId) {
+        return session.block(timeout, operations.availability(promotionId));
+    }
+
+    /** Reads the matching orders page by page. The timeout applies to each page. */
+    public Stream<Order> listOrders(OrderFilter filter) {
+        return list("orders", filter.fields, Order::of);
+    }
+
+    /** Reads the matching promotions page by page. The timeout applies to each page. */
+    public Stream<Promotion> listPromotions(PromotionFilter filter) {
+        return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Promotion::of);
+    }
+
+    /** The change feed. */
+    public ChangeFeed changes(FeedOptions options) {
+        return new ChangeFeed(session, timeout, options);
+    }
+
+    /** Rejects new calls on all views, and waits up to the timeout for calls on orders and for background cancels. */
+    @Override
+    public void close() {
+        session.close(timeout);
+    }
+
+    private <T> Stream<T> list(String name, Map<String, Object> filter, Function<JsonObject, T> convert) {
+        Function<Request, Reply> read = request -> session.block(timeout, operations.send(request));
+        return StreamSupport.stream(new Pages<>(read, name, filter, convert), false);
+    }
+
+    private static Duration checked(String name, Duration duration) {
+        if (duration.isNegative() || duration.isZero() || duration.toDays() > 365) {
+            throw new IllegalArgumentException(name + " must be positive and at most a year, not " + duration);
+        }
+        return duration;
+    }
+
+    /** The settings of a client. */
+    public static final class Builder {
+        final List<String> nodes;
+        String token;
+        SSLContext sslContext;
+        Duration hedgeDelay = Duration.ofMillis(300);
+        boolean cancelAbandoned = true;
+        Executor executor;
+        private Duration timeout = Duration.ofSeconds(10);
+
+        private Builder(List<String> nodes) {
+            this.nodes = List.copyOf(nodes);
+        }
+
+        /** The bearer token, or null for none. */
+        public Builder token(String token) {
+            if (token != null && !token.matches("[!-~]+")) {
+                throw new IllegalArgumentException("the token must be printable ASCII without whitespace");
+            }
+            this.token = token;
+            return this;
+        }
+
+        /** The TLS settings. The default is those of the JVM. */
+        public Builder sslContext(SSLContext sslContext) {
+            this.sslContext = sslContext;
+            return this;
+        }
+
+        /** Trusts only the certificate authorities in this PEM file. */
+        public Builder trust(Path pemFile) throws IOException, GeneralSecurityException {
+            KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+            store.load(null, null);
+            try (InputStream pem = Files.newInputStream(pemFile)) {
+                for (Certificate certificate : CertificateFactory.getInstance("X.509").generateCertificates(pem)) {
+                    store.setCertificateEntry("ca-" + store.size(), certificate);
+                }
+            }
+            if (store.size() == 0) {
+                throw new CertificateException(pemFile + " contains no certificate");
+            }
+            TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+            trust.init(store);
+            sslContext = SSLContext.getInstance("TLS");
+            sslContext.init(null, trust.getTrustManagers(), null);
+            return this;
+        }
+
+        /** The deadline of each call, including all retries. The default is 10 s. */
+        public Builder timeout(Duration timeout) {
+            this.timeout = checked("timeout", timeout);
+            return this;
+        }
+
+        /** How long a node may be silent before a health check, and how long that may take. The default is 300 ms. */
+        public Builder hedgeDelay(Duration hedgeDelay) {
+            this.hedgeDelay = checked("hedgeDelay", hedgeDelay);
+            return this;
+        }
+
+        /** Whether to cancel a grab that may still be granted after its call has ended. The default is true. */
+        public Builder cancelAbandoned(boolean cancelAbandoned) {
+            this.cancelAbandoned = cancelAbandoned;
+            return this;
+        }
+
+        /**
+         * Completes the futures of {@link AsyncQiangClient}, and so runs their callbacks. It must use threads of its
+         * own. The default has one thread for each core.
+         */
+        public Builder executor(Executor executor) {
+            this.executor = executor;
+            return this;
+        }
+
+        /** Checks the node URLs. It does not connect yet. */
+        public QiangClient build() {
+            return new QiangClient(new Session(this), timeout);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+package qiang.client;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
+
+/** Repeats an attempt until its reply is a success or a final rejection. Used on the event loop. */
+final class Retry {
+    private static final long BACKOFF_FIRST_MS = 20;
+    private static final long BACKOFF_MAX_MS = 500;
+
+    /** The wait after a 429 without Retry-After. The results of a batch have no headers. */
+    private static final long OVERLOADED_MS = 1000;
+
+    private final Transport transport;
+    private final Call call;
+    private final Request.Effect effect;
+    private final Supplier<CompletableFuture<Reply>> attempt;
+    private int attempts;
+
+    Retry(Transport transport, Call call, Request.Effect effect, Supplier<CompletableFuture<Reply>> attempt) {
+        this.transport = transport;
+        this.call = call;
+        this.effect = effect;
+        this.attempt = attempt;
+    }
+
+    CompletableFuture<Reply> run() {
+        attempts++;
+        return attempt.get().thenCompose(this::onReply);
+    }
+
+    private CompletableFuture<Reply> onReply(Reply reply) {
+        call.uncertain |= reply.uncertain() && effect != Request.Effect.READ;
+        // A rejected token says nothing about an earlier attempt on another node.
+        boolean inconclusive = call.uncertain && (reply.status() == 401 || reply.status() == 403);
+        if (!inconclusive && !reply.isRetryable()) {
+            return CompletableFuture.completedFuture(reply);
+        }
+        long delay = TimeUnit.MILLISECONDS.toNanos(backoffMs(reply));
+        boolean forbidden = inconclusive || transport.closed || (call.uncertain && effect == Request.Effect.ONCE);
+        if (forbidden || delay >= call.deadline - System.nanoTime()) {
+            throw giveUp(reply);
+        }
+        CompletableFuture<Void> pause = call.newWait();
+        transport.loop.schedule(() -> pause.complete(null), delay, TimeUnit.NANOSECONDS);
+        return pause.thenCompose(now -> call.expired ? CompletableFuture.failedFuture(giveUp(reply)) : run());
+    }
+
+    private QiangException giveUp(Reply last) {
+        String detail = last.problem().summary();
+        Throwable cause = last.status() == 0 ? null : new ApiException(last.problem());
+        return call.uncertain ? new OutcomeUnknownException(detail, cause) : new UnavailableException(detail, cause);
+    }
+
+    private long backoffMs(Reply reply) {
+        long limit = Math.min(BACKOFF_FIRST_MS << Math.min(attempts - 1, 16), BACKOFF_MAX_MS);
+        long backoff = ThreadLocalRandom.current().nextLong(limit / 2, limit);
+        if (reply.retryAfter() == null) {
+            return backoff + (reply.status() == 429 ? OVERLOADED_MS : 0);
+        }
+        // The Retry-After of a 503 concerns one node, so the other nodes are tried first.
+        boolean applies = reply.status() == 429 || attempts >= transport.nodes.all.size();
+        return backoff + (applies ? reply.retryAfter().toMillis() : 0);
+    }
+}

@@ -1,0 +1,127 @@
+package qiang.client;
+
+import java.net.http.HttpClient;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
+
+/**
+ * Connects callers to the event loop.
+ *
+ * <p>One thread owns the queues, the timers and the state of the nodes, so they need no locks. It never blocks, and
+ * never runs the application's callbacks.
+ */
+final class Session {
+    static final System.Logger LOG = System.getLogger("qiang.client");
+
+    final Operations operations;
+    private final ScheduledThreadPoolExecutor loop;
+    private final Transport transport;
+    private final OrderQueues orders;
+    private final Executor callbacks;
+    private volatile boolean closing;
+
+    Session(QiangClient.Builder options) {
+        Nodes nodes = new Nodes(options.nodes);
+        loop = new ScheduledThreadPoolExecutor(1, task -> {
+            Thread thread = new Thread(task, "qiang-client");
+            thread.setDaemon(true);
+            return thread;
+        });
+        loop.setRemoveOnCancelPolicy(true);
+        // The thread ends when it is idle. The loop is never shut down, so late responses need no special case.
+        loop.setKeepAliveTime(5, TimeUnit.SECONDS);
+        loop.allowCoreThreadTimeOut(true);
+
+        HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1);
+        if (options.sslContext != null) {
+            http.sslContext(options.sslContext);
+        }
+        transport = new Transport(nodes, loop, http.build(), options.token, options.hedgeDelay);
+        orders = new OrderQueues(loop);
+        operations = new Operations(transport, orders, options.cancelAbandoned);
+        int threads = Math.max(2, Runtime.getRuntime().availableProcessors());
+        callbacks = options.executor != null
+                ? options.executor
+                : new ForkJoinPool(threads, ForkJoinPool.defaultForkJoinWorkerThreadFactory, null, true);
+    }
+
+    boolean isClosing() {
+        return closing;
+    }
+
+    /** An interrupt has the same effect as reaching the timeout, and stays set. */
+    <T> T block(Duration timeout, Operation<T> operation) {
+        Call call = new Call(System.nanoTime() + timeout.toNanos());
+        CompletableFuture<T> result = new CompletableFuture<>();
+        start(call, operation, Runnable::run, result);
+        try {
+            result.get();
+        } catch (InterruptedException interrupted) {
+            loop.execute(call::abort);
+            Thread.currentThread().interrupt();
+        } catch (ExecutionException failed) {
+            // The failure is thrown below.
+        }
+        try {
+            return result.join();
+        } catch (CompletionException failed) {
+            if (failed.getCause() instanceof QiangException error) {
+                // The stack of the event loop would not show who made the call.
+                error.fillInStackTrace();
+                throw error;
+            }
+            throw failed;
+        }
+    }
+
+    /** Cancelling the returned future has the same effect as reaching the timeout. */
+    <T> CompletableFuture<T> async(Duration timeout, Supplier<Operation<T>> operation) {
+        Call call = new Call(System.nanoTime() + timeout.toNanos());
+        CompletableFuture<T> result = new CompletableFuture<>();
+        try {
+            start(call, operation.get(), callbacks, result);
+        } catch (QiangException invalid) {
+            return CompletableFuture.failedFuture(invalid);
+        }
+        result.whenComplete((value, error) -> {
+            if (error != null) {
+                loop.execute(call::abort);
+            }
+        });
+        return result;
+    }
+
+    private <T> void start(Call call, Operation<T> operation, Executor completer, CompletableFuture<T> result) {
+        if (closing) {
+            throw new UnavailableException("the client is closed", null);
+        }
+        loop.execute(() -> call.run(loop, operation).whenComplete((value, error) -> {
+            Throwable cause = error instanceof CompletionException ? error.getCause() : error;
+            Runnable complete = error == null
+                    ? () -> result.complete(value)
+                    : () -> result.completeExceptionally(cause);
+            try {
+                completer.execute(complete);
+            } catch (RejectedExecutionException full) {
+                ForkJoinPool.commonPool().execute(complete);
+            }
+        }));
+    }
+
+    void close(Duration timeout) {
+        closing = true;
+        CompletableFuture.supplyAsync(orders::drained, loop)
+                .thenCompose(drained -> drained)
+                .completeOnTimeout(null, timeout.toNanos(), TimeUnit.NANOSECONDS)
+                .thenRunAsync(transport::close, loop)
+                .join();
+    }
+}

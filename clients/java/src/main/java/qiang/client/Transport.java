@@ -1,0 +1,178 @@
+package qiang.client;
+
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublisher;
+import java.net.http.HttpRequest.BodyPublishers;
+import java.net.http.HttpResponse;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
+import javax.net.ssl.SSLHandshakeException;
+
+/**
+ * Sends one request, and a copy to another node if the first node is silent and fails a health check. Used on the
+ * event loop.
+ */
+final class Transport {
+    /** The most copies of one request that are in flight at a time. */
+    private static final int COPIES_MAX = 3;
+
+    /** After this many hedge delays, the connection counts as lost even though its node is ready. */
+    private static final int STALL_DELAYS = 10;
+
+    /** The shortest interval between health checks during a long poll. */
+    private static final long LONG_POLL_CHECK_NANOS = Duration.ofSeconds(1).toNanos();
+
+    final Nodes nodes;
+    final ScheduledExecutorService loop;
+    private final HttpClient http;
+    private final String token;
+    private final Duration hedgeDelay;
+    private final Set<Exchange> open = new HashSet<>();
+    boolean closed;
+
+    Transport(Nodes nodes, ScheduledExecutorService loop, HttpClient http, String token, Duration hedgeDelay) {
+        this.nodes = nodes;
+        this.loop = loop;
+        this.http = http;
+        this.token = token;
+        this.hedgeDelay = hedgeDelay;
+    }
+
+    /** Completes with the first reply, when the call expires at the latest. */
+    CompletableFuture<Reply> exchange(Request request, Call call) {
+        if (closed || call.expired) {
+            String detail = closed ? "the client is closed" : "the request was not sent";
+            return CompletableFuture.completedFuture(Reply.failure(detail, false));
+        }
+        Exchange exchange = new Exchange(request, call.newWait());
+        exchange.sendCopy();
+        open.add(exchange);
+        return exchange.first.thenApply(reply -> {
+            open.remove(exchange);
+            exchange.pending.forEach(work -> work.cancel(true));
+            exchange.timer.cancel(false);
+            if (reply == null && !call.aborted) {
+                nodes.failed(exchange.node);
+            }
+            return reply == null
+                    ? Reply.failure(exchange.node.url + " did not respond", true)
+                    : reply.uncertainIf(exchange.copies > 1);
+        });
+    }
+
+    void close() {
+        closed = true;
+        List.copyOf(open).forEach(exchange -> exchange.first.complete(Reply.failure("the client is closed", true)));
+    }
+
+    private HttpRequest.Builder newRequest(Nodes.Node node, String path) {
+        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(node.url + path));
+        builder.header("Content-Type", "application/json");
+        return token == null ? builder : builder.header("Authorization", "Bearer " + token);
+    }
+
+    private static Reply toReply(Nodes.Node node, HttpResponse<String> response, Throwable error) {
+        if (error != null) {
+            Throwable cause = error instanceof CompletionException ? error.getCause() : error;
+            boolean notSent = cause instanceof ConnectException
+                    || cause instanceof HttpConnectTimeoutException
+                    || cause instanceof SSLHandshakeException;
+            return Reply.failure(node.url + ": " + cause, !notSent);
+        }
+        Duration retryAfter = response.headers()
+                .firstValue("retry-after")
+                .filter(seconds -> seconds.matches("[0-9]{1,9}"))
+                .map(seconds -> Duration.ofSeconds(Long.parseLong(seconds)))
+                .orElse(null);
+        return Reply.of(response.statusCode(), JsonParser.parse(response.body()), retryAfter, node);
+    }
+
+    /** The copies of one request. */
+    private final class Exchange {
+        private final Request request;
+        private final CompletableFuture<Reply> first;
+        private final List<Future<?>> pending = new ArrayList<>();
+        private Future<?> timer;
+        private int copies;
+
+        /** The node of the latest copy, and when that copy counts as stalled. */
+        private Nodes.Node node;
+
+        private long stalledAt;
+
+        Exchange(Request request, CompletableFuture<Reply> first) {
+            this.request = request;
+            this.first = first;
+        }
+
+        void sendCopy() {
+            copies++;
+            node = nodes.pick(request.node());
+            stalledAt = System.nanoTime() + request.longPoll().toNanos() + STALL_DELAYS * hedgeDelay.toNanos();
+            BodyPublisher body =
+                    request.body() == null ? BodyPublishers.noBody() : BodyPublishers.ofString(request.body());
+            HttpRequest copy = newRequest(node, request.path()).method(request.method(), body).build();
+            Nodes.Node target = node;
+            CompletableFuture<HttpResponse<String>> sent = http.sendAsync(copy, BodyHandlers.ofString());
+            pending.add(sent);
+            sent.whenComplete((response, error) -> {
+                // The response is parsed outside the event loop.
+                Reply reply = toReply(target, response, error);
+                String leader = error == null ? response.headers().firstValue("qiang-leader").orElse("") : "";
+                loop.execute(() -> onReply(target, reply, leader));
+            });
+            scheduleCheck();
+        }
+
+        private void onReply(Nodes.Node from, Reply reply, String leader) {
+            if (first.isDone()) {
+                return;
+            }
+            if (reply.isNodeFailure()) {
+                nodes.failed(from);
+            } else {
+                nodes.responded(from, leader);
+            }
+            first.complete(reply);
+        }
+
+        private void scheduleCheck() {
+            long delay = Math.max(hedgeDelay.toNanos(), request.longPoll().isZero() ? 0 : LONG_POLL_CHECK_NANOS);
+            timer = loop.schedule(this::check, delay, TimeUnit.NANOSECONDS);
+        }
+
+        private void check() {
+            HttpRequest check = newRequest(node, "/readyz").timeout(hedgeDelay).build();
+            http.sendAsync(check, BodyHandlers.discarding())
+                    .handle((response, error) -> error == null && response.statusCode() < 500)
+                    .thenAcceptAsync(this::onChecked, loop);
+        }
+
+        private void onChecked(boolean ready) {
+            if (first.isDone()) {
+                return;
+            }
+            if (ready && System.nanoTime() - stalledAt < 0) {
+                scheduleCheck();
+                return;
+            }
+            nodes.failed(node);
+            if (request.effect() != Request.Effect.ONCE && copies < COPIES_MAX) {
+                sendCopy();
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+"""Lets the conformance suite drive a Python client. The protocol is in ../../conformance/adapters.py.
+
+The argument is "async" or "blocking".
+"""
+
+import asyncio
+import dataclasses
+import json
+import os
+import ssl
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from typing import Any
+
+import qiang
+
+IS_BLOCKING = sys.argv[1] == "blocking"
+CONVERSIONS: dict[str, Any] = {
+    "items": lambda items: {item["promotion_id"]: item["quantity"] for item in items},
+    "limits": lambda fields: qiang.Limits(**fields),
+    "rate": lambda fields: qiang.Rate(**fields),
+    "price": lambda fields: qiang.Price(**fields),
+    "after": lambda fields: qiang.FeedPosition(**fields),
+    **dict.fromkeys(("starts_at", "ends_at", "pay_by", "pay_before"), datetime.fromisoformat),
+}
+
+clients: dict[str, Any] = {}
+running: dict[int, asyncio.Task[None]] = {}
+threads = ThreadPoolExecutor(64)
+
+
+def open_client(args: dict[str, Any]) -> Any:
+    options: dict[str, Any] = {name: args[name] for name in ("token", "cancel_abandoned") if name in args}
+    options |= {name: args[f"{name}_ms"] / 1000 for name in ("timeout", "hedge_delay") if f"{name}_ms" in args}
+    if "ca" in args:
+        options["ssl"] = ssl.create_default_context(cafile=args["ca"])
+    return (qiang.Client if IS_BLOCKING else qiang.AsyncClient)(args["nodes"], **options)
+
+
+async def in_thread(function: Any, *args: Any, **kwargs: Any) -> Any:
+    return await asyncio.wrap_future(threads.submit(function, *args, **kwargs))
+
+
+async def collect(iterator: Any, count: int | None) -> list[Any]:
+    values: list[Any] = []
+    while len(values) != count:
+        value = await (in_thread(next, iterator, None) if IS_BLOCKING else anext(iterator, None))
+        if value is None:
+            break
+        values.append(value)
+    return values
+
+
+async def execute(command: dict[str, Any]) -> Any:
+    op, args = command["op"], command["args"]
+    if op == "abort":
+        return running[args["call"]].cancel()
+    if op == "open":
+        clients[command["client"]] = open_client(args)
+        return None
+    args = {name: CONVERSIONS[name](v) if name in CONVERSIONS and v is not None else v for name, v in args.items()}
+    if "timeout_ms" in command:
+        args["timeout"] = command["timeout_ms"] / 1000
+    method = getattr(clients[command["client"]], op)
+    if op == "changes":
+        count = args.pop("count", None)
+        feed = method(**args)
+        return {"changes": await collect(feed, count), "position": feed.position}
+    if op.startswith("list_"):
+        return await collect(method(**args), None)
+    ids = [args.pop("id")] if "id" in args else []
+    result = await (in_thread(method, *ids, **args) if IS_BLOCKING else method(*ids, **args))
+    if op == "grab":
+        return {"granted": result.granted, **dataclasses.asdict(result)}
+    if op in ("confirm", "cancel", "change_order"):
+        return {"ok": result.ok, **dataclasses.asdict(result)}
+    return result
+
+
+def to_json(value: Any) -> Any:
+    return value.isoformat() if isinstance(value, datetime) else dataclasses.asdict(value)
+
+
+async def serve(command: dict[str, Any]) -> None:
+    start = time.monotonic()
+    outcome: dict[str, Any]
+    try:
+        outcome = {"value": await execute(command)}
+    except qiang.ApiError as error:
+        outcome = {"error": "api", "problem": error.problem, "message": str(error)}
+    except asyncio.CancelledError:
+        outcome = {"error": "cancelled"}
+    except Exception as error:
+        kinds = {qiang.UnavailableError: "unavailable", qiang.OutcomeUnknownError: "unknown", ValueError: "argument"}
+        outcome = {"error": kinds.get(type(error), "other"), "message": repr(error)}
+    del running[command["call"]]
+    outcome |= {"call": command["call"], "ms": (time.monotonic() - start) * 1000}
+    print(json.dumps(outcome, default=to_json), flush=True)
+
+
+async def main() -> None:
+    lines = asyncio.StreamReader(limit=1 << 24)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    async for line in lines:
+        command = json.loads(line)
+        running[command["call"]] = asyncio.create_task(serve(command))
+    os._exit(0)
+
+
+asyncio.run(main())

@@ -1,0 +1,120 @@
+"""Combines concurrent grabs, confirms and cancels into requests to `POST /v1/batch`."""
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass
+
+from ._encoding import REQUEST_BYTES_MAX
+from ._reply import Call, Reply
+from ._transport import Request, Transport
+
+# Calls queue up and share a batch only while this many batches are in flight.
+BATCHES_MAX = 4
+BATCH_REQUESTS_MAX = 1024
+# One timer expires the entries of all calls whose deadlines fall into the same interval of this length.
+TIMER_RESOLUTION_S = 0.01
+
+
+@dataclass(slots=True, eq=False)
+class _Entry:
+    json: str
+    call: Call
+    reply: asyncio.Future[Reply]
+    # The largest batch that this entry may start. It is halved when a whole batch is rejected.
+    batch_size_max: int = BATCH_REQUESTS_MAX
+
+    def deliver(self, reply: Reply) -> None:
+        if not self.reply.done():
+            self.reply.set_result(reply)
+
+
+class Batcher:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._queue: deque[_Entry] = deque()
+        self._senders: set[asyncio.Task[None]] = set()
+        self._starting = False
+        self._expiring: dict[int, set[_Entry]] = {}
+
+    async def send(self, json: str, call: Call) -> Reply:
+        """Makes one attempt, and returns at the call's deadline at the latest."""
+        loop = asyncio.get_running_loop()
+        entry = _Entry(json, call, loop.create_future())
+        tick = int(call.deadline / TIMER_RESOLUTION_S) + 1
+        expiring = self._expiring.get(tick)
+        if expiring is None:
+            expiring = self._expiring[tick] = set()
+            loop.call_at(tick * TIMER_RESOLUTION_S, self._expire, tick)
+        expiring.add(entry)
+        self._queue.append(entry)
+        self._start_sender()
+        try:
+            return await entry.reply
+        finally:
+            expiring.discard(entry)
+
+    def _expire(self, tick: int) -> None:
+        for entry in self._expiring.pop(tick):
+            entry.deliver(Reply.failure("no node responded", entry.call.in_flight))
+
+    def _start_sender(self) -> None:
+        """The sender starts in the next iteration of the event loop, so the calls of one iteration share a batch."""
+        if not self._starting and self._queue and len(self._senders) < BATCHES_MAX:
+            self._starting = True
+            sender = asyncio.create_task(self._send_next())
+            self._senders.add(sender)
+            sender.add_done_callback(self._sender_done)
+
+    def _sender_done(self, sender: asyncio.Task[None]) -> None:
+        self._senders.discard(sender)
+        self._start_sender()
+
+    def _take(self) -> list[_Entry]:
+        batch: list[_Entry] = []
+        size = 0
+        now = asyncio.get_running_loop().time()
+        while self._queue:
+            entry = self._queue[0]
+            if not entry.reply.done() and now < entry.call.deadline:
+                size += len(entry.json)
+                if batch and (len(batch) >= batch[0].batch_size_max or size > REQUEST_BYTES_MAX):
+                    break
+                entry.call.in_flight = True
+                batch.append(entry)
+            self._queue.popleft()
+        return batch
+
+    async def _send_next(self) -> None:
+        self._starting = False
+        batch = self._take()
+        self._start_sender()
+        if not batch:
+            return
+        body = '{"requests":[' + ",".join([entry.json for entry in batch]) + "]}"
+        call = Call(max(entry.call.deadline for entry in batch))
+        reply = await self._transport.exchange(Request("POST", "/v1/batch", body), call)
+
+        if len(batch) > 1 and reply.status in (400, 413):
+            for entry in reversed(batch):
+                entry.batch_size_max = (len(batch) + 1) // 2
+                entry.call.in_flight = False
+                entry.call.uncertain |= reply.uncertain
+                self._queue.appendleft(entry)
+        elif reply.is_success:
+            self._deliver_results(batch, reply)
+        else:
+            for entry in batch:
+                entry.deliver(reply)
+
+    def _deliver_results(self, batch: list[_Entry], reply: Reply) -> None:
+        results = reply.body.get("results")
+        if not isinstance(results, list) or len(results) != len(batch):
+            results = [None] * len(batch)
+        for entry, json in zip(batch, results, strict=True):
+            status = json.get("status") if isinstance(json, dict) else None
+            result = Reply.of(status if isinstance(status, int) else 0, json)
+            if status != 200 and reply.node and result.is_node_failure:
+                self._transport.nodes.failed(reply.node)
+            result.uncertain |= reply.uncertain
+            result.retry_after_s = reply.retry_after_s
+            entry.deliver(result)

@@ -1,0 +1,357 @@
+"""The client for asyncio."""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from datetime import datetime
+from ssl import SSLContext
+from typing import Self, Unpack
+
+from ._batcher import Batcher
+from ._encoding import encode, encode_items, query, segment, without_none
+from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
+from ._feed import AsyncChangeFeed
+from ._nodes import Nodes
+from ._order_queues import OrderQueues
+from ._reply import Call, Reply
+from ._retry import Effect, retry
+from ._transport import Request, Transport
+from ._types import (
+    Availability,
+    FeedPosition,
+    Granted,
+    Json,
+    Order,
+    OrderUpdated,
+    Problem,
+    Promotion,
+    PromotionTerms,
+    Refusal,
+)
+
+# How long the cancel of an abandoned grab is retried in the background.
+CANCEL_TIMEOUT_S = 60.0
+# The pause before a feed tries again after all nodes have failed.
+FEED_PAUSE_S = 1.0
+
+_log = logging.getLogger("qiang")
+
+
+class AsyncClient:
+    """A client for one cluster. Share it within one event loop: only the calls of one client are batched together.
+
+    Args:
+        nodes: The URL of each node, such as `http://10.0.0.1:7400`.
+        token: The bearer token.
+        ssl: The TLS settings, for example to trust a private CA.
+        timeout: The deadline of each call in seconds, including all retries. Each method can override it.
+        hedge_delay: How many seconds a node may be silent before a health check, and how long that check may take.
+        cancel_abandoned: Whether to cancel a grab that may still be granted after its call has ended.
+    """
+
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        *,
+        token: str | None = None,
+        ssl: SSLContext | None = None,
+        timeout: float = 10.0,
+        hedge_delay: float = 0.3,
+        cancel_abandoned: bool = True,
+    ) -> None:
+        self._timeout = _positive("timeout", timeout)
+        self._transport = Transport(Nodes(nodes), _positive("hedge_delay", hedge_delay), token, ssl)
+        self._batcher = Batcher(self._transport)
+        self._orders = OrderQueues()
+        self._cancel_abandoned = cancel_abandoned
+        self._cancels: set[asyncio.Task[None]] = set()
+        self._closing = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
+        self._closing = True
+        try:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._orders.drained(), self._timeout)
+        finally:
+            await self._transport.close()
+        # The remaining cancels fail at their next attempt, and log their orders.
+        await asyncio.gather(*self._cancels)
+
+    async def grab(
+        self, *, order_id: str, pin: str, ip: str, channel: str, items: Mapping[str, int], timeout: float | None = None
+    ) -> Granted | Refusal:
+        """Reserves stock. `items` maps promotion ids to quantities. A refusal such as `sold_out` is a result."""
+        lines = encode_items(items)
+        json = encode({"grab": {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": lines}})
+        call = self._new_call(timeout)
+        if not self._orders.try_enter(order_id):
+            await self._enter(order_id, call)
+        abandoned = False
+        try:
+            reply = await retry(self._transport, call, "idempotent", lambda: self._batcher.send(json, call))
+            if reply.is_refusal:
+                refusal = Refusal.from_json(reply.status, reply.body)
+                # A promotion refused this copy, but it could still grant a copy that is stuck in another node.
+                abandoned = call.uncertain and refusal.promotion_id is not None and refusal.order is None
+                return refusal
+            if (outcome := _body(reply).get("outcome")) != "granted":
+                raise OutcomeUnknownError(f'the outcome "{outcome}" is not known')
+            return Granted.from_json(reply.body)
+        except OutcomeUnknownError:
+            abandoned = True
+            raise
+        except asyncio.CancelledError:
+            abandoned = call.uncertain or call.in_flight
+            raise
+        finally:
+            if abandoned and self._cancel_abandoned:
+                task = asyncio.create_task(self._cancel_grab(order_id, [line["promotion_id"] for line in lines]))
+                self._cancels.add(task)
+                task.add_done_callback(self._cancels.discard)
+            else:
+                self._orders.leave(order_id)
+
+    async def confirm(self, order_id: str, *, timeout: float | None = None) -> OrderUpdated | Refusal:
+        """Marks an order as paid. If the result's code is `order_returned`, refund the payment."""
+        json = encode({"confirm": {"order_id": order_id}})
+        return _result(await self._on_order(order_id, timeout, "idempotent", lambda c: self._batcher.send(json, c)))
+
+    async def cancel(
+        self,
+        order_id: str,
+        *,
+        reason: str,
+        refund: bool = False,
+        promotion_ids: Sequence[str] | None = None,
+        timeout: float | None = None,
+    ) -> OrderUpdated | Refusal:
+        """Releases all units of an order. `reason` is "user", "stock" or "downstream".
+
+        A confirmed order needs `refund`. With `promotion_ids`, the cancel takes effect even before the grab arrives.
+        """
+        cancel = without_none(order_id=order_id, reason=reason, refund=refund, promotion_ids=promotion_ids)
+        json = encode({"cancel": cancel})
+        return _result(await self._on_order(order_id, timeout, "idempotent", lambda c: self._batcher.send(json, c)))
+
+    async def get_order(self, order_id: str, *, timeout: float | None = None) -> Order:
+        request = Request("GET", f"/v1/orders/{segment(order_id)}")
+        reply = await self._on_order(order_id, timeout, "read", lambda c: self._transport.exchange(request, c))
+        return Order.from_json(_body(reply))
+
+    async def change_order(
+        self,
+        order_id: str,
+        *,
+        items: Mapping[str, int] | None = None,
+        refund: bool | None = None,
+        restock: bool | None = None,
+        pay_by: datetime | None = None,
+        pin: str | None = None,
+        timeout: float | None = None,
+    ) -> OrderUpdated | Refusal:
+        """Changes an order. `items` has the units to keep. Not retried after an unknown outcome."""
+        kept = None if items is None else encode_items(items)
+        body = encode(without_none(items=kept, refund=refund, restock=restock, pay_by=pay_by, pin=pin))
+        request = Request("PATCH", f"/v1/orders/{segment(order_id)}", body, once=True)
+        return _result(await self._on_order(order_id, timeout, "once", lambda c: self._transport.exchange(request, c)))
+
+    async def list_orders(
+        self,
+        *,
+        promotion_id: str | None = None,
+        pin: str | None = None,
+        state: str | None = None,
+        pay_before: datetime | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Order]:
+        """Reads the matching orders page by page. The timeout applies to each page."""
+        pages = self._list("orders", timeout, promotion_id=promotion_id, pin=pin, state=state, pay_before=pay_before)
+        async for json in pages:
+            yield Order.from_json(json)
+
+    async def create_promotion(
+        self,
+        promotion_id: str,
+        *,
+        quantity: int,
+        kind: int | None = None,
+        sku_ids: Sequence[str] | None = None,
+        timeout: float | None = None,
+        **terms: Unpack[PromotionTerms],
+    ) -> Promotion:
+        body = encode(without_none(promotion_id=promotion_id, quantity=quantity, kind=kind, sku_ids=sku_ids, **terms))
+        return await self._promotion(Request("POST", "/v1/promotions", body), timeout)
+
+    async def get_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
+        return await self._promotion(Request("GET", _path(promotion_id)), timeout)
+
+    async def list_promotions(
+        self,
+        *,
+        promotion_ids: Sequence[str] | None = None,
+        sku_id: str | None = None,
+        state: str | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Promotion]:
+        """Reads the matching promotions page by page. The timeout applies to each page."""
+        if promotion_ids is None or promotion_ids:
+            async for json in self._list("promotions", timeout, promotion_id=promotion_ids, sku_id=sku_id, state=state):
+                yield Promotion.from_json(json)
+
+    async def change_promotion(
+        self,
+        promotion_id: str,
+        *,
+        add_quantity: int | None = None,
+        expected_version: int | None = None,
+        timeout: float | None = None,
+        **terms: Unpack[PromotionTerms],
+    ) -> Promotion:
+        """Omitted terms stay unchanged. Not retried after an unknown outcome."""
+        body = encode({**without_none(add_quantity=add_quantity, expected_version=expected_version), **terms})
+        return await self._promotion(Request("PATCH", _path(promotion_id), body, once=True), timeout)
+
+    async def stop_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
+        """Pauses a sale. Not retried after an unknown outcome."""
+        return await self._promotion(Request("POST", _path(promotion_id) + "/stop", once=True), timeout)
+
+    async def resume_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
+        """Not retried after an unknown outcome."""
+        return await self._promotion(Request("POST", _path(promotion_id) + "/resume", once=True), timeout)
+
+    async def call_off_promotion(
+        self, promotion_id: str, *, refund: bool = False, timeout: float | None = None
+    ) -> Promotion:
+        """Ends a sale and releases its held orders, and with `refund` its paid orders."""
+        request = Request("POST", _path(promotion_id) + "/call-off", encode({"refund": refund}))
+        call = self._new_call(timeout)
+        json = _body(await self._execute(request, call))
+        try:
+            while json.get("done") is False:
+                json = _body(await self._execute(request, call))
+        except QiangError as error:
+            raise OutcomeUnknownError("the call-off may be incomplete") from error
+        return Promotion.from_json(json)
+
+    async def delete_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
+        return await self._promotion(Request("DELETE", _path(promotion_id)), timeout)
+
+    async def availability(self, promotion_id: str, *, timeout: float | None = None) -> Availability:
+        """The state, stock and price for a product page. The data can be up to 2 s old."""
+        request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id))
+        return Availability.from_json(_body(await self._request(request, timeout)))
+
+    def changes(
+        self,
+        *,
+        after: FeedPosition | None = None,
+        types: Sequence[str] | None = None,
+        promotion_id: str | None = None,
+        follow: bool = True,
+    ) -> AsyncChangeFeed:
+        """The change feed, by default from the oldest available change. `types` may have "order.*" and "promotion.*".
+
+        With `follow`, the iterator waits for new changes and outlasts any outage. Otherwise it stops at the end.
+        """
+
+        async def read_page(position: FeedPosition, wait_s: float) -> Json:
+            place = query(after=position.cursor, history=position.history, type=types, promotion_id=promotion_id)
+            request = Request("GET", f"/v1/changes?{place}&wait_ms={round(wait_s * 1000)}", wait_s=wait_s)
+            while True:
+                try:
+                    return _body(await self._request(request, self._timeout + wait_s))
+                except UnavailableError as error:
+                    if not follow or self._closing:
+                        raise
+                    _log.warning("cannot read the change feed, and will try again: %s", error)
+                await asyncio.sleep(FEED_PAUSE_S)
+
+        return AsyncChangeFeed(after or FeedPosition(), follow, read_page)
+
+    def _new_call(self, timeout: float | None) -> Call:
+        if self._closing:
+            raise UnavailableError("the request was not executed: the client is closed")
+        timeout = self._timeout if timeout is None else _positive("timeout", timeout)
+        return Call(asyncio.get_running_loop().time() + timeout)
+
+    async def _enter(self, order_id: str, call: Call) -> None:
+        try:
+            await self._orders.enter(order_id, call.deadline)
+        except TimeoutError:
+            raise UnavailableError("the request was not executed: an earlier call on the order still runs") from None
+
+    async def _on_order(
+        self, order_id: str, timeout: float | None, effect: Effect, attempt: Callable[[Call], Awaitable[Reply]]
+    ) -> Reply:
+        call = self._new_call(timeout)
+        await self._enter(order_id, call)
+        try:
+            return await retry(self._transport, call, effect, lambda: attempt(call))
+        finally:
+            self._orders.leave(order_id)
+
+    async def _request(self, request: Request, timeout: float | None) -> Reply:
+        return await self._execute(request, self._new_call(timeout))
+
+    async def _execute(self, request: Request, call: Call) -> Reply:
+        effect: Effect = "read" if request.method == "GET" else "once" if request.once else "idempotent"
+        return await retry(self._transport, call, effect, lambda: self._transport.exchange(request, call))
+
+    async def _promotion(self, request: Request, timeout: float | None) -> Promotion:
+        return Promotion.from_json(_body(await self._request(request, timeout)))
+
+    async def _list(self, name: str, timeout: float | None, **filters: object) -> AsyncIterator[Json]:
+        after = node = None
+        while True:
+            # A node remembers the lists that it serves, so all pages come from the same node.
+            reply = await self._request(
+                Request("GET", f"/v1/{name}?{query(**filters, after=after)}", node=node), timeout
+            )
+            for json in _body(reply)[name]:
+                yield json
+            after, node = reply.body["next"], reply.node
+            if after is None:
+                return
+
+    async def _cancel_grab(self, order_id: str, promotion_ids: list[str]) -> None:
+        """Takes over the grab's place in the queue of its order."""
+        try:
+            json = encode({"cancel": {"order_id": order_id, "reason": "downstream", "promotion_ids": promotion_ids}})
+            call = Call(asyncio.get_running_loop().time() + CANCEL_TIMEOUT_S)
+            _result(await retry(self._transport, call, "idempotent", lambda: self._batcher.send(json, call)))
+        except QiangError as error:
+            _log.warning(
+                "cannot cancel the abandoned order %s; it may hold stock until it expires: %s", order_id, error
+            )
+        finally:
+            self._orders.leave(order_id)
+
+
+def _positive(name: str, seconds: float) -> float:
+    if not 0 < seconds < float("inf"):
+        raise ValueError(f"{name} must be a positive number of seconds, not {seconds}")
+    return seconds
+
+
+def _path(promotion_id: str) -> str:
+    return f"/v1/promotions/{segment(promotion_id)}"
+
+
+def _body(reply: Reply) -> Json:
+    if not reply.is_success:
+        raise ApiError(Problem.from_json(reply.status, reply.body))
+    return reply.body
+
+
+def _result(reply: Reply) -> OrderUpdated | Refusal:
+    if reply.is_refusal:
+        return Refusal.from_json(reply.status, reply.body)
+    return OrderUpdated(Order.from_json(_body(reply)))

@@ -1,0 +1,54 @@
+"""Encodes bodies, paths and queries. A request that cannot be encoded fails before it joins a batch."""
+
+import dataclasses
+import json
+from collections.abc import Mapping
+from datetime import datetime
+from urllib.parse import quote, urlencode
+
+from ._errors import invalid_request
+from ._types import Json
+
+# The limit of one request and of a whole batch. It is well below the node's limit of 1 MiB.
+REQUEST_BYTES_MAX = 256 * 1024
+
+
+def _to_json(value: object) -> object:
+    if isinstance(value, datetime):
+        if value.utcoffset() is None:
+            raise ValueError(f"the time {value} has no time zone")
+        return value.isoformat(timespec="milliseconds")
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return dataclasses.asdict(value)
+    raise TypeError(f"a {type(value).__name__} cannot be sent as JSON")
+
+
+_encoder = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False, default=_to_json)
+
+
+def encode(body: Json) -> str:
+    """The result is ASCII, so its length is its size in bytes."""
+    text = _encoder.encode(body)
+    if len(text) > REQUEST_BYTES_MAX:
+        raise invalid_request("the request is larger than 256 KiB")
+    return text
+
+
+def encode_items(items: Mapping[str, int]) -> list[Json]:
+    return [{"promotion_id": promotion_id, "quantity": quantity} for promotion_id, quantity in items.items()]
+
+
+def without_none(**fields: object) -> Json:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def segment(resource_id: str) -> str:
+    # URL parsers remove the segments "." and "..", so the request would reach another route.
+    if resource_id in ("", ".", ".."):
+        raise invalid_request(f'"{resource_id}" is not a valid id')
+    return quote(resource_id, safe="")
+
+
+def query(**parameters: object) -> str:
+    values = {name: _to_json(value) if isinstance(value, datetime) else value for name, value in parameters.items()}
+    return urlencode(without_none(**values), doseq=True, quote_via=quote)

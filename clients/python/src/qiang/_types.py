@@ -1,0 +1,258 @@
+"""The values of the API. States, reasons and codes are strings, because a newer server may add some."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, ClassVar, Literal, Self, TypedDict, TypeVar
+
+Json = dict[str, Any]
+T = TypeVar("T")
+
+_CHANGE_TYPES = {f"order.{name}" for name in ("granted", "confirmed", "returned", "changed")} | {
+    f"promotion.{name}" for name in ("created", "changed", "closed")
+}
+
+
+def _build(cls: type[T], json: Json, **converted: Any) -> T:
+    """Copies the known fields, and parses those that are annotated as times."""
+    for field in dataclasses.fields(cls):  # type: ignore[arg-type]
+        value = json.get(field.name)
+        if field.name not in converted:
+            is_time = value is not None and str(field.type).startswith("datetime")
+            converted[field.name] = datetime.fromisoformat(str(value)) if is_time else value
+    return cls(**converted)
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    promotion_id: str
+    quantity: int
+    price_cents: int | None
+    currency: str | None
+
+
+@dataclass(slots=True)
+class GrantedItem:
+    promotion_id: str
+    quantity: int
+    remaining: int
+    price_cents: int | None
+    currency: str | None
+
+
+@dataclass(slots=True)
+class Granted:
+    """A granted grab. `replayed` means that an earlier attempt had been granted, which is a normal success."""
+
+    granted: ClassVar[Literal[True]] = True
+    code: ClassVar[None] = None
+
+    order_id: str
+    replayed: bool
+    pay_by: datetime
+    items: list[GrantedItem]
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        # This is the hot path, so it avoids `_build` and the slow constructor of a frozen class.
+        items = [
+            GrantedItem(i["promotion_id"], i["quantity"], i["remaining"], i.get("price_cents"), i.get("currency"))
+            for i in json["items"]
+        ]
+        return cls(json["order_id"], json["replayed"], datetime.fromisoformat(json["pay_by"]), items)
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """An order that was cancelled before its grab has no buyer and no items."""
+
+    order_id: str
+    state: str
+    pin: str | None
+    ip: str | None
+    channel: str | None
+    items: list[Item]
+    granted_at: datetime | None
+    pay_by: datetime | None
+    closed_at: datetime | None
+    reason: str | None
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        return _build(cls, json, items=[_build(Item, item) for item in json["items"]])
+
+
+@dataclass(frozen=True, slots=True)
+class OrderUpdated:
+    """A confirm, cancel or change that took effect."""
+
+    ok: ClassVar[Literal[True]] = True
+    code: ClassVar[None] = None
+
+    order: Order
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """An error response. `code` is empty if it came from something else than a node, such as a gateway."""
+
+    status: int
+    code: str
+    detail: str
+    field: str | None = None
+    promotion_id: str | None = None
+    remaining: int | None = None
+    order: Order | None = None
+    orders: list[str] | None = None
+    version: int | None = None
+    oldest: str | None = None
+    history: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.status} {self.code}: {self.detail}" if self.status else self.detail
+
+    @classmethod
+    def from_json(cls, status: int, json: Json) -> Self:
+        order = Order.from_json(json["order"]) if json.get("order") else None
+        return _build(cls, json, status=status, detail=json.get("detail", ""), order=order)
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal(Problem):
+    """A business refusal, such as `sold_out`. It is false in a condition."""
+
+    granted: ClassVar[Literal[False]] = False
+    ok: ClassVar[Literal[False]] = False
+
+    def __bool__(self) -> Literal[False]:
+        return False
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    per_order: int | None = None
+    per_pin: int | None = None
+    per_ip: int | None = None
+    unpaid_per_pin: int | None = None
+    ipv6_prefix: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Rate:
+    window_ms: int
+    attempts: int
+
+
+@dataclass(frozen=True, slots=True)
+class Price:
+    original_cents: int
+    promotion_cents: int
+    currency: str
+
+
+class PromotionTerms(TypedDict, total=False):
+    """The keyword arguments that create or change a promotion. Times need a time zone. `None` removes a value."""
+
+    title: str
+    starts_at: datetime | None
+    ends_at: datetime | None
+    limits: Limits
+    rate: Rate | None
+    payment_timeout_ms: int
+    channels: Sequence[str]
+    price: Price | None
+
+
+@dataclass(frozen=True, slots=True)
+class Promotion:
+    promotion_id: str
+    kind: int
+    title: str
+    sku_ids: list[str]
+    starts_at: datetime | None
+    ends_at: datetime | None
+    limits: Limits
+    rate: Rate | None
+    payment_timeout_ms: int
+    channels: list[str]
+    price: Price | None
+    quantity: int
+    added: int
+    remaining: int
+    held: int
+    confirmed: int
+    granted: int
+    returned: int
+    state: str
+    current_price_cents: int | None
+    version: int
+    created_at: datetime
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        rate = json["rate"] and _build(Rate, json["rate"])
+        price = json["price"] and _build(Price, json["price"])
+        return _build(cls, json, limits=_build(Limits, json["limits"]), rate=rate, price=price)
+
+
+@dataclass(frozen=True, slots=True)
+class Availability:
+    promotion_id: str
+    state: str
+    remaining: int
+    price_state: str
+    current_price_cents: int | None
+    currency: str | None
+    starts_at: datetime | None
+    ends_at: datetime | None
+    server_time: datetime
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        return _build(cls, json)
+
+
+@dataclass(frozen=True, slots=True)
+class FeedPosition:
+    """A place in the change feed. Store both fields together.
+
+    `cursor` may also be "0" for the oldest available change, or "now" for the end of the feed.
+    """
+
+    cursor: str = "0"
+    history: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeItem:
+    promotion_id: str
+    quantity: int | None
+    released: int | None
+    price_cents: int | None
+    currency: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """An entry of the change feed. Fields that its type lacks are None. `raw` has all fields as they were sent."""
+
+    cursor: str
+    type: str
+    at: datetime
+    order_id: str | None
+    promotion_id: str | None
+    pin: str | None
+    reason: str | None
+    paid: bool | None
+    pay_by: datetime | None
+    items: list[ChangeItem]
+    raw: Json = dataclasses.field(repr=False)
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        # A newer type may use the same field names for other things.
+        known = json if json["type"] in _CHANGE_TYPES else {name: json[name] for name in ("cursor", "type", "at")}
+        return _build(cls, known, items=[_build(ChangeItem, item) for item in known.get("items", ())], raw=json)

@@ -1,0 +1,85 @@
+// Lets the conformance suite drive the TypeScript client. The protocol is in ../../conformance/adapters.py.
+
+import { createInterface } from "node:readline";
+import * as qiang from "../src/index.js";
+
+// biome-ignore lint/suspicious/noExplicitAny: the driver also sends invalid arguments, on purpose
+type Arguments = any;
+
+const clients = new Map<string, qiang.Client>();
+const running = new Map<number, AbortController>();
+
+async function collect<T>(values: AsyncIterable<T>): Promise<T[]> {
+  const all = [];
+  for await (const value of values) all.push(value);
+  return all;
+}
+
+async function readFeed(client: qiang.Client, { count, ...options }: Arguments, signal: AbortSignal) {
+  const feed = client.changes({ ...options, signal });
+  const changes = [];
+  for await (const change of feed) {
+    if (changes.push(change) === count) break;
+  }
+  return { changes, position: feed.position };
+}
+
+async function execute(
+  op: string,
+  name: string,
+  args: Arguments,
+  options: qiang.CallOptions & { signal: AbortSignal },
+) {
+  if (op === "abort") return running.get(args.call)?.abort();
+  if (op === "open") {
+    const { token, timeout_ms: timeoutMs, hedge_delay_ms: hedgeDelayMs, cancel_abandoned: cancelAbandoned } = args;
+    return void clients.set(name, new qiang.Client(args.nodes, { token, timeoutMs, hedgeDelayMs, cancelAbandoned }));
+  }
+  const client = clients.get(name);
+  if (!client) throw new Error(`no client ${name}`);
+  const { id, ...body } = args;
+  const operations: Record<string, () => Promise<unknown>> = {
+    close: () => client.close(),
+    grab: () => client.grab(body, options),
+    confirm: () => client.confirm(id, options),
+    cancel: () => client.cancel(id, body, options),
+    get_order: () => client.getOrder(id, options),
+    change_order: () => client.changeOrder(id, body, options),
+    list_orders: () => collect(client.listOrders(body, options)),
+    create_promotion: () => client.createPromotion(body, options),
+    get_promotion: () => client.getPromotion(id, options),
+    list_promotions: () => collect(client.listPromotions(body, options)),
+    change_promotion: () => client.changePromotion(id, body, options),
+    stop_promotion: () => client.stopPromotion(id, options),
+    resume_promotion: () => client.resumePromotion(id, options),
+    call_off_promotion: () => client.callOffPromotion(id, body, options),
+    delete_promotion: () => client.deletePromotion(id, options),
+    availability: () => client.availability(id, options),
+    changes: () => readFeed(client, body, options.signal),
+  };
+  const operation = operations[op];
+  if (!operation) throw new Error(`no operation ${op}`);
+  return operation();
+}
+
+function describe(error: unknown): object {
+  const message = String(error);
+  if (error instanceof qiang.ApiError) return { error: "api", problem: error.problem, message };
+  if (error instanceof qiang.UnavailableError) return { error: "unavailable", message };
+  if (error instanceof qiang.OutcomeUnknownError) return { error: "unknown", message };
+  return { error: error instanceof TypeError || error instanceof RangeError ? "argument" : "other", message };
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const { call, op, client, args, timeout_ms: timeoutMs } = JSON.parse(line);
+  const abort = new AbortController();
+  running.set(call, abort);
+  const start = performance.now();
+  void execute(op, client, args, { timeoutMs, signal: abort.signal })
+    .then((value) => ({ value }), describe)
+    .then((outcome) => {
+      running.delete(call);
+      console.log(JSON.stringify({ call, ms: performance.now() - start, ...outcome }));
+    });
+}
+process.exit();

@@ -1,0 +1,110 @@
+import { Call } from "./call.js";
+import { invalidRequest } from "./errors.js";
+import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
+import type { Transport } from "./transport.js";
+
+/** Calls queue up and share a batch only while this many batches are in flight. */
+const BATCHES_MAX = 4;
+const BATCH_REQUESTS_MAX = 1024;
+/** In UTF-16 code units. Even at three bytes each, a batch stays below the node's limit of 1 MiB. */
+const BATCH_LENGTH_MAX = 256 * 1024;
+
+interface Entry {
+  readonly json: string;
+  readonly call: Call;
+  readonly deliver: (reply: Reply) => void;
+  /** The largest batch that this entry may start. It is halved when a whole batch is rejected. */
+  batchSizeMax: number;
+  inFlight: boolean;
+}
+
+/** Encodes one request of a batch. A request that cannot be encoded fails alone. */
+export function encode(request: object): string {
+  const json = JSON.stringify(request);
+  if (json.length > BATCH_LENGTH_MAX) throw invalidRequest("the request is larger than 256 KiB");
+  return json;
+}
+
+/** Combines concurrent grabs, confirms and cancels into requests to `POST /v1/batch`. */
+export class Batcher {
+  #queue: Entry[] = [];
+  #senders = 0;
+  #starting = false;
+
+  constructor(readonly transport: Transport) {}
+
+  /** Makes one attempt. Returns when the call expires at the latest. */
+  async send(json: string, call: Call): Promise<Reply> {
+    let entry: Entry | undefined;
+    const reply = await call.wait<Reply>((deliver) => {
+      entry = { json, call, deliver, batchSizeMax: BATCH_REQUESTS_MAX, inFlight: false };
+      this.#queue.push(entry);
+      this.#startSender();
+    });
+    return reply ?? failure("no node responded", entry?.inFlight ?? false);
+  }
+
+  /** The sender starts after the current turn of the event loop, so the calls of one turn share a batch. */
+  #startSender(): void {
+    if (this.#starting || this.#senders >= BATCHES_MAX) return;
+    this.#starting = true;
+    this.#senders++;
+    setImmediate(async () => {
+      this.#starting = false;
+      const batch = this.#take();
+      if (this.#queue.length) this.#startSender();
+      if (batch.length) await this.#sendBatch(batch);
+      this.#senders--;
+      if (this.#queue.length) this.#startSender();
+    });
+  }
+
+  #take(): Entry[] {
+    const batch: Entry[] = [];
+    let length = 0;
+    let taken = 0;
+    for (const entry of this.#queue) {
+      if (!entry.call.expired) {
+        length += entry.json.length;
+        if (batch[0] && (batch.length >= batch[0].batchSizeMax || length > BATCH_LENGTH_MAX)) break;
+        entry.inFlight = true;
+        batch.push(entry);
+      }
+      taken++;
+    }
+    this.#queue.splice(0, taken);
+    return batch;
+  }
+
+  async #sendBatch(batch: Entry[]): Promise<void> {
+    const deadline = Math.max(...batch.map((entry) => entry.call.deadline));
+    const call = new Call(Math.max(1, deadline - performance.now()));
+    const body = `{"requests":[${batch.map((entry) => entry.json).join(",")}]}`;
+    const reply = await this.transport.exchange({ method: "POST", path: "/v1/batch", body }, call);
+    call.finish();
+
+    if (batch.length > 1 && (reply.status === 400 || reply.status === 413)) {
+      for (const entry of batch) {
+        entry.batchSizeMax = Math.ceil(batch.length / 2);
+        entry.inFlight = false;
+        entry.call.uncertain ||= reply.uncertain;
+      }
+      this.#queue.unshift(...batch);
+      return;
+    }
+    if (reply.problem) {
+      for (const entry of batch) entry.deliver(reply);
+      return;
+    }
+    const results = (reply.body as { results?: unknown }).results;
+    const complete = Array.isArray(results) && results.length === batch.length;
+    batch.forEach((entry, position) => {
+      const json = complete ? results[position] : undefined;
+      const result = toReply(Number(json?.status) || 0, json);
+      if (reply.node && isNodeFailure(result)) this.transport.nodes.failed(reply.node);
+      result.uncertain ||= reply.uncertain;
+      result.retryAfterMs = reply.retryAfterMs;
+      entry.deliver(result);
+    });
+  }
+}

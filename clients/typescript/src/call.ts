@@ -1,0 +1,56 @@
+/** The longest delay that `setTimeout` accepts. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** The deadline of one call, and what is known about its earlier attempts. */
+export class Call {
+  readonly deadline: number;
+  /** The deadline has passed, or the caller has aborted the call. */
+  expired = false;
+  /** An attempt got no definite response, so it may have taken effect, or may still do so. */
+  uncertain = false;
+  readonly #timer: ReturnType<typeof setTimeout>;
+  #interrupt: ((value: undefined) => void) | undefined;
+
+  constructor(
+    timeoutMs: number,
+    readonly signal?: AbortSignal,
+  ) {
+    checkDuration("timeoutMs", timeoutMs);
+    this.deadline = performance.now() + timeoutMs;
+    this.#timer = setTimeout(this.#expire, Math.min(timeoutMs, TIMER_MS_MAX));
+    this.expired = signal?.aborted ?? false;
+    signal?.addEventListener("abort", this.#expire);
+  }
+
+  readonly #expire = (): void => {
+    this.expired = true;
+    this.#interrupt?.(undefined);
+  };
+
+  /** Waits until `start` delivers a value. Returns undefined if the call expires first. One wait at a time. */
+  wait<T>(start: (deliver: (value: T) => void) => void): Promise<T | undefined> {
+    return new Promise((resolve) => {
+      if (this.expired) return resolve(undefined);
+      this.#interrupt = resolve;
+      start(resolve);
+    });
+  }
+
+  async sleep(delayMs: number): Promise<void> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    await this.wait((deliver) => {
+      timer = setTimeout(deliver, delayMs);
+    });
+    clearTimeout(timer);
+  }
+
+  finish(): void {
+    clearTimeout(this.#timer);
+    this.signal?.removeEventListener("abort", this.#expire);
+  }
+}
+
+export function checkDuration(name: string, value: number): number {
+  if (!(value > 0)) throw new RangeError(`${name} must be positive, not ${value}`);
+  return value;
+}

@@ -1,0 +1,301 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { Batcher, encode } from "./batcher.js";
+import { Call, checkDuration } from "./call.js";
+import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
+import { type Node, Nodes } from "./nodes.js";
+import { OrderQueues, type Ticket } from "./order-queues.js";
+import { isRefusal, type Reply } from "./reply.js";
+import { type Effect, retry } from "./retry.js";
+import { type Request, Transport } from "./transport.js";
+import type * as api from "./types.js";
+
+/** How long the cancel of an abandoned grab is retried in the background. */
+const CANCEL_TIMEOUT_MS = 60_000;
+/** The pause before a feed tries again after all nodes have failed. */
+const FEED_PAUSE_MS = 1000;
+
+export interface ClientOptions {
+  /** The bearer token. */
+  token?: string | undefined;
+  /** The deadline of each call, including all retries. The default is 10 s. */
+  timeoutMs?: number | undefined;
+  /** How long a node may be silent before a health check, and how long that check may take. The default is 300 ms. */
+  hedgeDelayMs?: number | undefined;
+  /** Whether to cancel a grab that may still be granted after its call has ended. The default is true. */
+  cancelAbandoned?: boolean | undefined;
+  /** Replaces the global `fetch`, for example to set a CA or a proxy. */
+  fetch?: typeof fetch | undefined;
+  /** Receives failures of background work. The default is `console.warn`. */
+  onWarning?: ((message: string) => void) | undefined;
+}
+
+/** A client for one cluster. Create one and share it: only the calls of one client are batched together. */
+export class Client {
+  readonly #options: ClientOptions;
+  readonly #timeoutMs: number;
+  readonly #transport: Transport;
+  readonly #batcher: Batcher;
+  readonly #orders = new OrderQueues();
+  #closing = false;
+
+  /** `nodes` has the URL of each node, such as `http://10.0.0.1:7400`. */
+  constructor(nodes: readonly string[], options: ClientOptions = {}) {
+    this.#options = { ...options };
+    this.#timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? 10_000);
+    const hedgeDelayMs = checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300);
+    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, options.token);
+    this.#batcher = new Batcher(this.#transport);
+  }
+
+  /** Reserves stock for an order. A refusal such as `sold_out` is a result, not an error. */
+  async grab(grab: api.GrabRequest, options?: api.CallOptions): Promise<api.GrabResult> {
+    const json = encode({ grab });
+    const call = this.#newCall(options);
+    const ticket = this.#orders.enter(grab.order_id);
+    let abandoned = false;
+    try {
+      const { body, problem } = await this.#inOrder(ticket, call, "idempotent", () => this.#batcher.send(json, call));
+      if (problem) {
+        if (!isRefusal(problem)) throw new ApiError(problem);
+        // A promotion refused this copy, but it could still grant a copy that is stuck in another node.
+        abandoned = call.uncertain && problem.promotion_id !== undefined && !problem.order;
+        return { ...problem, granted: false };
+      }
+      const grant = body as api.Grant & { outcome: string };
+      if (grant.outcome !== "granted") throw new OutcomeUnknownError(`the outcome "${grant.outcome}" is not known`);
+      return {
+        granted: true,
+        order_id: grant.order_id,
+        replayed: grant.replayed,
+        pay_by: grant.pay_by,
+        items: grant.items,
+      };
+    } catch (error) {
+      abandoned = error instanceof OutcomeUnknownError;
+      throw error;
+    } finally {
+      if (abandoned && (this.#options.cancelAbandoned ?? true)) void this.#cancelAbandoned(json).finally(ticket.leave);
+      else ticket.leave();
+    }
+  }
+
+  /** Marks an order as paid. If the result's code is `order_returned`, refund the payment. */
+  async confirm(orderId: string, options?: api.CallOptions): Promise<api.OrderResult> {
+    const json = encode({ confirm: { order_id: orderId } });
+    return orderResult(await this.#onOrder(orderId, options, "idempotent", (call) => this.#batcher.send(json, call)));
+  }
+
+  /** Releases all units of an order. */
+  async cancel(orderId: string, cancel: api.Cancel, options?: api.CallOptions): Promise<api.OrderResult> {
+    const json = encode({ cancel: { ...cancel, order_id: orderId } });
+    return orderResult(await this.#onOrder(orderId, options, "idempotent", (call) => this.#batcher.send(json, call)));
+  }
+
+  async getOrder(orderId: string, options?: api.CallOptions): Promise<api.Order> {
+    const request: Request = { method: "GET", path: `/v1/orders/${segment(orderId)}` };
+    return bodyOf(await this.#onOrder(orderId, options, "read", (call) => this.#transport.exchange(request, call)));
+  }
+
+  /** Releases some units, moves the payment deadline or transfers the order. Not retried after an unknown outcome. */
+  async changeOrder(orderId: string, change: api.OrderChange, options?: api.CallOptions): Promise<api.OrderResult> {
+    const path = `/v1/orders/${segment(orderId)}`;
+    const request: Request = { method: "PATCH", path, body: encode(change), once: true };
+    return orderResult(
+      await this.#onOrder(orderId, options, "once", (call) => this.#transport.exchange(request, call)),
+    );
+  }
+
+  /** Reads the matching orders page by page. The timeout applies to each page. */
+  listOrders(filter: api.OrderFilter = {}, options?: api.CallOptions): AsyncGenerator<api.Order, void> {
+    return this.#list("orders", { ...filter }, options);
+  }
+
+  async createPromotion(promotion: api.NewPromotion, options?: api.CallOptions): Promise<api.Promotion> {
+    return bodyOf(await this.#request({ method: "POST", path: "/v1/promotions", body: encode(promotion) }, options));
+  }
+
+  async getPromotion(id: string, options?: api.CallOptions): Promise<api.Promotion> {
+    return bodyOf(await this.#request({ method: "GET", path: promotionPath(id) }, options));
+  }
+
+  /** Reads the matching promotions page by page. The timeout applies to each page. */
+  async *listPromotions(
+    filter: api.PromotionFilter = {},
+    options?: api.CallOptions,
+  ): AsyncGenerator<api.Promotion, void> {
+    const { promotion_ids, ...rest } = filter;
+    if (promotion_ids?.length === 0) return;
+    yield* this.#list<api.Promotion>("promotions", { ...rest, promotion_id: promotion_ids }, options);
+  }
+
+  /** Not retried after an unknown outcome. */
+  async changePromotion(id: string, change: api.PromotionChange, options?: api.CallOptions): Promise<api.Promotion> {
+    const request: Request = { method: "PATCH", path: promotionPath(id), body: encode(change), once: true };
+    return bodyOf(await this.#request(request, options));
+  }
+
+  /** Pauses a sale. Not retried after an unknown outcome. */
+  async stopPromotion(id: string, options?: api.CallOptions): Promise<api.Promotion> {
+    return bodyOf(await this.#request({ method: "POST", path: `${promotionPath(id)}/stop`, once: true }, options));
+  }
+
+  /** Not retried after an unknown outcome. */
+  async resumePromotion(id: string, options?: api.CallOptions): Promise<api.Promotion> {
+    return bodyOf(await this.#request({ method: "POST", path: `${promotionPath(id)}/resume`, once: true }, options));
+  }
+
+  /** Ends a sale and releases its held orders, and with `refund` its paid orders. */
+  async callOffPromotion(id: string, { refund = false } = {}, options?: api.CallOptions): Promise<api.Promotion> {
+    const request: Request = { method: "POST", path: `${promotionPath(id)}/call-off`, body: encode({ refund }) };
+    const call = this.#newCall(options);
+    let started = false;
+    try {
+      for (; ; started = true) {
+        const reply = await retry(this.#transport, call, "idempotent", () => this.#transport.exchange(request, call));
+        const promotion = bodyOf<api.Promotion & { done?: boolean }>(reply);
+        if (promotion.done !== false) return promotion;
+      }
+    } catch (cause) {
+      throw started ? new OutcomeUnknownError("the call-off may be incomplete", { cause }) : cause;
+    } finally {
+      call.finish();
+    }
+  }
+
+  async deletePromotion(id: string, options?: api.CallOptions): Promise<api.Promotion> {
+    return bodyOf(await this.#request({ method: "DELETE", path: promotionPath(id) }, options));
+  }
+
+  /** The state, stock and price for a product page. The data can be up to 2 s old. */
+  async availability(promotionId: string, options?: api.CallOptions): Promise<api.Availability> {
+    const path = `/v1/availability?${query({ promotion_id: promotionId })}`;
+    return bodyOf(await this.#request({ method: "GET", path }, options));
+  }
+
+  /** The change feed. While it follows the feed, it outlasts any outage of the cluster. */
+  changes(options: FeedOptions = {}): ChangeFeed {
+    const { types: type, promotion_id, follow = true, signal } = options;
+    return new ChangeFeed(options, async ({ cursor: after, history }, waitMs) => {
+      const path = `/v1/changes?${query({ after, history, type, promotion_id, wait_ms: waitMs })}`;
+      const timeoutMs = this.#timeoutMs + waitMs;
+      try {
+        return bodyOf<ChangePage>(await this.#request({ method: "GET", path, waitMs }, { timeoutMs, signal }));
+      } catch (error) {
+        if (signal?.aborted) return undefined;
+        if (!(error instanceof UnavailableError) || !follow || this.#closing) throw error;
+        this.#warn(`cannot read the change feed, and will try again: ${error.message}`);
+        return sleep(FEED_PAUSE_MS, undefined);
+      }
+    });
+  }
+
+  /** Rejects new calls, and waits up to the timeout for calls on orders and for background cancels. */
+  async close(): Promise<void> {
+    this.#closing = true;
+    const call = new Call(this.#timeoutMs);
+    await call.wait((deliver) => void this.#orders.drained().then(deliver));
+    call.finish();
+    this.#transport.close();
+  }
+
+  #newCall(options: api.CallOptions | undefined): Call {
+    if (this.#closing) throw new UnavailableError("the request was not executed: the client is closed");
+    return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal);
+  }
+
+  async #inOrder({ previous }: Ticket, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
+    try {
+      if (previous) await call.wait((deliver) => void previous.then(deliver));
+      return await retry(this.#transport, call, effect, attempt);
+    } finally {
+      call.finish();
+    }
+  }
+
+  #onOrder(
+    orderId: string,
+    options: api.CallOptions | undefined,
+    effect: Effect,
+    attempt: (call: Call) => Promise<Reply>,
+  ): Promise<Reply> {
+    const call = this.#newCall(options);
+    const ticket = this.#orders.enter(orderId);
+    return this.#inOrder(ticket, call, effect, () => attempt(call)).finally(ticket.leave);
+  }
+
+  #request(request: Request, options: api.CallOptions | undefined): Promise<Reply> {
+    const call = this.#newCall(options);
+    const effect = request.method === "GET" ? "read" : request.once ? "once" : "idempotent";
+    return retry(this.#transport, call, effect, () => this.#transport.exchange(request, call)).finally(() =>
+      call.finish(),
+    );
+  }
+
+  async *#list<T>(name: string, filter: Query, options: api.CallOptions | undefined): AsyncGenerator<T, void> {
+    let after: string | undefined;
+    let node: Node | undefined;
+    do {
+      // A node remembers the lists that it serves, so all pages come from the same node.
+      const reply = await this.#request(
+        { method: "GET", path: `/v1/${name}?${query({ ...filter, after })}`, node },
+        options,
+      );
+      const page = bodyOf<Record<string, unknown>>(reply);
+      yield* page[name] as T[];
+      after = (page.next as string | null) ?? undefined;
+      node = reply.node;
+    } while (after !== undefined);
+  }
+
+  /** Takes the grab as JSON, because the caller may have changed its object since. */
+  async #cancelAbandoned(grabJson: string): Promise<void> {
+    const { order_id, items } = (JSON.parse(grabJson) as { grab: api.GrabRequest }).grab;
+    const call = new Call(CANCEL_TIMEOUT_MS);
+    try {
+      const promotion_ids = [...new Set(items.map((item) => item.promotion_id))];
+      const json = encode({ cancel: { order_id, reason: "downstream", promotion_ids } });
+      orderResult(await retry(this.#transport, call, "idempotent", () => this.#batcher.send(json, call)));
+    } catch (error) {
+      this.#warn(`cannot cancel the abandoned order ${order_id}; it may hold stock until it expires: ${error}`);
+    } finally {
+      call.finish();
+    }
+  }
+
+  #warn(message: string): void {
+    (this.#options.onWarning ?? console.warn)(`qiang: ${message}`);
+  }
+}
+
+function bodyOf<T>({ body, problem }: Reply): T {
+  if (problem) throw new ApiError(problem);
+  return body as T;
+}
+
+function orderResult(reply: Reply): api.OrderResult {
+  return reply.problem && isRefusal(reply.problem)
+    ? { ...reply.problem, ok: false }
+    : { ok: true, order: bodyOf(reply) };
+}
+
+function promotionPath(id: string): string {
+  return `/v1/promotions/${segment(id)}`;
+}
+
+/** URL parsers remove the segments "." and "..", so the request would reach another route. */
+function segment(id: string): string {
+  if (/^\.{0,2}$/.test(id)) throw invalidRequest(`"${id}" is not a valid id`);
+  return encodeURIComponent(id);
+}
+
+type Query = Record<string, string | number | Date | readonly string[] | undefined>;
+
+function query(parameters: Query): string {
+  const pairs = Object.entries(parameters).flatMap(([name, values]) =>
+    [values ?? []]
+      .flat()
+      .map((value) => `${name}=${encodeURIComponent(value instanceof Date ? value.toISOString() : value)}`),
+  );
+  return pairs.join("&");
+}

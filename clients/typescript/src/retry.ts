@@ -1,0 +1,48 @@
+import type { Call } from "./call.js";
+import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { isRetryable, type Reply } from "./reply.js";
+import type { Transport } from "./transport.js";
+
+const BACKOFF_FIRST_MS = 20;
+const BACKOFF_MAX_MS = 500;
+/** The wait after a 429 without `Retry-After`. The results of a batch have no headers. */
+const OVERLOADED_MS = 1000;
+
+/** A read changes nothing. An idempotent write can be repeated. Other writes are retried only if nothing was done. */
+export type Effect = "read" | "idempotent" | "once";
+
+/** Repeats `attempt` until its reply is a success or a final rejection. Throws if that does not happen in time. */
+export async function retry(
+  transport: Transport,
+  call: Call,
+  effect: Effect,
+  attempt: () => Promise<Reply>,
+): Promise<Reply> {
+  for (let attempts = 1; ; attempts++) {
+    const reply = await attempt();
+    call.uncertain ||= reply.uncertain && effect !== "read";
+    // A rejected token says nothing about an earlier attempt on another node.
+    const inconclusive = call.uncertain && (reply.status === 401 || reply.status === 403);
+    if (!reply.problem || !(inconclusive || isRetryable(reply))) return reply;
+
+    const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
+    const forbidden = inconclusive || transport.closed || (call.uncertain && effect === "once");
+    if (!forbidden && performance.now() + delayMs < call.deadline) {
+      await call.sleep(delayMs);
+      if (!call.expired) continue;
+    }
+    const last = reply.status ? new ApiError(reply.problem) : undefined;
+    const detail = last?.message ?? reply.problem.detail;
+    const options = { cause: call.signal?.aborted ? call.signal.reason : last };
+    if (call.uncertain)
+      throw new OutcomeUnknownError(`the request may or may not have taken effect: ${detail}`, options);
+    throw new UnavailableError(`the request was not executed: ${detail}`, options);
+  }
+}
+
+function backoffMs({ status, retryAfterMs }: Reply, attempts: number, nodeCount: number): number {
+  const backoff = Math.min(BACKOFF_FIRST_MS * 2 ** (attempts - 1), BACKOFF_MAX_MS) * (0.5 + Math.random() / 2);
+  if (status === 429) return backoff + (retryAfterMs ?? OVERLOADED_MS);
+  // The `Retry-After` of a 503 concerns one node, so the other nodes are tried first.
+  return backoff + (attempts >= nodeCount ? (retryAfterMs ?? 0) : 0);
+}
