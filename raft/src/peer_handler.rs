@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::commands::forward::ForwardResponse;
+use crate::commands::messages::ForwardResponse;
 use crate::flows::compactor::LOG_RESERVE_BYTES;
 use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
 use crate::lease::liveness::NodeHeartbeat;
@@ -375,6 +375,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
     };
     match request {
         ShardRequest::Members { group } => reply(&node.members(GroupId(group))),
+        ShardRequest::RedisAddress => reply(&Ok(node.inner.redis_address.get())),
         ShardRequest::Flows { query } => reply(&Ok(node.local_flows(query).await)),
         ShardRequest::LogRanges { group } => reply(&node.log_ranges(GroupId(group)).await),
         ShardRequest::Entries { group, range } => {

@@ -152,10 +152,17 @@ pub async fn run(
     if let (Some(socket), Some(address)) = (redis, config.redis.listen.0) {
         let listener = listen(socket, address)?;
         tracing::info!(redis = %address, "Redis clients are served");
+        let advertised = config.redis_address().expect("the listener is configured");
+        context.service.track_redis_nodes(advertised);
         let handle = fast_path.handle();
         let to_fast_path =
             move |stream, client, session| handle.serve_redis(stream, client, session);
-        tokio::spawn(redis::serve(listener, context.clone(), to_fast_path));
+        tokio::spawn(redis::serve(
+            listener,
+            context.clone(),
+            config.redis.report_replica_role,
+            to_fast_path,
+        ));
     }
     let served = match (auth.needs_tokens(), config.peer.listen.ip().is_loopback()) {
         (true, _) => "clients must present a token",

@@ -4,4 +4,5 @@ pub mod backfill;
 pub mod feed;
 pub mod flows;
 pub mod promotion_states;
+mod redis_addresses;
 pub mod timeline;

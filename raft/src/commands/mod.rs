@@ -2,7 +2,8 @@
 //! proposed to the Raft log as part of a change set.
 
 pub mod early_response;
-pub mod forward;
+pub mod forwarding;
+pub mod messages;
 pub mod proposal;
 pub mod read_view;
 pub mod relay;

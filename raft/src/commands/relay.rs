@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use qiang_engine::{Command, codec};
 use tokio::time::Instant;
 
-use crate::commands::forward::{ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::messages::{ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::group::groups::Groups;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};

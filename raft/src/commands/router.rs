@@ -3,31 +3,25 @@
 //!
 //! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
-use std::iter::zip;
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use openraft::RaftMetrics;
-use qiang_engine::command::Code;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Refusal, ShardId, ShardIndex, codec};
+use qiang_engine::{Command, Refusal, ShardId, ShardIndex};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::early_response::EarlyResponder;
-use crate::commands::forward::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES_GROUP;
 use crate::log::types::TypeConfig;
-use crate::mailbox::command_list::{
-    CommandList, CommandResult, PerCommand, only_result, own_shard,
-};
-use crate::peer::rpc::{self, MessageKind};
-use crate::peer::{CallError, Responder, TrafficClass};
+use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand};
+use crate::peer::Responder;
+use crate::peer::rpc;
 use crate::runtime::spawn;
 
 /// The first and the longest backoff before a retry.
@@ -37,14 +31,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The maximum number of commands in one forwarded request. All their results must fit in one
-/// frame, and one rejection may include an order of about 15 KB. A longer list is forwarded in
-/// pieces, and other commands can be decided between them.
-pub const CONTIGUOUS_COMMANDS_MAX: usize = 1024;
-
 /// The node to which commands are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Target {
+pub(super) enum Target {
     /// The leader.
     Leader(u64),
     /// A node that can reach the leader when this one cannot.
@@ -59,7 +48,7 @@ fn index_of(shard: ShardId) -> Option<ShardIndex> {
 /// Sends commands to the leader.
 #[derive(Clone)]
 pub struct Router {
-    groups: Arc<Groups>,
+    pub(super) groups: Arc<Groups>,
     early: EarlyResponder,
     relay: Relay,
 }
@@ -242,9 +231,7 @@ impl Router {
         }
         let group = &self.groups.shards;
         if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
-            let leader = group
-                .with_metrics(|metrics| metrics.current_leader)
-                .flatten();
+            let leader = group.leader();
             let mut leader = leader.filter(|leader| *leader != self.groups.node_id);
             if should_relay {
                 // Raft keeps reporting the last leader even after it has become unreachable.
@@ -355,104 +342,5 @@ impl Router {
             state.cluster.voters().iter().all(|id| *id == own)
         };
         stopped() && alone()
-    }
-
-    /// Sends commands to another node, in their order.
-    async fn forward(
-        &self,
-        target: Target,
-        shard: ShardId,
-        commands: &[Command],
-        deadline: Instant,
-    ) -> AttemptResult {
-        let mut result = if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
-            self.forward_chunk(target, shard, commands, deadline).await
-        } else {
-            let chunks = commands
-                .chunks(CONTIGUOUS_COMMANDS_MAX)
-                .map(|chunk| (shard, chunk));
-            self.forward_chunks(target, chunks.collect(), deadline)
-                .await
-        };
-        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result) {
-            self.repeat_missed_reads(target, commands, outcomes, deadline)
-                .await;
-        }
-        result
-    }
-
-    /// A leader that runs an older version looks for a promotion on shard 0 unless the read is
-    /// addressed to its shard. So the reads that found nothing are repeated with their shards.
-    async fn repeat_missed_reads(
-        &self,
-        target: Target,
-        commands: &[Command],
-        outcomes: &mut [CommandResult],
-        deadline: Instant,
-    ) {
-        let missed = zip(commands, outcomes).filter(|(command, outcome)| {
-            let Err(Refusal::Rejected(rejection)) = outcome else {
-                return false;
-            };
-            command.is_read() && rejection.code == Code::PromotionNotFound
-        });
-        let repeated = missed.map(|(read, outcome)| async move {
-            let sent = self.forward_chunk(target, own_shard(read), from_ref(read), deadline);
-            *outcome = match sent.await {
-                AttemptResult::Completed(outcomes) => only_result(outcomes),
-                _ => Err(Refusal::Unavailable),
-            };
-        });
-        join_all(repeated).await;
-    }
-
-    async fn forward_chunks(
-        &self,
-        target: Target,
-        chunks: Vec<(ShardId, &[Command])>,
-        deadline: Instant,
-    ) -> AttemptResult {
-        let chunks = chunks.into_iter().map(|(shard, chunk)| async move {
-            let result = self.forward_chunk(target, shard, chunk, deadline).await;
-            (chunk.len(), result)
-        });
-        AttemptResult::merge(join_all(chunks).await)
-    }
-
-    async fn forward_chunk(
-        &self,
-        target: Target,
-        shard: ShardId,
-        commands: &[Command],
-        deadline: Instant,
-    ) -> AttemptResult {
-        let timeout = deadline.saturating_duration_since(Instant::now());
-        let (node, flag) = match target {
-            Target::Leader(leader) => (leader, 0),
-            Target::Relay(node) => (node, RELAY_FLAG),
-        };
-        let forwarded = Forwarded {
-            shard: shard.0 | flag,
-            commands,
-        };
-        let payload = codec::encode(&forwarded);
-        let call = self.groups.peers.call(
-            node,
-            TrafficClass::Forward,
-            MessageKind::Forward as u8,
-            &payload,
-        );
-        match rpc::decode_response::<ForwardResponse>(call.with_timeout(timeout).await) {
-            Ok(ForwardResponse::Decided(outcomes)) if outcomes.len() == commands.len() => {
-                AttemptResult::Completed(outcomes)
-            }
-            Ok(ForwardResponse::Decided(_)) => AttemptResult::Unknown,
-            Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
-            Err(rpc::RpcError::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
-            Err(error) => {
-                tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is unknown");
-                AttemptResult::Unknown
-            }
-        }
     }
 }

@@ -143,6 +143,11 @@ impl ShardGroup {
             .map(|raft| raft.with_metrics(inspect))
     }
 
+    /// The leader, as far as this node's replica knows.
+    pub fn leader(&self) -> Option<u64> {
+        self.with_metrics(|metrics| metrics.current_leader)?
+    }
+
     fn read_raft(&self) -> ShardedLockReadGuard<'_, Option<GroupRaft>> {
         self.raft.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -92,6 +92,8 @@ pub enum ShardRequest {
         /// The request, encoded by the server.
         request: bytes::Bytes,
     },
+    /// The address at which this node serves Redis clients, if any. Since protocol 14.
+    RedisAddress,
 }
 
 /// The members of a group, as a replica knows them.

@@ -49,6 +49,8 @@ pub(crate) struct NodeState {
     pub read_view: ReadView,
     /// Serves this node's timeline counts to other nodes.
     pub timeline: std::sync::OnceLock<TimelineHandler>,
+    /// Where this node serves Redis clients, if it does.
+    pub redis_address: std::sync::OnceLock<String>,
     pub policy: PolicyCell,
     /// Groups whose membership or leadership is being changed.
     pub changing: Mutex<BTreeSet<GroupId>>,
@@ -126,11 +128,15 @@ impl Node {
         self.inner.router.answer_early(command)
     }
 
+    /// The id of the sales leader, as far as this node knows.
+    pub fn leader(&self) -> Option<u64> {
+        self.inner.groups.shards.leader()
+    }
+
     /// The HTTP address of the sales leader, if that is known and is another node.
     pub fn leader_elsewhere(&self) -> Option<String> {
         let groups = &self.inner.groups;
-        let leader = groups.shards.with_metrics(|metrics| metrics.current_leader);
-        let leader = leader.flatten().filter(|id| *id != groups.node_id)?;
+        let leader = self.leader().filter(|id| *id != groups.node_id)?;
         let state = groups.meta_state.borrow();
         let member = state.cluster.nodes.get(&leader)?;
         Some(member.info.http_address.clone())

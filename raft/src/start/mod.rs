@@ -136,6 +136,7 @@ impl Node {
             read_view,
             policy,
             timeline: std::sync::OnceLock::new(),
+            redis_address: std::sync::OnceLock::new(),
             changing: Mutex::default(),
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),

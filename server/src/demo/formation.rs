@@ -38,14 +38,19 @@ pub(super) async fn begin(
     }
     // Use any free port for Redis clients, so that the demo can run beside a real Redis or another
     // demo.
-    let first = NodeSpec {
-        redis: Some(free_port()?),
-        ..spec(1)
+    let spec = |number| -> Result<NodeSpec, Failure> {
+        let redis = Some(free_port()?);
+        Ok(NodeSpec {
+            redis,
+            ..spec(number)
+        })
     };
+    let first = spec(1)?;
     let join = DemoStartMode::Join(first.peer);
     nodes.push(NodeProcess::start(first, DemoStartMode::Bootstrap)?);
     let mut waited = false;
-    for spec in (2..=options.nodes).map(spec) {
+    for number in 2..=options.nodes {
+        let spec = spec(number)?;
         if !waited && !spec.data_dir.exists() {
             nodes[0].wait_alive().await?;
             waited = true;

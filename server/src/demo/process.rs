@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const THREADS_VARIABLE: &str = "QIANG_RUNTIME__THREADS";
 
 /// Access-related variables that are removed from the nodes' environment. A demo is open to every
-/// local user, and only its first node has a Redis port.
+/// local user, and chooses its own Redis ports.
 const AUTH_VARIABLES: [&str; 5] = [
     "QIANG_REDIS__LISTEN",
     "QIANG_HTTP__CLIENT_TOKENS",

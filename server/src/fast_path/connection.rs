@@ -361,7 +361,8 @@ impl<'a> Connection<'a> {
         has_some
     }
 
-    /// Checks for timeouts and for shutdown. Returns whether the connection now needs processing.
+    /// Checks for timeouts, shutdown and published messages. Returns whether the connection now
+    /// needs processing.
     pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
         let before = self.state;
         // An incomplete request must not time out while this node has paused reading.
@@ -410,7 +411,16 @@ impl<'a> Connection<'a> {
                 None => self.state,
             };
         }
-        self.pipeline.check_timeouts(now) || self.state != before
+        let written = self.write_buffer.len();
+        if let Some(redis) = self
+            .redis
+            .as_mut()
+            .filter(|_| self.state == ConnectionState::Pipelining)
+        {
+            redis.write_messages(self.context, &mut self.write_buffer);
+        }
+        let has_messages = self.write_buffer.len() > written;
+        self.pipeline.check_timeouts(now) || self.state != before || has_messages
     }
 
     /// Returns the stream and the client state, for the handover to hyper.

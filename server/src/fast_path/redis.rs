@@ -52,6 +52,13 @@ impl<'a> RedisState<'a> {
         session.needs_auth(context).then_some(self.opened_at)
     }
 
+    /// Appends the messages that were published for this client, unless a command is running.
+    pub(super) fn write_messages(&mut self, context: &ServerContext, out: &mut Vec<u8>) {
+        if let Some(session) = &mut self.session {
+            session.write_messages(context, out);
+        }
+    }
+
     /// Whether a command is running.
     pub(super) fn is_busy(&self) -> bool {
         self.command.is_some()

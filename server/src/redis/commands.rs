@@ -7,11 +7,14 @@ use std::time::Instant;
 
 use qiang_engine::Command;
 
-use self::CommandName::Sale;
+use self::CommandName::{Sale, Topology};
+use self::TopologyName::{Subscribe, Unsubscribe};
 use super::reply::{Protocol, Replies};
 use super::sale::{self, RedisFormat, SaleCommand, SaleName};
 use super::script::{self, Script};
 use super::session::{self, Session};
+use super::subscriptions::Topic::{self, Channel, Pattern};
+use super::topology;
 use super::transaction::{self, Transaction};
 use crate::api::{Problem, ServerContext};
 
@@ -25,6 +28,7 @@ enum CommandName {
     Multi,
     Exec,
     Discard,
+    Topology(TopologyName),
     Hello,
     Auth,
     Ping,
@@ -37,6 +41,18 @@ enum CommandName {
     Config,
 }
 
+/// The commands with which cluster and Sentinel clients find the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TopologyName {
+    Cluster,
+    Sentinel,
+    Role,
+    /// `READONLY` and `READWRITE`, which change nothing, because every node serves every command.
+    ReadMode,
+    Subscribe(Topic),
+    Unsubscribe(Topic),
+}
+
 /// A command's entry in the reply to `COMMAND`.
 struct CommandInfo {
     name: CommandName,
@@ -44,7 +60,8 @@ struct CommandInfo {
     /// The number of arguments, including the name. A negative value is a minimum.
     arity: i8,
     flag: &'static str,
-    /// The position of the key argument, or 0 if there is none.
+    /// The position of the key argument, or 0 if there is none. Cluster clients need a key to route
+    /// a command, so an order id counts as one.
     key: i8,
 }
 
@@ -65,12 +82,12 @@ const fn known(
 }
 
 /// All commands, the most frequent first.
-static ALL: [CommandInfo; 23] = [
+static ALL: [CommandInfo; 32] = [
     known(CommandName::EvalSha, "evalsha", -3, "write", 0),
-    known(Sale(SaleName::Grab), "grab", -7, "write", 0),
-    known(Sale(SaleName::Order), "grab.order", -2, "readonly", 0),
-    known(Sale(SaleName::Confirm), "grab.confirm", -2, "write", 0),
-    known(Sale(SaleName::Cancel), "grab.cancel", -3, "write", 0),
+    known(Sale(SaleName::Grab), "grab", -7, "write", 1),
+    known(Sale(SaleName::Order), "grab.order", -2, "readonly", 1),
+    known(Sale(SaleName::Confirm), "grab.confirm", -2, "write", 1),
+    known(Sale(SaleName::Cancel), "grab.cancel", -3, "write", 1),
     known(Sale(SaleName::HGetAll), "hgetall", 2, "readonly", 1),
     known(Sale(SaleName::HGet), "hget", 3, "readonly", 1),
     known(Sale(SaleName::HMGet), "hmget", -3, "readonly", 1),
@@ -89,6 +106,27 @@ static ALL: [CommandInfo; 23] = [
     known(CommandName::Command, "command", -1, "fast", 0),
     known(CommandName::Client, "client", -2, "fast", 0),
     known(CommandName::Config, "config", -2, "fast", 0),
+    known(Topology(TopologyName::Cluster), "cluster", -2, "fast", 0),
+    known(Topology(TopologyName::Sentinel), "sentinel", -2, "fast", 0),
+    known(Topology(TopologyName::Role), "role", 1, "fast", 0),
+    known(Topology(TopologyName::ReadMode), "readonly", 1, "fast", 0),
+    known(Topology(TopologyName::ReadMode), "readwrite", 1, "fast", 0),
+    known(Topology(Subscribe(Channel)), "subscribe", -2, "pubsub", 0),
+    known(Topology(Subscribe(Pattern)), "psubscribe", -2, "pubsub", 0),
+    known(
+        Topology(Unsubscribe(Channel)),
+        "unsubscribe",
+        -1,
+        "pubsub",
+        0,
+    ),
+    known(
+        Topology(Unsubscribe(Pattern)),
+        "punsubscribe",
+        -1,
+        "pubsub",
+        0,
+    ),
 ];
 
 /// Whether the connection stays open after a command.
@@ -104,7 +142,7 @@ pub(crate) fn parse_pipelined(
     session: &Session,
     context: &ServerContext,
 ) -> Option<(Result<Command, Problem>, RedisFormat)> {
-    if session.transaction.is_some() {
+    if session.transaction.is_some() || session.only_listens() {
         return None;
     }
     match parse_sale(name_of(args)?, args, session, context)? {
@@ -154,13 +192,21 @@ pub(crate) async fn run(
         return AfterCommand::Continue;
     };
     let sale = parse_sale(name, args, session, context);
-    let needs_auth = session.needs_auth(context);
+    let (needs_auth, only_listens) = (session.needs_auth(context), session.only_listens());
+    let subscribes = matches!(name, Topology(Subscribe(_) | Unsubscribe(_)));
     match (name, &mut session.transaction, sale) {
         (CommandName::Quit, ..) => {
             replies.ok();
             return AfterCommand::Close;
         }
-        (CommandName::Multi, None, _) if needs_auth => replies.problem(&Problem::no_token()),
+        _ if only_listens && !subscribes && name != CommandName::Ping => {
+            let detail =
+                "only (P)SUBSCRIBE, (P)UNSUBSCRIBE, PING and QUIT are allowed while subscribed";
+            replies.error("ERR", detail);
+        }
+        (CommandName::Multi | Topology(_), None, _) if needs_auth => {
+            replies.problem(&Problem::no_token());
+        }
         (CommandName::Multi, transaction @ None, _) => {
             *transaction = Some(Transaction::default());
             replies.ok();
@@ -175,7 +221,11 @@ pub(crate) async fn run(
             None => replies.error("ERR", "DISCARD without MULTI"),
         },
         // These would change the rights or the reply format of the later commands.
-        (CommandName::Auth | CommandName::Hello, Some(transaction), _) => {
+        (
+            CommandName::Auth | CommandName::Hello | Topology(Subscribe(_) | Unsubscribe(_)),
+            Some(transaction),
+            _,
+        ) => {
             transaction.abort();
             replies.error("ERR", "Command not allowed inside a transaction");
         }
@@ -251,10 +301,11 @@ fn run_local(
         CommandName::Script => script::script(args, replies),
         CommandName::Hello => session.hello(args, context, replies),
         CommandName::Auth => session.auth(args, context, replies),
-        CommandName::Ping => session::ping(args, replies),
+        CommandName::Ping => session::ping(args, session, replies),
         CommandName::Echo => replies.bulk(args[1]),
         CommandName::Select => session::select(args, replies),
-        CommandName::Info => session::info(context, replies),
+        CommandName::Info => session::info(session, context, replies),
+        Topology(name) => run_topology(name, args, session, context, replies),
         CommandName::Command => command_reply(args, replies),
         CommandName::Client => session.client(args, replies),
         CommandName::Config => session::config(args, replies),
@@ -263,6 +314,24 @@ fn run_local(
         | CommandName::Exec
         | CommandName::Discard
         | CommandName::Quit => unreachable!("`run` handles {name:?} itself"),
+    }
+}
+
+fn run_topology(
+    name: TopologyName,
+    args: &[&[u8]],
+    session: &mut Session,
+    context: &ServerContext,
+    replies: &mut Replies,
+) {
+    let (nodes, subscriptions) = (context.service.redis_topology(), &mut session.subscriptions);
+    match name {
+        TopologyName::Cluster => topology::cluster(args, &nodes, replies),
+        TopologyName::Sentinel => topology::sentinel(args, &nodes, replies),
+        TopologyName::Role => topology::role(&nodes, replies),
+        TopologyName::ReadMode => replies.ok(),
+        Subscribe(topic) => subscriptions.subscribe(topic, &args[1..], nodes.master, replies),
+        Unsubscribe(topic) => subscriptions.unsubscribe(topic, &args[1..], replies),
     }
 }
 

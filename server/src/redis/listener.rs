@@ -19,6 +19,7 @@ const TLS_REQUIRED: &[u8] =
 pub(crate) async fn serve(
     listener: TcpListener,
     context: Arc<ServerContext>,
+    reports_replica_role: bool,
     fast_path: impl FnOnce(ClientStream, ClientInfo, Session) + Clone + Send + 'static,
 ) {
     let mut phase = context.phase.clone();
@@ -28,7 +29,8 @@ pub(crate) async fn serve(
             () = wait_past_phase(&mut phase, Phase::Serving) => return,
         };
         let fast_path = fast_path.clone();
-        let serve = move |stream, client| fast_path(stream, client, Session::new(number));
+        let session = Session::new(number, reports_replica_role);
+        let serve = move |stream, client| fast_path(stream, client, session);
         after_handshake(&context, accepted, || TLS_REQUIRED.to_vec(), serve);
     }
 }

@@ -8,6 +8,7 @@
 //! - `sale`: turns a sale command into the engine's command, and its result into a reply.
 //! - `rollback`, `script`, `orders`, `counters`: the arguments and replies of each sale command.
 //! - `session`: connection setup commands, such as `AUTH` and `HELLO`.
+//! - `subscriptions`, `topology`: what cluster and Sentinel clients need to find the leader.
 //! - `reply`, `parser`: encoding and decoding.
 //!
 //! Invariant: whatever HTTP rejects is rejected here too. Both protocols share tokens, roles,
@@ -23,6 +24,8 @@ mod rollback;
 mod sale;
 mod script;
 mod session;
+mod subscriptions;
+mod topology;
 mod transaction;
 
 pub(crate) use commands::{AfterCommand, parse_pipelined, run};

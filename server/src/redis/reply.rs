@@ -111,6 +111,22 @@ impl Replies {
         }
     }
 
+    /// Writes the header of a message that no command has requested. The elements must follow.
+    pub(super) fn push(&mut self, elements: usize) {
+        match self.protocol {
+            Protocol::Resp2 => self.array(elements),
+            Protocol::Resp3 => self.head(b'>', elements),
+        }
+    }
+
+    /// Writes names and values of a map.
+    pub(super) fn pairs(&mut self, pairs: &[(&str, &str)]) {
+        for (name, value) in pairs {
+            self.bulk(name.as_bytes());
+            self.bulk(value.as_bytes());
+        }
+    }
+
     fn head(&mut self, kind: u8, length: usize) {
         self.line(kind, itoa::Buffer::new().format(length).as_bytes());
     }

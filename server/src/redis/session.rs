@@ -3,6 +3,8 @@
 use hyper::Method;
 
 use super::reply::{Protocol, Replies};
+use super::subscriptions::Subscriptions;
+use super::topology::replication_info;
 use super::transaction::Transaction;
 use crate::api::{Problem, Route, ServerContext};
 
@@ -24,12 +26,16 @@ pub(crate) struct Session {
     token: Option<Vec<u8>>,
     /// Present between `MULTI` and `EXEC` or `DISCARD`.
     pub(super) transaction: Option<Transaction>,
+    pub(super) subscriptions: Subscriptions,
+    /// Whether `INFO` reports the role of a replica on a node that is not the leader.
+    reports_replica_role: bool,
 }
 
 impl Session {
-    pub(super) fn new(id: i64) -> Self {
+    pub(super) fn new(id: i64, reports_replica_role: bool) -> Self {
         Session {
             id,
+            reports_replica_role,
             ..Session::default()
         }
     }
@@ -51,6 +57,23 @@ impl Session {
     /// Whether the client still has to authenticate.
     pub(crate) fn needs_auth(&self, context: &ServerContext) -> bool {
         context.auth.needs_tokens() && self.token.is_none()
+    }
+
+    /// Whether the client may only manage its subscriptions. In RESP2, it could not tell other
+    /// replies from published messages.
+    pub(super) fn only_listens(&self) -> bool {
+        self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
+    }
+
+    /// Appends the messages that were published for this client since the last call.
+    pub(crate) fn write_messages(&mut self, context: &ServerContext, out: &mut Vec<u8>) {
+        if !self.subscriptions.is_empty() {
+            let master = context.service.redis_topology().master;
+            Replies::append(out, |replies| {
+                replies.protocol = self.protocol;
+                self.subscriptions.publish(&master, replies);
+            });
+        }
     }
 
     /// `AUTH [default] token`
@@ -162,8 +185,13 @@ impl Session {
 }
 
 /// `PING [text]`
-pub(super) fn ping(args: &[&[u8]], replies: &mut Replies) {
+pub(super) fn ping(args: &[&[u8]], session: &Session, replies: &mut Replies) {
     match args.get(1) {
+        text if session.only_listens() => {
+            replies.array(2);
+            replies.bulk(b"pong");
+            replies.bulk(text.copied().unwrap_or_default());
+        }
         None => replies.simple("PONG"),
         Some(text) => replies.bulk(text),
     }
@@ -190,13 +218,17 @@ pub(super) fn config(args: &[&[u8]], replies: &mut Replies) {
 }
 
 /// `INFO [section …]`
-pub(super) fn info(context: &ServerContext, replies: &mut Replies) {
+pub(super) fn info(session: &Session, context: &ServerContext, replies: &mut Replies) {
+    // The addresses of the nodes are shown only to clients that may use them.
+    let shows_topology = session.reports_replica_role && !session.needs_auth(context);
+    let topology = shows_topology.then(|| context.service.redis_topology());
+    let replication = replication_info(topology.as_ref());
     let open = context.open_connections();
     let text = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nqiang_version:{}\r\n\r\n\
          # Clients\r\nconnected_clients:{open}\r\n\r\n\
          # Persistence\r\nloading:0\r\n\r\n\
-         # Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
+         # Replication\r\n{replication}",
         env!("CARGO_PKG_VERSION")
     );
     replies.bulk(text.as_bytes());

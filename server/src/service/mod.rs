@@ -9,6 +9,7 @@ pub(crate) mod order_list;
 mod orders;
 mod promotion_search;
 mod recent_reads;
+mod redis_nodes;
 mod refusal_counter;
 mod sale;
 
@@ -27,6 +28,7 @@ use tokio::time::{Instant, timeout};
 
 use self::order_list::ListingCache;
 use self::recent_reads::RecentReads;
+use self::redis_nodes::RedisNodes;
 use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
@@ -36,6 +38,7 @@ pub use call_off::CalledOff;
 pub use orders::CancelOrder;
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
+pub(crate) use redis_nodes::{RedisNode, RedisTopology};
 pub(crate) use refusal_counter::RefusalObserver;
 pub(crate) use sale::{CommandKind, SaleResults};
 
@@ -67,6 +70,7 @@ struct Shared {
     /// One permit for each confirm or cancel of a running batch.
     closing_requests: Semaphore,
     recent_reads: RecentReads,
+    redis_nodes: RedisNodes,
 }
 
 impl Shared {
@@ -128,6 +132,7 @@ impl Service {
             listings: ListingCache::default(),
             closing_requests: Semaphore::new(batch::CLOSING_REQUESTS_MAX),
             recent_reads: RecentReads::default(),
+            redis_nodes: RedisNodes::default(),
         };
         let service = Service {
             node,

@@ -15,8 +15,8 @@ use crate::program::Failure;
     The first half of the nodes is in data centre a, the rest in b. If a node exits or is killed, the demo keeps \
         running while other nodes remain. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
     at the end.\n\n\
-    Node 1 also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
-    --base-port is. The demo prints it in a redis-cli command, and with -o json as the node's \"redis\"."
+    Every node also serves Redis clients, on a free port of 127.0.0.1 that the system chooses at each start, whatever \
+    --base-port is. The demo prints the first in a redis-cli command, and with -o json each as the node's \"redis\"."
 )]
 pub(crate) struct DemoArgs {
     /// Number of nodes

@@ -63,6 +63,13 @@ impl EffectiveConfig {
             let detail = "http.listen or peer.listen is the same: give each its own port";
             return Err(wrong("redis.listen", &listen, detail));
         }
+        if let Some(advertised) = self
+            .config
+            .redis_address()
+            .filter(|text| !is_host_and_port(text))
+        {
+            return Err(wrong("redis.advertise", &advertised, "must be host:port"));
+        }
         if !(ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX).contains(&peer.election_timeout_ms)
         {
             let detail = format!("must be {ELECTION_TIMEOUT_MS_MIN} to {ELECTION_TIMEOUT_MS_MAX}");
@@ -224,6 +231,12 @@ fn log_directive(entry: &str) -> Result<String, String> {
 /// Validates the name of a data centre or a node.
 fn check_name(name: &str) -> Result<(), String> {
     qiang_engine::ids::check_name(name).map_err(|error| error.to_string())
+}
+
+fn is_host_and_port(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(host, port)| {
+        !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok()
+    })
 }
 
 fn quoted(text: &str) -> String {

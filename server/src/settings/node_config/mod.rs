@@ -113,6 +113,12 @@ section! {
         /// The address to listen on, such as 127.0.0.1:6379. If empty, the interface is off.
         /// Without tokens, it must be a loopback address.
         listen: MaybeAddress = MaybeAddress(None),
+        /// The host:port that cluster and Sentinel clients are told to use for this node. If empty,
+        /// it is `listen`, with the host of peer.advertise in place of a wildcard address.
+        advertise: String = String::new(),
+        /// Whether INFO reports the role `slave` on a node that is not the leader. Turn it off for
+        /// single-server clients that refuse to write to a replica.
+        report_replica_role: bool = true,
     }
 }
 
@@ -291,7 +297,17 @@ impl NodeConfig {
     /// The `host:port` advertised to clients. If the node listens on a wildcard address, the host
     /// is the one advertised to peers.
     pub fn http_address(&self) -> String {
-        let listen = self.http.listen;
+        self.reachable(self.http.listen)
+    }
+
+    /// The `host:port` advertised to Redis clients, if the node serves them.
+    pub fn redis_address(&self) -> Option<String> {
+        let (listen, advertise) = (self.redis.listen.0?, &self.redis.advertise);
+        let advertised = (!advertise.is_empty()).then(|| advertise.clone());
+        Some(advertised.unwrap_or_else(|| self.reachable(listen)))
+    }
+
+    fn reachable(&self, listen: SocketAddr) -> String {
         let peer = self.peer_address();
         match peer.rsplit_once(':') {
             Some((host, _)) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),

@@ -93,18 +93,32 @@ fn a_failed_download_of_required_libraries_fails_the_test() {
     download(&mut Command::new("false"), "a library", true);
 }
 
-#[test]
-fn the_examples_in_python_work_as_printed() {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let python = home.path().join("bin/python");
+/// Installs redis-py into `home`. Returns the interpreter, or `None` if the test must be skipped.
+pub(super) fn install_redis_py(home: &Path) -> Option<PathBuf> {
+    let python = home.join("bin/python");
     let mut create = Command::new("python3");
     let mut install = Command::new(&python);
     install.args(["-m", "pip", "install", "--quiet", REDIS_PY]);
-    if !is_installed(create.args(["-m", "venv"]).arg(home.path()), "python3-venv")
-        || !download(&mut install, "redis-py", is_strict())
-    {
+    let is_there = is_installed(create.args(["-m", "venv"]).arg(home), "python3-venv")
+        && download(&mut install, "redis-py", is_strict());
+    is_there.then_some(python)
+}
+
+/// Installs node-redis and ioredis into `home`. Returns false if the test must be skipped.
+pub(super) fn install_node_clients(home: &Path) -> bool {
+    let mut install = Command::new("npm");
+    install.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
+    install.arg(home).args(NODE_CLIENTS);
+    is_installed(Command::new("npm").arg("--version"), "npm")
+        && download(&mut install, "node-redis and ioredis", is_strict())
+}
+
+#[test]
+fn the_examples_in_python_work_as_printed() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let Some(python) = install_redis_py(home.path()) else {
         return;
-    }
+    };
     try_examples("python", "# ", |code| {
         run(Command::new(&python).args(["-c", code]).current_dir(root()))
     });
@@ -113,15 +127,7 @@ fn the_examples_in_python_work_as_printed() {
 #[test]
 fn the_examples_for_node_work_as_printed() {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut install = Command::new("npm");
-    install.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
-    if !is_installed(Command::new("npm").arg("--version"), "npm")
-        || !download(
-            install.arg(home.path()).args(NODE_CLIENTS),
-            "node-redis and ioredis",
-            is_strict(),
-        )
-    {
+    if !install_node_clients(home.path()) {
         return;
     }
     try_examples("js", "// ", |code| {

@@ -5,6 +5,7 @@ mod clients;
 mod commands;
 mod pipelines;
 mod script;
+mod topology;
 mod transactions;
 
 use qiang_tests::{Node, NodeBuilder, free_port};

@@ -1,0 +1,162 @@
+//! Sends commands to another node once, and waits for their results. The router decides about
+//! retries.
+
+use std::iter::zip;
+use std::slice::from_ref;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use qiang_engine::command::Code;
+use qiang_engine::{Command, Refusal, ShardId, codec};
+use tokio::time::{Instant, timeout_at};
+
+use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::retry::AttemptResult;
+use crate::commands::router::{Router, Target};
+use crate::mailbox::command_list::{CommandResult, only_result, own_shard};
+use crate::peer::rpc::{self, MessageKind};
+use crate::peer::{Call, CallError, TrafficClass};
+
+/// The maximum number of commands in one forwarded request. All their results must fit in one
+/// frame, and one rejection may include an order of about 15 KB. A longer list is forwarded in
+/// pieces, and other commands can be decided between them.
+pub const CONTIGUOUS_COMMANDS_MAX: usize = 1024;
+
+/// How often a node that waits for a forwarded command checks whether the leader has changed. It is
+/// longer than a round trip between data centres.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Router {
+    /// Sends commands to another node, in their order.
+    pub(super) async fn forward(
+        &self,
+        target: Target,
+        shard: ShardId,
+        commands: &[Command],
+        deadline: Instant,
+    ) -> AttemptResult {
+        let mut result = if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
+            self.forward_chunk(target, shard, commands, deadline).await
+        } else {
+            let chunks = commands
+                .chunks(CONTIGUOUS_COMMANDS_MAX)
+                .map(|chunk| (shard, chunk));
+            self.forward_chunks(target, chunks.collect(), deadline)
+                .await
+        };
+        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result) {
+            self.repeat_missed_reads(target, commands, outcomes, deadline)
+                .await;
+        }
+        result
+    }
+
+    /// A leader that runs an older version looks for a promotion on shard 0 unless the read is
+    /// addressed to its shard. So the reads that found nothing are repeated with their shards.
+    async fn repeat_missed_reads(
+        &self,
+        target: Target,
+        commands: &[Command],
+        outcomes: &mut [CommandResult],
+        deadline: Instant,
+    ) {
+        let missed = zip(commands, outcomes).filter(|(command, outcome)| {
+            let Err(Refusal::Rejected(rejection)) = outcome else {
+                return false;
+            };
+            command.is_read() && rejection.code == Code::PromotionNotFound
+        });
+        let repeated = missed.map(|(read, outcome)| async move {
+            let sent = self.forward_chunk(target, own_shard(read), from_ref(read), deadline);
+            *outcome = match sent.await {
+                AttemptResult::Completed(outcomes) => only_result(outcomes),
+                _ => Err(Refusal::Unavailable),
+            };
+        });
+        join_all(repeated).await;
+    }
+
+    async fn forward_chunks(
+        &self,
+        target: Target,
+        chunks: Vec<(ShardId, &[Command])>,
+        deadline: Instant,
+    ) -> AttemptResult {
+        let chunks = chunks.into_iter().map(|(shard, chunk)| async move {
+            let result = self.forward_chunk(target, shard, chunk, deadline).await;
+            (chunk.len(), result)
+        });
+        AttemptResult::merge(join_all(chunks).await)
+    }
+
+    async fn forward_chunk(
+        &self,
+        target: Target,
+        shard: ShardId,
+        commands: &[Command],
+        deadline: Instant,
+    ) -> AttemptResult {
+        let (node, flag) = match target {
+            Target::Leader(leader) => (leader, 0),
+            Target::Relay(node) => (node, RELAY_FLAG),
+        };
+        let forwarded = Forwarded {
+            shard: shard.0 | flag,
+            commands,
+        };
+        let payload = codec::encode(&forwarded);
+        let call = self.groups.peers.call(
+            node,
+            TrafficClass::Forward,
+            MessageKind::Forward as u8,
+            &payload,
+        );
+        let response = self.await_response(call, target, commands, deadline).await;
+        match rpc::decode_response::<ForwardResponse>(response) {
+            Ok(ForwardResponse::Decided(outcomes)) if outcomes.len() == commands.len() => {
+                AttemptResult::Completed(outcomes)
+            }
+            Ok(ForwardResponse::Decided(_)) => AttemptResult::Unknown,
+            Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
+            Err(rpc::RpcError::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
+            Err(error) => {
+                tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is unknown");
+                AttemptResult::Unknown
+            }
+        }
+    }
+
+    /// Waits for the response until the deadline, or until another node has replaced the leader.
+    ///
+    /// A frozen leader's connection stays open for seconds, although its successor is selling. A
+    /// leader that is alive responds at once when it is replaced, and a definite result is better
+    /// than an unknown outcome. So the new leader must be seen in two consecutive checks.
+    async fn await_response(
+        &self,
+        mut call: Call,
+        target: Target,
+        commands: &[Command],
+        deadline: Instant,
+    ) -> Result<Bytes, CallError> {
+        let (Target::Leader(node) | Target::Relay(node)) = target;
+        // The target may be a newer leader than the one that this node's replica knows.
+        let leader_before = self.groups.shards.leader();
+        let mut was_replaced = false;
+        loop {
+            let check_at = deadline.min(Instant::now() + LEADER_CHECK_INTERVAL);
+            if let Ok(response) = timeout_at(check_at, &mut call).await {
+                return response;
+            }
+            let leader = self.groups.shards.leader();
+            let is_replaced = leader != leader_before && leader.is_some_and(|new| new != node);
+            // Giving up early helps only if the commands can be retried.
+            let should_retry =
+                was_replaced && is_replaced && commands.iter().all(Command::is_idempotent);
+            if should_retry || check_at == deadline {
+                return Err(CallError::TimedOut);
+            }
+            was_replaced = is_replaced;
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Publish/subscribe, as far as Sentinel clients need it. A client may subscribe to any channel,
+//! but qiang publishes only on `+switch-master`, when the leader changes.
+
+use std::collections::BTreeSet;
+
+use super::reply::Replies;
+use super::topology::MASTER_NAME;
+use crate::service::RedisNode;
+
+const SWITCH_MASTER: &[u8] = b"+switch-master";
+
+/// Maximum number of subscriptions per connection. Sentinel has about thirty channels.
+const SUBSCRIPTIONS_MAX: usize = 64;
+
+/// Maximum length of a channel name or a pattern.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Whether a subscription names a channel or a pattern.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    Channel,
+    Pattern,
+}
+
+/// The subscriptions of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    names: BTreeSet<(Topic, Vec<u8>)>,
+    /// The master at the last check.
+    master: Option<RedisNode>,
+}
+
+impl Subscriptions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// `SUBSCRIBE channel [channel …]`, `PSUBSCRIBE pattern [pattern …]`
+    pub(super) fn subscribe(
+        &mut self,
+        topic: Topic,
+        names: &[&[u8]],
+        master: RedisNode,
+        replies: &mut Replies,
+    ) {
+        let is_too_long = names.iter().any(|name| name.len() > NAME_BYTES_MAX);
+        if is_too_long || self.names.len() + names.len() > SUBSCRIPTIONS_MAX {
+            let detail = format!(
+                "a connection may have {SUBSCRIPTIONS_MAX} subscriptions of up to {NAME_BYTES_MAX} bytes each"
+            );
+            return replies.error("ERR", &detail);
+        }
+        if self.is_empty() {
+            self.master = Some(master);
+        }
+        for name in names {
+            self.names.insert((topic, name.to_vec()));
+            self.acknowledge(topic, "subscribe", Some(name), replies);
+        }
+    }
+
+    /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`. Without names, it ends all.
+    pub(super) fn unsubscribe(&mut self, topic: Topic, names: &[&[u8]], replies: &mut Replies) {
+        let mut names: Vec<Vec<u8>> = names.iter().map(|name| name.to_vec()).collect();
+        if names.is_empty() {
+            let all = self.names.iter().filter(|(known, _)| *known == topic);
+            names.extend(all.map(|(_, name)| name.clone()));
+        }
+        if names.is_empty() {
+            self.acknowledge(topic, "unsubscribe", None, replies);
+        }
+        for name in names {
+            self.names.remove(&(topic, name.clone()));
+            self.acknowledge(topic, "unsubscribe", Some(&name), replies);
+        }
+    }
+
+    fn acknowledge(&self, topic: Topic, action: &str, name: Option<&[u8]>, replies: &mut Replies) {
+        let prefix = if topic == Topic::Pattern { "p" } else { "" };
+        replies.push(3);
+        replies.bulk(format!("{prefix}{action}").as_bytes());
+        match name {
+            Some(name) => replies.bulk(name),
+            None => replies.null(),
+        }
+        replies.number(i64::try_from(self.names.len()).expect("the number is limited"));
+    }
+
+    /// Publishes `+switch-master` if the master has changed since the last call.
+    pub(super) fn publish(&mut self, master: &RedisNode, replies: &mut Replies) {
+        let Some(old) = self.master.replace(master.clone()) else {
+            return;
+        };
+        if (&old.host, old.port) == (&master.host, master.port) {
+            return;
+        }
+        let RedisNode { host, port, .. } = master;
+        let message = format!("{MASTER_NAME} {} {} {host} {port}", old.host, old.port);
+        for (topic, name) in &self.names {
+            let parts: &[&[u8]] = match topic {
+                Topic::Channel if name == SWITCH_MASTER => &[b"message"],
+                Topic::Pattern if matches(name, SWITCH_MASTER) => &[b"pmessage", name],
+                _ => continue,
+            };
+            replies.push(parts.len() + 2);
+            for part in parts.iter().chain(&[SWITCH_MASTER, message.as_bytes()]) {
+                replies.bulk(part);
+            }
+        }
+    }
+}
+
+/// Whether a pattern matches a channel. Only a `*` at the end of a pattern is a wildcard.
+fn matches(pattern: &[u8], channel: &[u8]) -> bool {
+    let prefix = pattern.strip_suffix(b"*");
+    prefix.map_or(pattern == channel, |prefix| channel.starts_with(prefix))
+}
