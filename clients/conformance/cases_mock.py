@@ -236,6 +236,18 @@ async def test_an_aborted_grab_is_cancelled(t: Fixture) -> None:
     cancel.succeed()
 
 
+async def test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock, hold_results=True)
+    grab = c.grab("o")
+    (await mock.next()).succeed()
+    await c("abort_held_result", call=grab.command["call"])
+    await grab.fails("cancelled")
+    cancel = await mock.next()
+    expect(cancel.batch[0], **ABANDONED)
+    cancel.succeed()
+
+
 async def test_a_refusal_after_a_lost_attempt_is_cancelled_unless_the_order_exists(t: Fixture) -> None:
     mock = await t.mock()
     c = await t.client(mock)

@@ -21,8 +21,6 @@ from fixture import Fixture
 CASE_TIMEOUT_S = 60
 # Most cases wait for timers, so several run at a time in each adapter.
 CONCURRENT_CASES = 4
-# A thread that is blocked in Python cannot be interrupted by another thread.
-NOT_APPLICABLE = {"python_blocking::mock::an_aborted_grab_is_cancelled"}
 
 Case = Callable[[Fixture], Awaitable[None]]
 CASES: dict[str, Case] = {
@@ -31,6 +29,16 @@ CASES: dict[str, Case] = {
     for name, case in vars(module).items()
     if name.startswith("test_")
 }
+
+
+def applies(case: Case, adapter: str) -> bool:
+    if case is cases_mock.test_an_aborted_grab_is_cancelled:
+        # A thread that is blocked in Python cannot be interrupted by another thread.
+        return adapter != "python_blocking"
+    if case is cases_mock.test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before:
+        # Only this client passes its results through an executor.
+        return adapter == "java_async"
+    return True
 
 
 class Report:
@@ -86,7 +94,7 @@ async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Rep
             slots = asyncio.Semaphore(CONCURRENT_CASES)
             for case_name, case in CASES.items():
                 name = f"{adapter_name}::{case_name}"
-                if wanted in name and name not in NOT_APPLICABLE:
+                if wanted in name and applies(case, adapter_name):
                     # The list keeps each fixture's ports bound until the end.
                     fixtures.append(Fixture(adapter, cluster, secure, folder))
                     cases.append(run_case(name, case, fixtures[-1], slots, report))

@@ -13,6 +13,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -20,6 +21,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
@@ -31,6 +33,7 @@ final class Adapter {
     private final Map<String, QiangClient> clients = new ConcurrentHashMap<>();
     private final Map<Long, Runnable> aborts = new ConcurrentHashMap<>();
     private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final BlockingQueue<Runnable> heldResults = new LinkedBlockingQueue<>();
     private final boolean isAsync;
 
     private Adapter(boolean isAsync) {
@@ -119,6 +122,12 @@ final class Adapter {
             String op = command.string("op");
             if (op.equals("abort")) {
                 return inThread(() -> run(aborts.get(args.number("call"))));
+            } else if (op.equals("abort_held_result")) {
+                return inThread(() -> {
+                    Runnable delivery = heldResults.take();
+                    aborts.get(args.number("call")).run();
+                    return run(delivery);
+                });
             } else if (op.equals("open")) {
                 return inThread(() -> run(this::open));
             }
@@ -192,6 +201,7 @@ final class Adapter {
             ifSet("timeout_ms", name -> builder.timeout(Duration.ofMillis(args.number(name))));
             ifSet("hedge_delay_ms", name -> builder.hedgeDelay(Duration.ofMillis(args.number(name))));
             ifSet("cancel_abandoned", name -> builder.cancelAbandoned(args.flag(name)));
+            ifSet("hold_results", name -> builder.executor(heldResults::add));
             ifSet("ca", name -> {
                 try {
                     builder.trust(Path.of(args.string(name)));

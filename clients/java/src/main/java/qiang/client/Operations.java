@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import qiang.client.Request.Effect;
 
 /** Builds the operation for each method of the API. The blocking and the asynchronous client share them. */
@@ -39,7 +40,7 @@ final class Operations {
                         ? call.uncertain && refusal.problem().promotionId() != null && refusal.problem().order() == null
                         : error != null && error.getCause() instanceof OutcomeUnknownException;
                 if (abandoned && cancelAbandoned) {
-                    cancelAbandoned(orderId, items).thenRun(ticket::leave);
+                    cancelAbandoned(orderId, items.stream().map(item -> item.get("promotion_id")), ticket);
                 } else {
                     ticket.leave();
                 }
@@ -58,17 +59,26 @@ final class Operations {
         return Grant.of(reply.body());
     }
 
-    private CompletableFuture<?> cancelAbandoned(String orderId, List<Map<String, Object>> items) {
-        List<Object> promotionIds = items.stream().map(item -> item.get("promotion_id")).distinct().toList();
+    /** Cancels a grant that never reached its caller. Used on the event loop. */
+    void abandon(Grant grant) {
+        if (cancelAbandoned) {
+            Stream<String> promotionIds = grant.items().stream().map(Grant.Item::promotionId);
+            cancelAbandoned(grant.orderId(), promotionIds, orders.enter(grant.orderId()));
+        }
+    }
+
+    private void cancelAbandoned(String orderId, Stream<?> promotions, OrderQueues.Ticket ticket) {
+        List<?> promotionIds = promotions.distinct().toList();
         Map<String, ?> cancel = Map.of("order_id", orderId, "reason", "downstream", "promotion_ids", promotionIds);
-        return new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS)
-                .run(transport.loop, call -> batched("cancel", cancel).apply(call))
+        new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS)
+                .run(transport.loop, call -> ticket.inTurn(call, () -> batched("cancel", cancel).apply(call)))
                 .thenApply(Operations::orderResult)
                 .exceptionally(error -> {
                     String message = "cannot cancel the abandoned order %s; it may hold stock until it expires";
                     Session.LOG.log(System.Logger.Level.WARNING, message.formatted(orderId), error.getCause());
                     return null;
-                });
+                })
+                .thenRun(ticket::leave);
     }
 
     Operation<OrderResult> confirm(String orderId) {

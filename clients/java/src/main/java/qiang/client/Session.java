@@ -106,7 +106,7 @@ final class Session {
         loop.execute(() -> call.run(loop, operation).whenComplete((value, error) -> {
             Throwable cause = error instanceof CompletionException ? error.getCause() : error;
             Runnable complete = error == null
-                    ? () -> result.complete(value)
+                    ? () -> deliver(result, value)
                     : () -> result.completeExceptionally(cause);
             try {
                 completer.execute(complete);
@@ -114,6 +114,13 @@ final class Session {
                 ForkJoinPool.commonPool().execute(complete);
             }
         }));
+    }
+
+    private <T> void deliver(CompletableFuture<T> result, T value) {
+        // The future may have been cancelled while its result waited for the executor.
+        if (!result.complete(value) && value instanceof Grant unseen) {
+            loop.execute(() -> operations.abandon(unseen));
+        }
     }
 
     void close(Duration timeout) {
