@@ -56,8 +56,17 @@ fn validate_response(method: &str, path: &str, response: &Response) -> Result<()
         |text: &str| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
     match media {
         "application/x-ndjson" => {
+            let item_schema = content.get("x-itemSchema").ok_or("no x-itemSchema")?;
             let mut lines = response.text.lines().take(LINES_MAX);
-            lines.try_for_each(|line| validate(schema, &parsed(line)?))
+            lines.try_for_each(|line| validate(item_schema, &parsed(line)?))
+        }
+        "application/problem+json" => {
+            let problem = parsed(&response.text)?;
+            let codes = content["x-codes"].as_array().ok_or("no x-codes")?;
+            if !codes.contains(&problem["code"]) {
+                return Err(format!("{} is not in x-codes", problem["code"]));
+            }
+            validate(schema, &problem)
         }
         media if media.ends_with("json") => validate(schema, &parsed(&response.text)?),
         _ => Ok(()),
@@ -113,7 +122,8 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
             "const" => rule == value,
             "minimum" => within(rule, |number, least| number >= least),
             "maximum" => within(rule, |number, most| number <= most),
-            "anyOf" => {
+            // `x-anyOf` is a union that client generators must not see.
+            "anyOf" | "x-anyOf" => {
                 let tried = rule
                     .as_array()
                     .expect("schemas")
@@ -123,11 +133,6 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
                 if wrong.len() == rule.as_array().map_or(0, Vec::len) {
                     return Err(wrong.join(", or "));
                 }
-                true
-            }
-            "allOf" => {
-                let all = rule.as_array().expect("schemas");
-                all.iter().try_for_each(|schema| validate(schema, value))?;
                 true
             }
             "items" => {
@@ -158,6 +163,7 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
             | "format"
             | "pattern"
             | "default"
+            | "x-nullable"
             | "minItems"
             | "maxItems"
             | "minLength"
@@ -174,11 +180,10 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates each field of an object. Unknown fields are errors, unless the schema is partial or
-/// allows them.
+/// Validates each field of an object. Unknown fields are errors, unless the schema allows them.
 fn validate_fields(schema: &'static Value, value: &Value) -> Result<(), String> {
     let named = &schema["properties"];
-    let is_closed = schema["type"] == "object" && schema["additionalProperties"] != true;
+    let is_closed = schema["additionalProperties"] != true;
     for (name, value) in value.as_object().into_iter().flatten() {
         match named.get(name) {
             Some(field) => validate(field, value).map_err(|why| format!(".{name}{why}"))?,

@@ -44,7 +44,7 @@ pub use checks::linearizable::{STEPS_MAX, Verdict, check};
 pub use clients::api::{GrabBuilder, OrderHandle, PromotionBuilder, PromotionHandle, url_encode};
 pub use clients::browser::Browser;
 pub use clients::changes::cursor_in;
-pub use clients::cli::{Run, run, run_with_closed_stdout, run_within};
+pub use clients::cli::{Run, has_python_venv, run, run_with_closed_stdout, run_within, succeeds};
 pub use clients::events::EventStream;
 pub use clients::flows::{Flow, FlowKind};
 pub use clients::http::{Client, Response};

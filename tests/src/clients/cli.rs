@@ -31,6 +31,18 @@ pub fn run(command: &mut Command) -> Run {
     run_within(command, COMMAND_WITHIN)
 }
 
+/// Whether `program` is installed and succeeds with these arguments.
+pub fn succeeds(program: &str, arguments: &[&str]) -> bool {
+    let output = Command::new(program).args(arguments).output();
+    output.is_ok_and(|output| output.status.success())
+}
+
+/// Whether Python 3.11 or newer can create a virtual environment.
+pub fn has_python_venv() -> bool {
+    let check = "import sys, ensurepip; sys.exit(sys.version_info < (3, 11))";
+    succeeds("python3", &["-c", check])
+}
+
 /// Like [`run`], with a custom timeout.
 #[track_caller]
 pub fn run_within(command: &mut Command, within: Duration) -> Run {

@@ -10,6 +10,9 @@ use serde_json::Value;
 use super::*;
 use crate::api::Route;
 
+#[path = "openapi_generator_tests.rs"]
+mod generators;
+
 /// Error codes that belong to no particular operation.
 const OF_NO_OPERATION: [(u16, &str); 4] = [
     (400, "tls_required"),
@@ -20,7 +23,7 @@ const OF_NO_OPERATION: [(u16, &str); 4] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 24] = [
+const BODIES: [(&str, &str); 23] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
@@ -31,7 +34,6 @@ const BODIES: [(&str, &str); 24] = [
     ("CancelBody", "Cancel"),
     ("ChangeOrderBody", "OrderChange"),
     ("KeptBody", "KeptItem"),
-    ("EmptyBody", "Nothing"),
     ("CreateBody", "NewPromotion"),
     ("ChangeBody", "PromotionChange"),
     ("CallOffBody", "CallOff"),
@@ -193,10 +195,8 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
         }
     }
     let document = document();
-    let codes = |schema: &Value| -> Vec<String> {
-        let codes = schema["properties"]["code"]["enum"]
-            .as_array()
-            .expect("codes");
+    let codes = |list: &Value| -> Vec<String> {
+        let codes = list.as_array().expect("an error response has x-codes");
         codes
             .iter()
             .map(|code| code.as_str().expect("a text").to_owned())
@@ -216,7 +216,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
             );
             if status >= 400 {
                 documented.extend(
-                    codes(&problem["schema"]["allOf"][1])
+                    codes(&problem["x-codes"])
                         .into_iter()
                         .map(|code| (status, code)),
                 );
@@ -224,7 +224,8 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
         }
     }
     assert_eq!(documented, known);
-    let all: BTreeSet<String> = codes(&document["components"]["schemas"]["Problem"])
+    let problem = &document["components"]["schemas"]["Problem"];
+    let all: BTreeSet<String> = codes(&problem["properties"]["code"]["enum"])
         .into_iter()
         .collect();
     assert_eq!(all, known.into_iter().map(|(_, code)| code).collect());
@@ -284,7 +285,8 @@ fn every_request_field_is_in_the_document_and_no_other_is() {
     }
     let schema_of: BTreeMap<&str, &str> = BODIES.into();
     let mut known = BTreeMap::new();
-    for (name, fields) in bodies() {
+    // A route that takes only an empty body has no `requestBody`.
+    for (name, fields) in bodies().into_iter().filter(|(name, _)| name != "EmptyBody") {
         let schema = schema_of.get(name.as_str());
         known.insert(
             *schema.unwrap_or_else(|| panic!("{name} has no schema")),

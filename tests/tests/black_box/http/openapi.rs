@@ -1,8 +1,10 @@
-//! The node serves its OpenAPI document. All other tests check that the document is accurate,
-//! because the harness validates every response against it.
+//! The node serves its OpenAPI document, and clients generated from it work. All other tests check
+//! that the document is accurate, because the harness validates every response against it.
 
-use qiang_tests::Node;
+use qiang_tests::{Node, has_python_venv, run_within, skip_missing, succeeds};
 use serde_json::Value;
+use std::process::Command;
+use std::time::Duration;
 
 #[test]
 fn a_node_serves_its_openapi_document() {
@@ -17,4 +19,30 @@ fn a_node_serves_its_openapi_document() {
     assert_eq!(served["openapi"], "3.1.0");
     node.post_text("/openapi.json", "")
         .refused(405, "method_not_allowed");
+}
+
+#[test]
+fn a_generated_python_client_runs_a_sale() {
+    if !has_python_venv() {
+        return skip_missing("python3-venv");
+    }
+    run_generated_client("python");
+}
+
+#[test]
+fn a_generated_typescript_client_runs_a_sale() {
+    if !succeeds("npm", &["--version"]) {
+        return skip_missing("npm");
+    }
+    run_generated_client("typescript");
+}
+
+fn run_generated_client(language: &str) {
+    let node = Node::start();
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/generated/run"));
+    script.args([language, &format!("http://{}", node.http_address())]);
+    // The first run installs the generator.
+    let run = run_within(&mut script, Duration::from_mins(10));
+    assert_eq!(run.code, Some(0), "{}\n{}", run.stdout, run.stderr);
+    assert_eq!(node.promotion_by_id("tea").view()["granted"], 3);
 }
