@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 
 use super::home::DemoDir;
 use super::process::{NodeProcess, NodeSpec};
+use super::traffic::PROMOTION;
 
 /// The shell that the demo was started from.
 pub(super) struct Shell {
@@ -47,7 +48,12 @@ impl Shell {
 }
 
 /// The text printed when the demo is ready.
-pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> String {
+pub(super) fn render(
+    nodes: &[NodeProcess],
+    home: &DemoDir,
+    has_traffic: bool,
+    shell: &Shell,
+) -> String {
     let mut lines = Vec::new();
     for node in nodes {
         let spec = &node.spec;
@@ -75,6 +81,12 @@ pub(super) fn render(nodes: &[NodeProcess], home: &DemoDir, shell: &Shell) -> St
         lines.extend(commands.into_iter().map(|command| format!("  {command}")));
     }
     lines.push(String::new());
+    if has_traffic {
+        let node = nodes[0].spec.http;
+        lines.push(format!(
+            "Simulated buyers are running. Watch them at http://{node}/console#promotion?id={PROMOTION}"
+        ));
+    }
     lines.push("Ctrl-C stops the demo.".to_owned());
     lines.join("\n")
 }

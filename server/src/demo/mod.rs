@@ -8,6 +8,7 @@ mod home;
 mod instructions;
 mod process;
 mod samples;
+mod traffic;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use self::formation::{begin, form};
 use self::home::DemoDir;
 use self::process::{DemoNodeJson, NodeProcess};
 use self::samples::create_samples;
+use crate::client::Client;
+use crate::client::address::ServerAddress;
 use crate::program::terminal::print_stderr;
 use crate::program::{Failure, StopSignals};
 
@@ -43,6 +46,8 @@ pub(crate) struct DemoOptions {
     pub(crate) data_dir: Option<PathBuf>,
     /// HTTP port of the first node.
     pub(crate) base_port: u16,
+    /// Whether simulated buyers run.
+    pub(crate) traffic: bool,
 }
 
 /// What `-o json` prints when everything is ready.
@@ -111,11 +116,27 @@ async fn show_and_watch(
     begin(options, nodes, home).await?;
     let serving = form(nodes).await?;
     create_samples(&nodes[serving].client).await?;
+    if options.traffic {
+        traffic::create_promotion(&nodes[serving].client).await?;
+    }
     on_ready(Ready {
         nodes: nodes.iter().map(NodeProcess::to_json).collect(),
-        instructions: instructions::render(nodes, home, &instructions::Shell::here()),
+        instructions: instructions::render(
+            nodes,
+            home,
+            options.traffic,
+            &instructions::Shell::here(),
+        ),
     })?;
-    watch(nodes).await
+    if !options.traffic {
+        return watch(nodes).await;
+    }
+    // The buyers know all nodes, so that the sale continues when the user kills one.
+    let addresses: Vec<ServerAddress> = nodes.iter().map(|node| node.spec.http.into()).collect();
+    tokio::select! {
+        outcome = watch(nodes) => outcome,
+        never = traffic::run(Client::new(&addresses, None, None)?) => match never {},
+    }
 }
 
 /// Reports each node that exits, and fails when none is left.
@@ -160,6 +181,7 @@ mod tests {
             nodes,
             data_dir: None,
             base_port,
+            traffic: false,
         };
         for right in [options(1, 7400), options(4, 7400), options(16, 65_000)] {
             assert!(check(&right).is_ok(), "{right:?}");

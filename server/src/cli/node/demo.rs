@@ -11,7 +11,7 @@ use crate::program::Failure;
 /// Arguments of `qiang demo`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang demo\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
+    after_help = "Example:\n  qiang demo\n  qiang demo --traffic\n  qiang demo --nodes 1\n  qiang demo --base-port 8400 --data-dir demo-data -o json\n\n\
     The first half of the nodes is in data centre a, the rest in b. If a node exits or is killed, the demo keeps \
         running while other nodes remain. Ctrl-C stops everything. Without --data-dir the data is temporary and removed \
     at the end.\n\n\
@@ -28,6 +28,9 @@ pub(crate) struct DemoArgs {
     /// HTTP port of the first node; further nodes use the next ports, and peer ports are 100 higher
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
     base_port: u16,
+    /// Run simulated buyers on the promotion "live": they grab, pay, cancel or let orders expire
+    #[arg(long)]
+    traffic: bool,
 }
 
 /// Runs the demo until it receives a stop signal or no node is left.
@@ -36,6 +39,7 @@ pub(crate) async fn run(args: DemoArgs, out: &mut Output) -> Result<(), Failure>
         nodes: args.nodes,
         data_dir: args.data_dir,
         base_port: args.base_port,
+        traffic: args.traffic,
     };
     demo::run(&options, |ready| print_ready(&ready, out)).await
 }

@@ -57,7 +57,11 @@ impl Demo {
         Self::start_in(Files::new(), nodes)
     }
 
-    fn start_in(mut files: Files, nodes: u16) -> Self {
+    fn start_in(files: Files, nodes: u16) -> Self {
+        Self::start_with(files, nodes, &[])
+    }
+
+    fn start_with(mut files: Files, nodes: u16, flags: &[&str]) -> Self {
         let (out, err) = (files.home.path().join("out"), files.home.path().join("err"));
         let base_port = *files
             .base_port
@@ -66,6 +70,7 @@ impl Demo {
             .args(["demo", "-o", "json", "--nodes", &nodes.to_string()])
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
             .arg(files.home.path().join("data"))
+            .args(flags)
             // Fixed, so that the test does not depend on the number of cores.
             .env("QIANG_STORAGE__LOGS", "2")
             .stdin(Stdio::null())
@@ -602,4 +607,35 @@ fn a_stale_read_returns_the_replica_state_and_its_lag() {
         .get("/v1/promotions/open?consistency=fresh")
         .invalid_field("consistency");
     demo.stop();
+}
+
+#[test]
+fn simulated_buyers_use_only_their_own_promotion_and_outlast_a_node() {
+    let demo = Demo::start_with(Files::new(), 4, &["--traffic"]);
+    let client = demo.client(4);
+    let wait_for_more = |counter: &str, than: u64| {
+        wait_until(READY_WITHIN, counter, || {
+            let live = client.get("/v1/promotions/live");
+            let value = live.json()[counter].as_u64();
+            value
+                .filter(|value| *value > than)
+                .ok_or_else(|| live.to_string())
+        })
+    };
+    wait_for_more("confirmed", 0);
+
+    demo.kill(1);
+    // After the failover, no grab that node 1 had received is still to come.
+    demo.grab_until_granted(4, "after-the-failover", "live");
+    let granted = wait_for_more("granted", 0);
+    wait_for_more("granted", granted);
+
+    let all = wait_until(READY_WITHIN, "the promotions", || {
+        let list = client.get("/v1/promotions");
+        let promotions = list.json()["promotions"].as_array().cloned();
+        promotions.ok_or_else(|| list.to_string())
+    });
+    let sold = all.iter().filter(|promotion| promotion["granted"] != 0);
+    let sold: Vec<_> = sold.map(|promotion| &promotion["promotion_id"]).collect();
+    assert_eq!(sold, ["live"]);
 }
