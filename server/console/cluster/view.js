@@ -7,6 +7,7 @@ import { count, sum } from "../base/format.js";
 import { openDialog } from "../parts/dialog.js";
 import { badge, button, heading, numbers, paragraph, small, subheading, table } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { loadSamples, nodeCharts } from "./charts.js";
 import { changes, groupNames, groupsOf, health, isAway, lacksQuorum, WITNESS_DC } from "./health.js";
 
 export const title = () => t("cluster.title");
@@ -20,16 +21,22 @@ export async function load(_place, signal) {
     () => null,
     (problem) => String(problem.message),
   );
-  const [cluster, { moves }, unready] = await Promise.all([api.cluster({}, signal), api.moves(signal), why]);
-  return { cluster, moves, unready };
+  const [cluster, { moves }, unready, samples] = await Promise.all([
+    api.cluster({}, signal),
+    api.moves(signal),
+    why,
+    loadSamples(signal),
+  ]);
+  return { cluster, moves, unready, samples };
 }
 
 /** @param {Loaded<typeof load>} loaded */
-export const show = ({ cluster, moves, unready }) => [
+export const show = ({ cluster, moves, unready, samples }) => [
   heading(title(), cluster.meta.has_quorum && button(t("rebalance.button"), () => rebalance(moves))),
   health(cluster, unready),
   changes(cluster),
   [...new Set(cluster.nodes.map(({ dc }) => dc))].sort().map((dc) => dataCentre(cluster, dc)),
+  samples && nodeCharts(samples, cluster),
   subheading(t("groups.title")),
   groupTable(groupsOf(cluster)),
   paragraph("note", t("cluster.command_line")),

@@ -72,6 +72,23 @@ export function curve(title, series, before, axis) {
   );
 }
 
+/**
+ * One line for each series. A step without a value leaves a gap.
+ * @type {(title: Child, all: { name: string, label: string, values: (number | null)[] }[], axis: Axis) => Node}
+ */
+export function lines(title, all, axis) {
+  const paths = all.map(({ name, values }) => {
+    // A segment of no length shows a lone value as a dot.
+    const points = values.map((value, at) =>
+      value === null ? "" : `${(values[at - 1] ?? null) === null ? "M" : "L"}${at + 0.5},${-value}h0`,
+    );
+    return shape("path", { class: "line", "data-series": name, d: points.join("") });
+  });
+  const heights = all.flatMap(({ values }) => values.map((value) => value ?? 0));
+  const latest = legend(all, axis, (values) => values.findLast((value) => value !== null));
+  return figure(title, plot(paths, heights, axis), latest, axis);
+}
+
 /** @type {(title: Child, plot: Child, legend: Child, axis: Axis) => Node} */
 function figure(title, plot, legend, axis) {
   const step = pointedStep(axis);
@@ -81,7 +98,10 @@ function figure(title, plot, legend, axis) {
 
 /**
  * Each series with its value under the pointer, or with what stands for the `whole`.
- * @type {(all: Series[], axis: Axis, whole: (values: number[]) => Maybe<number>) => Node}
+ * @template {number | null} Value
+ * @param {{ name: string, label: string, values: Value[] }[]} all
+ * @param {Axis} axis
+ * @param {(values: Value[]) => Maybe<number>} whole
  */
 function legend(all, axis, whole) {
   const step = pointedStep(axis);
@@ -98,7 +118,7 @@ function plot(drawn, heights, axis) {
   const { from, stepMs, steps, zoom } = axis;
   const marks = scale(Math.max(...heights, 1));
   const top = marks[marks.length - 1];
-  const lines = marks.map((mark) => {
+  const grid = marks.map((mark) => {
     const y = percent(1 - mark / top);
     const label = mark < 100_000 ? count(mark) : mark.toLocaleString(t("language.tag"), { notation: "compact" });
     return [shape("line", { x2: "100%", y1: y, y2: y }), shape("text", { class: "value", x: -8, y }, label)];
@@ -113,7 +133,7 @@ function plot(drawn, heights, axis) {
       onpointerleave: () => point(null),
       onclick: zoom && ((/** @type {MouseEvent} */ event) => zoom(from + Math.floor(whereIs(event) * steps) * stepMs)),
     },
-    lines,
+    grid,
     timeLabels(axis),
     shape("svg", { viewBox: `0 ${-top} ${steps} ${top}`, preserveAspectRatio: "none" }, drawn),
     step !== null && shape("rect", { x: percent(step / steps), width: percent(1 / steps), height: "100%" }),

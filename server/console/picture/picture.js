@@ -20,7 +20,7 @@ const RUSH_MS = { before: 10_000, after: 30_000, longest: 5 * MINUTE_MS };
 /** A click on a chart shows so many of its steps to either side. */
 const ZOOM_STEPS = 5;
 
-/** @typedef {"whole" | "rush" | "hour" | "minutes"} Range */
+/** @typedef {"whole" | "sales" | "rush" | "hour" | "minutes"} Range */
 
 /**
  * A refusal is returned, not thrown: a sale can be seen and stopped without its picture.
@@ -41,12 +41,28 @@ async function timesOf(whole, { range, from, to }, signal) {
   // From a whole step, or the first bar would shrink while one looks.
   if (range === "hour") return between(Math.ceil(now() / 10_000) * 10_000 - HOUR_MS, now());
   if (range === "minutes") return between(now() - 5 * MINUTE_MS, now());
+  if (range === "sales") return timesOfSales(whole, signal);
   if (range !== "rush") return {};
   const { first_granted_at, sold_out_at } = await api.timeline({ ...whole, steps: 2 }, signal);
   if (!first_granted_at) return {};
   const first = Date.parse(first_granted_at);
   const last = sold_out_at ? Date.parse(sold_out_at) + RUSH_MS.after : Infinity;
   return between(first - RUSH_MS.before, Math.min(last, first + RUSH_MS.longest, now()));
+}
+
+/**
+ * From the first to the last step of `whole` in which units were granted, paid or returned.
+ * @type {(whole: Query, signal: AbortSignal) => Promise<Query>}
+ */
+async function timesOfSales(whole, signal) {
+  const { from, step_ms, steps } = await api.timeline({ ...whole, steps: STEPS.part }, signal);
+  const isBusy = steps.granted.map((units, at) => units > 0 || ENDINGS.some((name) => steps[name][at] > 0));
+  if (!from || !isBusy.includes(true)) return {};
+  const [start, end] = [isBusy.indexOf(true), isBusy.lastIndexOf(true) + 1].map(
+    (at) => Date.parse(from) + at * step_ms,
+  );
+  // The first and the last step may reach beyond `whole`.
+  return between(Math.max(start, Date.parse(String(whole.from))), Math.min(end, Date.parse(String(whole.to))));
 }
 
 /** @type {(from: number, to: number) => Query} */

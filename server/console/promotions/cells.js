@@ -6,8 +6,12 @@ import { countdown, now } from "../base/time.js";
 import { link, moment, small } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 
-/** @param {Promotion} promotion */
-export const named = ({ promotion_id: id, title }) => [link(id, "promotion", { id }), small(title)];
+/**
+ * The title with the id below it, or only the id if there is no title.
+ * @param {Promotion} promotion
+ */
+export const named = ({ promotion_id: id, title }) =>
+  title.trim() ? [link(title, "promotion", { id }), small(id)] : link(id, "promotion", { id });
 
 /**
  * What remains of all units, as numbers and as a bar.

@@ -4,12 +4,25 @@ import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { clockOf, dateOf, howFar, now } from "../base/time.js";
-import { badge, heading, link, moment, numbers, pages, paragraph, small, subheading, table } from "../parts/parts.js";
+import {
+  badge,
+  heading,
+  link,
+  moment,
+  numbers,
+  pages,
+  paragraph,
+  small,
+  subheading,
+  table,
+  tiles,
+} from "../parts/parts.js";
 import { loadPicture, picture } from "../picture/picture.js";
 import { t } from "../texts/language.js";
 import { flags, limit, named, prices, stock } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
+import { paymentRate, revenue, revenueTiles } from "./revenue.js";
 
 export const title = () => t("day.title");
 
@@ -22,6 +35,12 @@ function midnight(date, later = 0) {
   day.setDate(day.getDate() + later);
   return day.toJSON();
 }
+
+/**
+ * A short sale would be one thin bar in a chart of the whole day.
+ * @type {(place: Place) => Place}
+ */
+const withRange = (place) => ({ range: "sales", ...place });
 
 /**
  * @param {Place} place
@@ -39,7 +58,7 @@ export async function load(place, signal) {
   const soFar = { from, to: new Date(Math.min(Date.parse(to), now())).toJSON() };
   const [found, timeline] = await Promise.all([
     findPromotions({}, isOfTheDay, signal),
-    from < soFar.to && loadPicture(soFar, place, signal),
+    from < soFar.to && loadPicture(soFar, withRange(place), signal),
   ]);
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart), (one) =>
     startOf(one) < from ? "earlier" : "own",
@@ -50,16 +69,28 @@ export async function load(place, signal) {
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
 export function show({ date, own, earlier, timeline }, place) {
   const { rows, next } = pageOf([...own, ...earlier], place.after);
-  const figures = [t("counter.remaining"), t("counter.confirmed"), t("terms.sale_price"), t("terms.per_pin")];
+  const figures = [
+    t("counter.remaining"),
+    t("counter.confirmed"),
+    t("counter.revenue"),
+    t("terms.sale_price"),
+    t("terms.per_pin"),
+  ];
   const columns = [t("word.promotion"), t("word.state"), t("terms.starts"), ...figures.map(numbers), t("terms.ends")];
   return [
     heading(new Date(midnight(date)).toLocaleDateString(t("language.tag"), { dateStyle: "full" }), otherDays(date)),
-    timeline && picture(timeline, place, date === dateOf(now()) ? ["whole", "hour", "minutes"] : ["whole"]),
+    timeline &&
+      picture(
+        timeline,
+        withRange(place),
+        date === dateOf(now()) ? ["sales", "whole", "hour", "minutes"] : ["sales", "whole"],
+      ),
     subheading([
       t("day.own", { count: own.length }),
       " ",
       earlier.length > 0 && small(t("day.earlier", { count: earlier.length })),
     ]),
+    own.some(({ granted }) => granted > 0) && tiles(revenueTiles(own)),
     rows.length
       ? table(
           title(),
@@ -92,7 +123,8 @@ function row(promotion, date) {
     [badge(state), state === "scheduled" && flags(doubtsOf({ price, limits }))],
     when(startOf(promotion)),
     stock(promotion),
-    count(promotion.confirmed),
+    [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
+    revenue([promotion]),
     prices(promotion),
     limit(limits.per_pin),
     ends_at ? when(ends_at) : state !== "ended" && t("word.never"),

@@ -15,6 +15,7 @@ import {
   pages,
   paragraph,
   searchField,
+  small,
   stateChoice,
   table,
 } from "../parts/parts.js";
@@ -22,7 +23,8 @@ import { t } from "../texts/language.js";
 import { named, prices, stock } from "./cells.js";
 import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
-import { readPace } from "./pace.js";
+import { byActivity, readPace } from "./pace.js";
+import { paymentRate, revenue } from "./revenue.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
@@ -33,10 +35,8 @@ export const title = () => t("promotions.title");
  * @param {AbortSignal} signal
  */
 export async function load(place, signal) {
-  const { rows, next } = place.sort
-    ? pageOf(await findSorted(place, signal), place.after)
-    : await findPage(place, signal);
-  return { promotions: rows, next, readings: readPace(rows), asked: place };
+  const { rows, next, readings } = await (place.sort ? findSorted(place, signal) : findPage(place, signal));
+  return { promotions: rows, next, readings, asked: place };
 }
 
 /** @type {(place: Place) => (promotion: Promotion) => boolean} */
@@ -46,20 +46,24 @@ function matching({ search = "" }) {
     [promotion_id, title, ...sku_ids].join("\n").toLowerCase().includes(text);
 }
 
-/** @type {(place: Place, signal: AbortSignal) => Promise<Promotion[]>} */
+/** @typedef {{ rows: Promotion[], next: Maybe<string | number>, readings: ReturnType<typeof readPace> }} Found */
+
+/** @type {(place: Place, signal: AbortSignal) => Promise<Found>} */
 async function findSorted(place, signal) {
   const found = await findPromotions({ state: place.state }, matching(place), signal);
-  found.sort(byStart);
-  return place.sort === "latest" ? found.reverse() : found;
+  const readings = readPace(found);
+  found.sort(place.sort === "activity" ? byActivity : byStart);
+  return { ...pageOf(place.sort === "latest" ? found.reverse() : found, place.after), readings };
 }
 
 /**
  * In the order of ids a page is found without reading all.
- * @type {(place: Place, signal: AbortSignal) => Promise<{ rows: Promotion[], next?: string }>}
+ * @type {(place: Place, signal: AbortSignal) => Promise<Found>}
  */
 async function findPage(place, signal) {
   const found = await findPromotions({ ...place, enough: ROWS + 1 }, matching(place), signal);
-  return { rows: found.slice(0, ROWS), next: found[ROWS] && found[ROWS - 1].promotion_id };
+  const rows = found.slice(0, ROWS);
+  return { rows, next: found[ROWS] && found[ROWS - 1].promotion_id, readings: readPace(rows) };
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
@@ -68,6 +72,7 @@ export function show({ promotions, next, readings, asked }, place) {
     t("counter.remaining"),
     t("counter.held"),
     t("counter.confirmed"),
+    t("counter.revenue"),
     t("counter.tried"),
     t("counter.pace"),
     t("terms.sale_price"),
@@ -79,9 +84,11 @@ export function show({ promotions, next, readings, asked }, place) {
       named(promotion),
       badge(promotion.state),
       stock(promotion),
-      ...[promotion.held, promotion.confirmed, promotion.attempts, readings.get(promotion.promotion_id)?.pace].map(
-        count,
-      ),
+      count(promotion.held),
+      [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
+      revenue([promotion]),
+      count(promotion.attempts),
+      count(readings.get(promotion.promotion_id)?.pace),
       prices(promotion),
       momentAndHowFar(startOf(promotion)),
     ],
@@ -107,12 +114,18 @@ function filters({ state, search, sort }, isSearching) {
     event.preventDefault();
     location.replace(linkTo("promotions", valuesOf(event.currentTarget)));
   };
+  const orders = {
+    "": t("sort.id"),
+    activity: t("sort.activity"),
+    earliest: t("sort.earliest"),
+    latest: t("sort.latest"),
+  };
   return element(
     "form",
     { class: "filters", role: "search", oninput: refine, onsubmit: refine },
     searchField("search", t("promotions.search"), search),
     stateChoice(STATES, state),
-    choice("sort", t("sort.label"), { "": t("sort.id"), earliest: t("sort.earliest"), latest: t("sort.latest") }, sort),
+    choice("sort", t("sort.label"), orders, sort),
     isSearching && paragraph("note", t("promotions.searching")),
   );
 }

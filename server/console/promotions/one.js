@@ -10,6 +10,7 @@ import { t } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { limit, saleTime, stock } from "./cells.js";
 import { startOf } from "./find.js";
+import { revenueTiles } from "./revenue.js";
 
 /** @param {Place} place */
 export const title = ({ id = "" }) => id;
@@ -29,12 +30,13 @@ export async function load(place, signal) {
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
 export const show = ({ promotion, timeline }, place) => [
-  heading(promotion.promotion_id, actions(promotion)),
-  paragraph("lead", badge(promotion.state), promotion.title),
+  heading(promotion.title.trim() || promotion.promotion_id, actions(promotion)),
+  paragraph("lead", badge(promotion.state), promotion.title.trim() && promotion.promotion_id),
   tiles([
     [t("counter.remaining"), stock(promotion)],
     [t("counter.held"), count(promotion.held), t("counter.held_means")],
     [t("counter.confirmed"), count(promotion.confirmed), t("counter.confirmed_means")],
+    ...revenueTiles([promotion]),
     saleTime(promotion),
   ]),
   picture(timeline, place, ["whole", "rush", "hour", "minutes"]),

@@ -53,8 +53,9 @@ function goodRow(row) {
   const { promotion_id: id = "", title, sku_ids, quantity, starts_at, ends_at, limits } = terms;
   const isPending = row.outcome === "valid";
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
+  const name = title?.trim() || id;
   const cells = [
-    [isPending ? element("strong", {}, id) : link(id, "promotion", { id }), small(title), small(skus)],
+    [isPending ? element("strong", {}, name) : link(name, "promotion", { id }), name !== id && small(id), small(skus)],
     String(row.row),
     [badge(row.outcome), isPending && flags(doubtsOfRow(row))],
     count(quantity),

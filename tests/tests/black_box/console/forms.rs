@@ -17,7 +17,11 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
         .create();
     node.grab("o-1", "alice").of("phone", 2).granted();
     let views = [
-        ("promotions", "<b>Phone</b> on sale", "<b>Phone</b> 抢购中"),
+        (
+            "promotions",
+            "<b>Phone</b> phone on sale",
+            "<b>Phone</b> phone 抢购中",
+        ),
         ("promotion?id=phone", "Remaining 48 of 50", "剩余数 48 / 50"),
         (
             "day?date=2099-11-11",

@@ -38,7 +38,7 @@ fn a_sale_is_imported_from_a_spreadsheet_and_the_page_shows_when_it_sold_out() {
         "2099-11-10T16:00:00.000Z"
     );
 
-    page.press("phone").sees("剩余数 1,200 / 1,200");
+    page.press("旗舰手机").sees("剩余数 1,200 / 1,200");
     node.grab("first", "=李雷").of("phone", 1).granted();
     node.grab("second", "=李雷")
         .of("phone", 1)

@@ -20,10 +20,11 @@ pub(crate) static FILES: &[(&str, &str)] = embedded![
     "picture/chart.js" "picture/picture.js"
     "promotions/actions.js" "promotions/cells.js" "promotions/day.js" "promotions/doubts.js"
     "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
-    "promotions/pace.js" "promotions/sheet.js" "promotions/sheet_columns.js"
-    "promotions/sheet_rows.js"
+    "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
+    "promotions/sheet_columns.js" "promotions/sheet_rows.js"
     "orders/actions.js" "orders/view.js"
-    "cluster/config.js" "cluster/health.js" "cluster/view.js"
+    "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
+    "cluster/view.js"
 ];
 
 /// A route of the console.

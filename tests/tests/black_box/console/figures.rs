@@ -1,0 +1,112 @@
+//! The figures that the console computes itself: revenue, activity, selling hours and latency.
+
+use qiang_tests::{Browser, Node, millis_since_epoch, skip, wait_until};
+use serde_json::json;
+use std::time::{Duration, SystemTime};
+
+const WITHIN: Duration = Duration::from_mins(2);
+
+/// The text of the first link in the table.
+const FIRST_ROW: &str = "return front.querySelector('tbody a').textContent";
+
+/// All steps share one browser, because starting it takes longer than they do.
+#[test]
+fn a_sale_is_shown_with_its_revenue_activity_hours_and_latency() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("apple").quantity(10_000).create();
+    let tea = node.promotion("tea").with("title", "Green tea");
+    tea.quantity(10).price(2900, 1950).create();
+    for order in ["o-1", "o-2", "o-3"] {
+        node.grab(order, order).of("tea", 2).granted();
+    }
+    for order in ["o-1", "o-2"] {
+        node.order(order).confirm().expect(200);
+    }
+
+    the_list_shows_titles_and_sorts_by_activity(&page, &node);
+    the_day_opens_on_its_selling_hours(&page);
+    the_revenue_is_an_estimate_after_a_change(&page, &node);
+    the_cluster_page_draws_latency_and_disk(&page, &node);
+    quantiles_come_from_the_difference_of_two_readings(&page);
+}
+
+fn the_list_shows_titles_and_sorts_by_activity(page: &Browser, node: &Node) {
+    page.open(node, "promotions")
+        .sees("Green tea tea on sale 4 of 10 2 4 66% CN¥78.00");
+    assert_eq!(page.until(FIRST_ROW), "apple");
+    page.fill("Order", "activity")
+        .until(&format!("{FIRST_ROW} === 'Green tea'"));
+    // `apple` gets no reserved units, so only its recent grabs can move it up.
+    let mut orders = 0;
+    wait_until(WITHIN, "the selling promotion is first", || {
+        orders += 1;
+        let order = format!("a-{orders}");
+        node.grab(&order, "bob").of("apple", 1).granted();
+        node.order(&order).cancel("user").expect(200);
+        let first = page.until(FIRST_ROW);
+        (first == "apple").then_some(()).ok_or(first)
+    });
+}
+
+fn the_day_opens_on_its_selling_hours(page: &Browser) {
+    // The browser's time zone is UTC+8.
+    let minute_of_day = (millis_since_epoch(SystemTime::now()) / 60_000 + 8 * 60) % (24 * 60);
+    if !(5..24 * 60 - 5).contains(&minute_of_day) {
+        return skip("the Day page is not checked around midnight, when a sale spans two days");
+    }
+    page.press("Day")
+        .sees("Revenue CN¥78.00 paid units × sale price")
+        .sees("paid 4 never paid 0")
+        .does_not_see("00:00:00 –");
+    page.press("All of it").sees("00:00:00 –");
+}
+
+fn the_revenue_is_an_estimate_after_a_change(page: &Browser, node: &Node) {
+    page.open(node, "promotion?id=tea")
+        .sees("Revenue CN¥78.00")
+        .sees("Payment rate 66%");
+    assert_eq!(
+        page.until("return front.querySelector('h1').textContent"),
+        "Green tea"
+    );
+    let change = json!({"price": {"promotion_cents": 1000}});
+    node.promotion_by_id("tea").merge(&change).expect(200);
+    page.sees("Revenue ≈ CN¥40.00");
+}
+
+fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {
+    page.press("Cluster").sees("Latency and disk of node 1");
+    let mut orders = 0;
+    wait_until(WITHIN, "all six series have a value", || {
+        orders += 1;
+        let grab = node.grab(&format!("b-{orders}"), "bob");
+        grab.of("apple", 1).granted();
+        let drawn = page.until(
+            "return `${[...front.querySelectorAll('.line')].filter((line) => line.getBBox().y < 0).length}`",
+        );
+        (drawn == "6").then_some(()).ok_or(drawn)
+    });
+    page.press("中文").sees("磁盘同步延迟");
+}
+
+fn quantiles_come_from_the_difference_of_two_readings(page: &Browser) {
+    let script = "import('./console/cluster/samples.js').then((module) => { window.samples = module; });
+        const { addSample, perStep, quantileMs } = window.samples;
+        const reading = (written, ...counts) => `qiang_storage_bytes_total ${written}\\n` + counts.flatMap((count, at) =>
+            ['grabs', 'flows'].map((route) => `qiang_request_duration_seconds_bucket{le=\"${['0.01', '0.02', '+Inf'][at]}\",route=\"${route}\"} ${route === 'grabs' ? count : written * at}\\n`)).join('');
+        addSample(reading(10, 500, 500, 500), 0);
+        addSample(reading(20, 580, 600, 600), 2000);
+        addSample(reading(20, 580, 600, 600), 4000);
+        addSample(reading(30, 580, 600, 601), 6000);
+        const all = addSample(reading(5, 900, 900, 900), 8000);
+        return JSON.stringify([0.5, 0.9].map((quantile) => perStep(all, 0, (before, after) =>
+            quantileMs(quantile, before.requests, after.requests)).slice(0, 5).map((ms) => ms && +ms.toFixed(2))))";
+    // The steps have 100 requests, none, one beyond the last bucket, a restart, and no reading.
+    assert_eq!(
+        page.until(script),
+        "[[6.25,null,20,null,null],[15,null,20,null,null]]"
+    );
+}
