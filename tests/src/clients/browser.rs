@@ -1,4 +1,4 @@
-//! Drives the web console in headless Chromium, using the DevTools protocol over a pipe.
+//! Drives web pages in headless Chromium, using the DevTools protocol over a pipe.
 //!
 //! Invariant: elements are found by their visible text, and each step waits until its element
 //! exists. A JavaScript exception in the page fails the test.
@@ -93,7 +93,11 @@ impl Browser {
 
     /// Opens a view of a node's console, such as `orders?pin=alice`.
     pub fn open(&self, node: &Node, view: &str) -> &Self {
-        let url = format!("http://{}/console#{view}", node.http_address());
+        self.visit(&format!("http://{}/console#{view}", node.http_address()))
+    }
+
+    /// Opens any page.
+    pub fn visit(&self, url: &str) -> &Self {
         self.call("Page.navigate", &json!({"url": url}));
         self
     }

@@ -11,4 +11,5 @@ mod node;
 mod redis;
 mod sale;
 mod sheets;
+mod shop;
 mod sink;

@@ -82,7 +82,7 @@ fn the_chinese_pages_show_only_tested_examples() {
         (
             "docs/zh-CN/checkout.md",
             "docs/guides/checkout.md",
-            &["sh", "json"],
+            &["sh", "json", "python"],
         ),
     ];
     for (translation, original, tested) in translations {

@@ -1,0 +1,139 @@
+"""Starts the shop, and a demo cluster for it unless the nodes of another cluster are given."""
+
+import argparse
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import signal
+import sqlite3
+import sys
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime, timedelta
+
+from aiohttp import web
+from qiang import ApiError, AsyncClient, Limits, Price, Promotion, QiangError
+
+from . import checkout
+from .database import Database
+from .web import create_app
+
+
+class StartError(Exception):
+    """The shop cannot start."""
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="examples/shop/run",
+        description="A storefront on qiang. QIANG_TOKEN has the token for a cluster that needs one.",
+    )
+    add = parser.add_argument
+    add("--port", type=port, default=8080, help="the shop's port on 127.0.0.1 (default: %(default)s)")
+    add("--qiang", metavar="URL", action="append", help="a node of a running cluster; repeat it for each node")
+    add("--demo-port", metavar="PORT", type=port, default=7420, help="without --qiang: the demo cluster's first port")
+    add("--database", metavar="FILE", default=":memory:", help="with --qiang: keep the orders in this SQLite file")
+    add("--promotion", metavar="ID", default="earbuds", help="the promotion to sell (default: %(default)s)")
+    add = parser.add_argument_group("terms of the promotion, if it does not exist yet").add_argument
+    add("--units", type=int, default=5, help="default: %(default)s")
+    add("--starts-in", metavar="SECONDS", type=int, default=20, help="default: %(default)s")
+    add("--pay-within", metavar="SECONDS", type=int, default=30, help="default: %(default)s")
+    arguments = parser.parse_args()
+    if arguments.database != ":memory:" and not arguments.qiang:
+        parser.error("--database needs --qiang, because the demo cluster forgets its orders when it stops")
+    return arguments
+
+
+def port(text: str) -> int:
+    if not 0 <= int(text) <= 65535:
+        raise ValueError(text)
+    return int(text)
+
+
+@contextlib.asynccontextmanager
+async def demo_cluster(base_port: int) -> AsyncIterator[list[str]]:
+    """Runs `qiang demo`, and yields the URLs of its nodes."""
+    binary = os.environ.get("QIANG_BINARY", "qiang")
+    command = [binary, "demo", "--base-port", str(base_port), "-o", "json"]
+    try:
+        demo = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+    except OSError as error:
+        raise StartError(f"cannot run {binary}: {error.strerror}. Use ./dev shop, or set QIANG_BINARY") from None
+    try:
+        ready = demo.stdout and await demo.stdout.readline()
+        if not ready:
+            raise StartError("the demo cluster did not start. If its ports are in use, choose others with --demo-port")
+        nodes = json.loads(ready)["nodes"]
+        print(f"To see a failover, kill the leader: node 1 has pid {nodes[0]['pid']}")
+        yield [f"http://{node['http']}" for node in nodes]
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            demo.terminate()
+        await demo.wait()
+
+
+async def find_or_create_promotion(qiang: AsyncClient, arguments: argparse.Namespace) -> Promotion:
+    try:
+        return await qiang.get_promotion(arguments.promotion)
+    except ApiError as error:
+        if error.code != "promotion_not_found":
+            raise
+    starts_at = datetime.now(UTC) + timedelta(seconds=arguments.starts_in)
+    return await qiang.create_promotion(
+        arguments.promotion,
+        title="Wireless earbuds",
+        quantity=arguments.units,
+        starts_at=starts_at,
+        ends_at=starts_at + timedelta(hours=2),
+        limits=Limits(per_pin=1),
+        payment_timeout_ms=arguments.pay_within * 1000,
+        price=Price(original_cents=39_900, promotion_cents=19_900, currency="CNY"),
+    )
+
+
+async def serve(arguments: argparse.Namespace) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        nodes = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
+        qiang = await stack.enter_async_context(AsyncClient(nodes, token=os.environ.get("QIANG_TOKEN")))
+        promotion = await find_or_create_promotion(qiang, arguments)
+        db = Database(arguments.database)
+        stocked = db.stock_product(promotion.promotion_id, promotion.quantity + promotion.added)
+        if stocked != promotion.promotion_id:
+            raise StartError(f"{arguments.database} belongs to the promotion {stocked}. Choose another --database")
+
+        runner = web.AppRunner(create_app(qiang, db, promotion), access_log=None)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, "127.0.0.1", arguments.port).start()
+        print(f"shop:    http://127.0.0.1:{runner.addresses[0][1]}")
+        print(f"console: {nodes[0]}/console")
+        print("Ctrl-C stops the shop.", flush=True)
+
+        # If a task fails, for example after the cluster was restored from a backup, the shop must stop selling.
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(checkout.settle_payments(qiang, db))
+            tasks.create_task(checkout.follow_returns(qiang, db, promotion.promotion_id))
+
+
+async def serve_until_stopped(arguments: argparse.Namespace) -> None:
+    serving = asyncio.create_task(serve(arguments))
+    for stop in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(stop, serving.cancel)
+    with contextlib.suppress(asyncio.CancelledError):
+        await serving
+
+
+def main() -> None:
+    logging.basicConfig(format="shop: %(message)s")
+    try:
+        asyncio.run(serve_until_stopped(parse_arguments()))
+    except* (StartError, QiangError, OSError, OverflowError, ValueError, sqlite3.Error) as errors:
+        failure = errors.exceptions[0]
+    else:
+        return
+    sys.exit(f"shop: {failure}")
+
+
+if __name__ == "__main__":
+    main()

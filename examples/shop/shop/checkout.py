@@ -1,0 +1,62 @@
+"""Everything that the shop does with qiang during a checkout. docs/guides/checkout.md explains each function.
+
+Invariant: every payment ends as a confirmed order or as a refund, even if the shop crashes in between.
+"""
+
+import asyncio
+import logging
+
+from qiang import AsyncClient, QiangError
+
+from .database import Database
+
+# How often the shop looks for payments that are not settled yet.
+SETTLE_INTERVAL_S = 0.2
+
+log = logging.getLogger("shop")
+
+
+async def buy(qiang: AsyncClient, db: Database, promotion_id: str, order_id: str, buyer: str, ip: str) -> str | None:
+    """Reserves one unit and creates the shop's order. Returns the reason for a refusal, or None."""
+    grab = await qiang.grab(order_id=order_id, pin=buyer, ip=ip, channel="web", items={promotion_id: 1})
+    if not grab.granted:
+        return grab.code
+    if not db.deduct_stock_and_create_order(buyer, grab):
+        await qiang.cancel(order_id, reason="stock")
+        return "sold_out"
+    return None
+
+
+async def cancel(qiang: AsyncClient, order_id: str) -> str | None:
+    """Gives up an unpaid order. `follow_returns` then closes it. Returns the reason for a refusal, or None."""
+    result = await qiang.cancel(order_id, reason="user")
+    return result.code
+
+
+async def settle_payment(qiang: AsyncClient, db: Database, order_id: str) -> None:
+    """Confirms a paid order, or refunds the payment if the order expired or was cancelled."""
+    try:
+        result = await qiang.confirm(order_id)
+    except QiangError as error:
+        log.warning("cannot confirm order %s, and will try again: %s", order_id, error)
+        return
+    if result.ok:
+        db.mark_confirmed(order_id)
+    else:
+        # A real shop calls its payment provider here, with the order id as the idempotency key.
+        db.mark_refunded(order_id)
+
+
+async def settle_payments(qiang: AsyncClient, db: Database) -> None:
+    """Works through the outbox. The client sends concurrent confirms in one batch."""
+    while True:
+        await asyncio.gather(*(settle_payment(qiang, db, order_id) for order_id in db.unsettled_payments()))
+        await asyncio.sleep(SETTLE_INTERVAL_S)
+
+
+async def follow_returns(qiang: AsyncClient, db: Database, promotion_id: str) -> None:
+    """Closes every order that qiang has expired, cancelled or refunded, and restores its stock."""
+    feed = qiang.changes(after=db.feed_position(), types=["order.returned"], promotion_id=promotion_id)
+    async for change in feed:
+        # The order and the position change in one transaction, so a crash neither skips nor repeats a change.
+        db.close_order(change, feed.position)
