@@ -962,6 +962,15 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
     }
     let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
     assert_eq!(page.expect("node 1 has them"), all[..5]);
+    let feed = async |node: &Node, after: u64| {
+        let chunk = node.feed_chunk(after).await?;
+        let flows = chunk
+            .entries
+            .iter()
+            .map(|entry| entry.flows().expect("intact"));
+        Ok::<_, FlowError>(flows.flatten().take(5).collect::<Vec<Flow>>())
+    };
+    assert_eq!(feed(&cluster.nodes[&2], 1).await, Ok(all[..5].to_vec()));
     cluster.stop(1).await;
     let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
     let unasked = matches!(&page, Err(FlowError::NodeUnreachable { node: 1, .. }));
@@ -972,6 +981,12 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
     let page = cluster.nodes[&2].flows(query(0, 5, None), || true).await;
     let left: Vec<Flow> = all.into_iter().filter(|flow| flow.index >= 5).collect();
     assert_eq!(page.expect("what is left"), left[..5]);
+    let unasked = FlowError::NodeUnreachable {
+        node: 1,
+        oldest: None,
+    };
+    assert_eq!(feed(&cluster.nodes[&2], 1).await, Err(unasked));
+    assert_eq!(feed(&cluster.nodes[&2], 0).await, Ok(left[..5].to_vec()));
 
     let offline = offline::open(&cluster.dir.path().join("1")).expect("its data");
     let mut exported = 0;

@@ -1,11 +1,12 @@
 //! The Kafka producer behind `qiang sink kafka`, built on librdkafka.
 //!
 //! `qiang` starts this program and exchanges JSON lines with it. It first sends its checkpoint and
-//! receives the position found in the topic. It then sends flows, followed by an empty line; the
-//! response to that line means that the brokers have acknowledged them. This program stores
-//! nothing.
+//! receives the position found in the topic. It then sends flows or changes, followed by an empty
+//! line; the response to that line means that the brokers have acknowledged them. This program
+//! stores nothing.
 //!
-//! Invariant: the flows of a shard, and therefore of a promotion, go to one partition, in order.
+//! Invariant: the flows of a shard go to one partition, in order. So do the changes of a lane,
+//! which `qiang` derives from their key.
 
 mod message;
 mod state;
@@ -24,7 +25,7 @@ use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
-use crate::message::Flow;
+use crate::message::Outgoing;
 use crate::state::{State, recover_position};
 
 /// The delay before retrying when the producer's queue is full.
@@ -212,22 +213,17 @@ fn send(
     partitions: i32,
     line: &str,
 ) -> Result<(), String> {
-    let flow: Flow<'_> = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let message = Outgoing::parse(line)?;
     let mut record = BaseRecord::to(topic)
-        .key(flow.key())
-        .partition(i32::from(flow.shard) % partitions)
-        .payload(line)
-        .headers(flow.headers(&state.history, &state.sink));
+        .key(message.key())
+        .partition(i32::from(message.lane) % partitions)
+        .payload(message.payload)
+        .headers(message.headers(&state.history, &state.sink));
     loop {
         record = match producer.send(record) {
             Ok(()) => return Ok(()),
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => back,
-            Err((error, _)) => {
-                let (shard, cursor) = (flow.shard, flow.cursor);
-                return Err(format!(
-                    "the flow of shard {shard} with cursor {cursor} cannot be sent: {error}"
-                ));
-            }
+            Err((error, _)) => return Err(format!("{} cannot be sent: {error}", message.name())),
         };
         producer.context().check()?;
         std::thread::sleep(FULL_PAUSE);

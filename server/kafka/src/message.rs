@@ -1,24 +1,38 @@
-//! Converts a flow to a Kafka message with CloudEvents headers.
+//! Converts a flow or a change to a Kafka message with CloudEvents headers.
 
 use std::borrow::Cow;
 
 use rdkafka::message::{Header, Headers, OwnedHeaders};
 use serde::Deserialize;
 
-/// The header that identifies the flow: history, shard and cursor.
+/// The header that identifies the message: history, shard (only for a flow) and cursor.
 const ID: &str = "ce_id";
 
 /// The header that names the sink.
 const SINK: &str = "qiang_sink";
 
-/// The fields of a flow that the key and headers need.
+/// The header with the lane of a change.
+const LANE: &str = "qiang_lane";
+
+/// A flow or a change to send.
+pub struct Outgoing<'a> {
+    /// The shard of a flow, or the lane of a change. It selects the partition.
+    pub lane: u16,
+    pub payload: &'a str,
+    fields: Fields<'a>,
+}
+
+/// The fields of the payload that the key and headers need.
 #[derive(Deserialize)]
-pub struct Flow<'a> {
-    pub cursor: &'a str,
-    pub shard: u16,
+struct Fields<'a> {
+    cursor: &'a str,
+    /// Only a flow has a shard.
+    shard: Option<u16>,
     at: &'a str,
     #[serde(rename = "type")]
     kind: &'a str,
+    #[serde(borrow)]
+    order_id: Option<Cow<'a, str>>,
     #[serde(borrow)]
     promotion_id: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
@@ -31,20 +45,53 @@ struct Item<'a> {
     promotion_id: Cow<'a, str>,
 }
 
-impl Flow<'_> {
-    /// The message key: the flow's promotion id, or that of its first item, or an empty string.
+impl<'a> Outgoing<'a> {
+    /// Parses a line: the JSON of a flow, or a lane, a space and the JSON of a change.
+    pub fn parse(line: &'a str) -> Result<Self, String> {
+        let (lane, payload) = line.split_at(line.find('{').unwrap_or_default());
+        let fields: Fields<'_> =
+            serde_json::from_str(payload).map_err(|error| error.to_string())?;
+        let lane = fields.shard.or_else(|| lane.trim_end().parse().ok());
+        Ok(Outgoing {
+            lane: lane.ok_or("a line has neither a shard nor a lane")?,
+            payload,
+            fields,
+        })
+    }
+
+    /// The message key. For a change, it is the order id or else the promotion id. For a flow, it
+    /// is the promotion id, or that of the first item. Otherwise it is an empty string.
     pub fn key(&self) -> &str {
-        let of_order = self.items.first().map(|item| &item.promotion_id);
-        self.promotion_id.as_ref().or(of_order).map_or("", |id| id)
+        let fields = &self.fields;
+        let promotion_id = fields.promotion_id.as_ref();
+        let key = match fields.shard {
+            Some(_) => promotion_id.or(fields.items.first().map(|item| &item.promotion_id)),
+            None => fields.order_id.as_ref().or(promotion_id),
+        };
+        key.map_or("", |id| id)
+    }
+
+    /// Names the flow or change in an error message.
+    pub fn name(&self) -> String {
+        let cursor = self.fields.cursor;
+        match self.fields.shard {
+            Some(shard) => format!("the flow of shard {shard} with cursor {cursor}"),
+            None => format!("the change with cursor {cursor}"),
+        }
     }
 
     pub fn headers(&self, history: &str, sink: &str) -> OwnedHeaders {
+        let (fields, cursor) = (&self.fields, self.fields.cursor);
+        let (id, lane) = match fields.shard {
+            Some(shard) => (format!("{history}-{shard}-{cursor}"), None),
+            None => (format!("{history}-{cursor}"), Some(self.lane.to_string())),
+        };
         let headers: [(&str, &str); 7] = [
             ("ce_specversion", "1.0"),
-            (ID, &format!("{history}-{}-{}", self.shard, self.cursor)),
+            (ID, &id),
             ("ce_source", &format!("urn:qiang:{history}")),
-            ("ce_type", &format!("qiang.{}", self.kind)),
-            ("ce_time", self.at),
+            ("ce_type", &format!("qiang.{}", fields.kind)),
+            ("ce_time", fields.at),
             ("content-type", "application/json"),
             (SINK, sink),
         ];
@@ -52,20 +99,23 @@ impl Flow<'_> {
             let value = Some(value);
             all.insert(Header { key, value })
         };
-        headers.into_iter().fold(OwnedHeaders::new(), add)
+        let lane = lane.as_deref().map(|lane| (LANE, lane));
+        let headers = headers.into_iter().chain(lane);
+        headers.fold(OwnedHeaders::new(), add)
     }
 }
 
-/// The shard and cursor of a message; `None` unless this sink sent it in this history.
-pub fn flow_position(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
+/// The shard or lane of a message, and its cursor; `None` unless this sink sent it in this history.
+pub fn position_of(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
     let text = |name| {
         let header = headers.iter().find(|header| header.key == name)?;
         std::str::from_utf8(header.value?).ok()
     };
-    let rest = text(ID).filter(|_| text(SINK) == Some(sink))?;
-    let (shard, cursor) = rest
-        .strip_prefix(history)?
-        .strip_prefix('-')?
-        .split_once('-')?;
-    Some((shard.parse().ok()?, cursor.parse().ok()?))
+    let id = text(ID).filter(|_| text(SINK) == Some(sink))?;
+    let rest = id.strip_prefix(history)?.strip_prefix('-')?;
+    let (lane, cursor) = match text(LANE) {
+        Some(lane) => (lane, rest),
+        None => rest.split_once('-')?,
+    };
+    Some((lane.parse().ok()?, cursor.parse().ok()?))
 }

@@ -2,7 +2,7 @@
 //! acknowledged flows, so the topic is read from the checkpoint's offsets to its end.
 //!
 //! Invariant: a partition holds a gap-free prefix of the flows sent to it. A shard's last flow
-//! therefore proves that all its earlier flows are present.
+//! therefore proves that all its earlier flows are present. The same holds for a lane's changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 use serde::{Deserialize, Serialize};
 
-use crate::message::flow_position;
+use crate::message::position_of;
 
 /// The timeout of a request to the brokers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ pub struct State {
     pub history: String,
     /// The sink's id, which distinguishes its messages from those of other producers.
     pub sink: String,
-    /// The cursor of the last delivered flow of each shard that the sink follows.
+    /// The position up to which each shard or lane that the sink follows was delivered.
     cursors: BTreeMap<u16, u64>,
     /// The next offset in each partition.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub fn recover_position(
                     .insert(message.partition(), message.offset() + 1);
                 let headers = message.headers();
                 let position =
-                    headers.and_then(|headers| flow_position(headers, &state.history, &state.sink));
+                    headers.and_then(|headers| position_of(headers, &state.history, &state.sink));
                 if let Some((shard, cursor)) = position
                     && let Some(known) = state.cursors.get_mut(&shard)
                 {

@@ -173,6 +173,53 @@ fn flows_delivered_after_the_checkpoint_are_found_in_the_topic() {
 }
 
 #[test]
+fn each_change_arrives_once_under_its_order_id_despite_an_old_checkpoint() {
+    let brokers = brokers();
+    let addresses = brokers.bootstrap_servers();
+    let node = Node::start();
+    let promotions = [1, 6].map(|shard| id_on_shard("P", shard));
+    for id in &promotions {
+        node.promotion(id).quantity(100).create();
+    }
+    let state = node.scratch("kafka.json");
+    let consumer = Topic::of(&addresses).consumer;
+    let mut received: Vec<serde_json::Value> = Vec::new();
+    let mut partitions: BTreeMap<String, i32> = BTreeMap::new();
+    let mut older = None;
+    for round in 0..3 {
+        for number in 0..8 {
+            let order = format!("o-{round}-{number}");
+            let cart = node.grab(&order, "alice").of(&promotions[0], 1);
+            cart.of(&promotions[1], 1).granted();
+            node.order(&order).confirm().expect(200);
+        }
+        let mut command = sink(&node, &addresses, &state);
+        let running = Sink(command.args(["--feed", "changes"]).spawn().expect("a sink"));
+        let (began, all) = (Instant::now(), node.changes(""));
+        while !all.iter().all(|change| received.contains(change)) {
+            assert!(began.elapsed() < WITHIN, "only these arrived: {received:?}");
+            if let Some(Ok(message)) = consumer.poll(Duration::from_millis(100)) {
+                let change = serde_json::from_slice(message.payload().expect("a change"));
+                let change: serde_json::Value = change.expect("JSON");
+                let key = change.get("order_id").or(change.get("promotion_id"));
+                let key = key.and_then(|key| key.as_str()).expect("an id");
+                assert_eq!(message.key(), Some(key.as_bytes()));
+                let first = partitions.insert(key.to_owned(), message.partition());
+                assert!(first.is_none_or(|first| first == message.partition()));
+                assert_eq!(first.is_some(), change["type"] == "order.confirmed");
+                received.push(change);
+            }
+        }
+        assert_eq!(received.len(), all.len(), "each change once");
+        drop(running);
+        let older = older.get_or_insert_with(|| std::fs::read(&state).expect("a state"));
+        std::fs::write(&state, older).expect("the file is ours");
+    }
+    let used: BTreeSet<&i32> = partitions.values().collect();
+    assert!(used.len() > 1, "{partitions:?}");
+}
+
+#[test]
 fn a_missing_topic_is_named_in_the_error() {
     let brokers = MockCluster::<DefaultProducerContext>::new(1).expect("brokers");
     let node = Node::start();

@@ -12,8 +12,8 @@ use super::output::Output;
 use crate::client::Client;
 use crate::program::Failure;
 use crate::sink::{
-    self, DatabaseOptions, DatabaseUrl, Destination, FlowOptions, KafkaOptions, StartPosition,
-    WebhookOptions,
+    self, DatabaseOptions, DatabaseUrl, Destination, Feed, FlowOptions, KafkaOptions,
+    StartPosition, WebhookOptions,
 };
 
 const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
@@ -35,9 +35,9 @@ pub(crate) struct SinkArgs {
 /// Destinations other than a database.
 #[derive(Debug, Subcommand)]
 enum SinkCommand {
-    /// POST every flow to a URL, signed according to Standard Webhooks
+    /// POST every change or flow to a URL, signed according to Standard Webhooks
     Webhook(WebhookArgs),
-    /// Send every flow to a topic of Kafka or a Kafka-compatible broker
+    /// Send every change or flow to a topic of Kafka or a Kafka-compatible broker
     Kafka(KafkaArgs),
 }
 
@@ -72,8 +72,8 @@ struct FlowArgs {
     /// entry of a cursor
     #[arg(long, value_name = "start|now|CURSOR", default_value = "start")]
     from: StartPosition,
-    /// Only flows of these types. The tables of orders and promotions are still updated from all
-    /// flows
+    /// Only flows or changes of these types. In a database, the tables of orders and promotions are
+    /// still updated from all flows
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
     types: Vec<String>,
     /// Only flows about this promotion
@@ -88,10 +88,10 @@ struct FlowArgs {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  export QIANG_WEBHOOK_SECRET=whsec_$(openssl rand -base64 32)\n  \
-    qiang sink webhook https://shop.example/flows --state webhook.json"
+    qiang sink webhook https://shop.example/qiang --feed changes --state webhook.json"
 )]
 struct WebhookArgs {
-    /// The URL that every flow is posted to
+    /// The URL that every change or flow is posted to
     #[arg(value_name = "URL")]
     url: Uri,
     /// The checkpoint file, which stores the delivery position
@@ -110,6 +110,13 @@ struct WebhookArgs {
     /// PEM file with the CA certificates to trust for the URL; defaults to the system's trust store
     #[arg(long, value_name = "FILE")]
     webhook_ca: Option<PathBuf>,
+    /// What to deliver. A checkpoint file belongs to one feed
+    #[arg(long, value_enum, default_value_t)]
+    feed: Feed,
+    /// With --feed changes: the number of requests in flight, 1 to 16. With more than the default
+    /// of 1, only the changes of the same order or promotion stay in order
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=16))]
+    concurrency: Option<u16>,
     #[command(flatten)]
     flows: FlowArgs,
 }
@@ -117,7 +124,7 @@ struct WebhookArgs {
 /// Arguments of `qiang sink kafka`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
-    qiang sink kafka flows --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
+    qiang sink kafka changes --feed changes --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
     Needs the program qiang-sink-kafka beside this one, or in PATH: docs/guides/sinks.md says how to build it.")]
 struct KafkaArgs {
     /// The topic
@@ -131,6 +138,9 @@ struct KafkaArgs {
     /// A file of librdkafka settings, such as TLS and authentication, with one NAME=VALUE per line
     #[arg(long, value_name = "FILE")]
     settings: Option<PathBuf>,
+    /// What to deliver. A checkpoint file belongs to one feed
+    #[arg(long, value_enum, default_value_t)]
+    feed: Feed,
     #[command(flatten)]
     flows: FlowArgs,
 }
@@ -138,7 +148,7 @@ struct KafkaArgs {
 /// Delivers flows until the process receives a stop signal.
 pub(crate) async fn run(args: SinkArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
     match args.command {
-        Some(command) => sink::deliver(command.into(), client).await,
+        Some(command) => sink::deliver(command.try_into()?, client).await,
         None => run_database(args.database, client, out).await,
     }
 }
@@ -159,14 +169,22 @@ async fn run_database(
         create_tables: args.create_tables,
         reconcile: args.reconcile,
         password_file: args.password_file,
-        flows: args.flows.into(),
+        flows: args.flows.into_options(Feed::Flows)?,
     };
     sink::write(options, client).await
 }
 
-impl From<SinkCommand> for Destination {
-    fn from(command: SinkCommand) -> Self {
-        match command {
+impl TryFrom<SinkCommand> for Destination {
+    type Error = Failure;
+
+    fn try_from(command: SinkCommand) -> Result<Self, Failure> {
+        Ok(match command {
+            SinkCommand::Webhook(args)
+                if args.concurrency.is_some() && args.feed == Feed::Flows =>
+            {
+                let why = "--concurrency needs --feed changes: flows use one request per shard";
+                return Err(Failure::Usage(why.to_owned()));
+            }
             SinkCommand::Webhook(args) => Destination::Webhook(WebhookOptions {
                 url: args.url,
                 state: args.state,
@@ -174,26 +192,29 @@ impl From<SinkCommand> for Destination {
                 dead_letters: args.dead_letters,
                 give_up_after: Duration::from_secs(args.give_up_after.saturating_mul(60)),
                 ca: args.webhook_ca,
-                flows: args.flows.into(),
+                concurrency: args.concurrency.unwrap_or(1),
+                feed: args.feed,
+                flows: args.flows.into_options(args.feed)?,
             }),
             SinkCommand::Kafka(args) => Destination::Kafka(KafkaOptions {
                 topic: args.topic,
                 brokers: args.brokers,
                 state: args.state,
                 settings: args.settings,
-                flows: args.flows.into(),
+                feed: args.feed,
+                flows: args.flows.into_options(args.feed)?,
             }),
-        }
+        })
     }
 }
 
-impl From<FlowArgs> for FlowOptions {
-    fn from(args: FlowArgs) -> Self {
-        FlowOptions {
-            from: args.from,
-            types: args.types,
-            promotion: args.promotion,
-            metrics: args.metrics,
-        }
+impl FlowArgs {
+    fn into_options(self, feed: Feed) -> Result<FlowOptions, Failure> {
+        Ok(FlowOptions {
+            from: self.from,
+            types: feed.types_named(&self.types)?,
+            promotion: self.promotion,
+            metrics: self.metrics,
+        })
     }
 }

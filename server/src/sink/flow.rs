@@ -5,7 +5,7 @@
 use serde::{Deserialize, Deserializer, de};
 
 /// One accepted change.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct SinkFlow {
     /// The flow's position in its shard.
     #[serde(deserialize_with = "number_in_text")]

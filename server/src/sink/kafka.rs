@@ -11,12 +11,13 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
-use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::FlowOptions;
+use super::change_source::SinkSource;
+use super::feed::Feed;
+use super::flow::SinkFlow;
 use super::progress::SinkProgress;
-use super::source::{FlowSource, ShardPage};
 use super::state::{SinkState, StateFile};
 use crate::client::Client;
 use crate::program::Failure;
@@ -34,6 +35,7 @@ pub(crate) struct KafkaOptions {
     pub(crate) brokers: String,
     pub(crate) state: PathBuf,
     pub(crate) settings: Option<PathBuf>,
+    pub(crate) feed: Feed,
     pub(crate) flows: FlowOptions,
 }
 
@@ -53,49 +55,42 @@ pub(super) async fn run(
     progress: Arc<SinkProgress>,
 ) -> Result<(), Failure> {
     let (_program, pipes) = Producer::start(&options)?;
-    let (mut file, known) = StateFile::open(&options.state, &client, &options.flows).await?;
+    let (mut file, known) =
+        StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
     let written = serde_json::to_string(&known).map_err(std::io::Error::from)?;
     let (mut pipes, mut state) = pipes.exchange(written).await?;
-    state.promotion = known.promotion;
+    (state.feed, state.promotion) = (known.feed, known.promotion);
     file.write(&state)?;
 
-    let wanted = state.wanted(&options.flows);
     let cursors = state.cursors.clone();
-    let mut source = FlowSource::begin(&client, cursors, &wanted, &progress, &Handle::current());
+    let mut source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
     loop {
-        let mut pages = vec![source.next().await?];
-        let mut flows = pages[0].flows.len();
-        while flows < BATCH_FLOWS {
-            let Some(page) = source.try_next() else {
-                break;
-            };
-            let page = page?;
-            flows += page.flows.len();
-            pages.push(page);
-        }
+        let mut page = source.next(BATCH_FLOWS).await?;
         let taken;
-        (pipes, taken) = pipes.exchange(lines(&pages, &options.flows.types)).await?;
+        (pipes, taken) = pipes.exchange(lines(&page.flows, &options)).await?;
         state.offsets = taken.offsets;
-        for page in &pages {
-            on_delivered(&mut state, page, &progress);
-        }
+        state.cursors.append(&mut page.cursors);
         file.write(&state)?;
+        for run in page.flows.chunk_by(|one, next| one.shard == next.shard) {
+            progress.on_delivered(run[0].index, &run[run.len() - 1], run.len() as u64);
+        }
         progress.show();
     }
 }
 
-/// The lines of the flows that have one of these types; of all flows if `types` is empty.
-fn lines(pages: &[ShardPage], types: &[String]) -> String {
-    let flows = pages.iter().flat_map(|page| &page.flows);
-    let wanted = flows.filter(|flow| types.is_empty() || types.contains(&flow.kind));
-    wanted.flat_map(|flow| [flow.line.as_str(), "\n"]).collect()
-}
-
-fn on_delivered(state: &mut SinkState, page: &ShardPage, progress: &SinkProgress) {
-    if let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) {
-        state.cursors.insert(page.shard, last.cursor);
-        progress.on_delivered(first.index, last, page.flows.len() as u64);
+/// The lines for the producer. A change is preceded by its lane, which its JSON does not have.
+fn lines(flows: &[SinkFlow], options: &KafkaOptions) -> String {
+    let types = &options.flows.types;
+    let mut lines = String::new();
+    for flow in flows {
+        if types.is_empty() || types.contains(&flow.kind) {
+            if options.feed == Feed::Changes {
+                lines.extend([itoa::Buffer::new().format(flow.shard), " "]);
+            }
+            lines.extend([flow.line.as_str(), "\n"]);
+        }
     }
+    lines
 }
 
 impl Producer {

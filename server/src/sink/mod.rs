@@ -3,11 +3,14 @@
 //!
 //! `source` reads flows from a node. `sql` writes them to a database, `webhook` posts them to a
 //! URL, and `kafka` sends them to a topic. `state` is the checkpoint file of the webhook and Kafka
-//! sinks. `progress` and `metrics` report the delivery position and lag.
+//! sinks. `progress` and `metrics` report the delivery position and lag. `change_source` lets the
+//! webhook and Kafka sinks deliver change events instead of flows, as `feed` selects.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
 
+mod change_source;
+mod feed;
 mod flow;
 mod kafka;
 mod metrics;
@@ -36,6 +39,7 @@ use tokio::time::{interval, timeout};
 
 pub(crate) use self::sql::DatabaseUrl;
 
+pub(crate) use self::feed::Feed;
 pub(crate) use self::kafka::KafkaOptions;
 use self::progress::SinkProgress;
 use self::sql::SqlWriter;

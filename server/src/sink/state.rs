@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::feed::Feed;
 use super::source::FlowFilter;
 use super::{FlowOptions, begin};
 use crate::client::Client;
@@ -18,7 +19,10 @@ use crate::program::{AtomicFile, Failure};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// The cursor of the last delivered flow of each shard.
+    /// The feed that the cursors belong to. Files of earlier versions lack it, and mean flows.
+    #[serde(default)]
+    pub(super) feed: Feed,
+    /// The position up to which each shard's flows, or each lane's changes, were delivered.
     pub(super) cursors: BTreeMap<u16, u64>,
     /// The next offset in each partition of the Kafka topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -45,6 +49,7 @@ impl StateFile {
     pub(super) async fn open(
         path: &Path,
         client: &Client,
+        feed: Feed,
         flows: &FlowOptions,
     ) -> Result<(Self, SinkState), Failure> {
         let mut file = StateFile {
@@ -63,6 +68,7 @@ impl StateFile {
                 let (history, cursors) = begin(client, flows.from).await?;
                 let state = SinkState {
                     history,
+                    feed,
                     cursors,
                     offsets: BTreeMap::new(),
                     promotion: promotion.clone(),
@@ -73,6 +79,12 @@ impl StateFile {
             }
             Err(error) => return Err(state_error(&error)),
         };
+        if state.feed != feed {
+            let (path, feed) = (path.display(), state.feed.name());
+            return Err(Failure::Usage(format!(
+                "{path} is the checkpoint of a sink for {feed}: give --feed {feed}, or another file"
+            )));
+        }
         if state.promotion != promotion {
             let about = state.promotion.map_or_else(
                 || "all promotions: give no --promotion".to_owned(),
@@ -83,7 +95,7 @@ impl StateFile {
                 "{path} is the checkpoint of a sink for {about}, or another file"
             )));
         }
-        if let Some(shard) = shard {
+        if let Some(shard) = shard.filter(|_| feed == Feed::Flows) {
             state.cursors.retain(|of, _| *of == shard);
         }
         Ok((file, state))

@@ -1,13 +1,14 @@
 //! The webhook sink, against a local HTTP service.
 
 use qiang_tests::{Node, binary, free_port, run, wait_until};
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const WITHIN: Duration = Duration::from_mins(1);
 
@@ -18,6 +19,7 @@ const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 struct Received {
     headers: HashMap<String, String>,
     body: String,
+    at: Instant,
 }
 
 /// A service that rejects its first requests and accepts the rest.
@@ -28,6 +30,10 @@ struct Service {
 
 impl Service {
     fn start(refusals: usize) -> Self {
+        Self::refusing(refusals, "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n")
+    }
+
+    fn refusing(refusals: usize, refusal: &'static str) -> Self {
         let port = free_port();
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         let received = Arc::new(Mutex::new(Vec::new()));
@@ -35,10 +41,22 @@ impl Service {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (to, left) = (to.clone(), left.clone());
-                std::thread::spawn(move || drop(serve(&stream, &to, &left)));
+                std::thread::spawn(move || drop(serve(&stream, &to, &left, refusal)));
             }
         });
         Self { port, received }
+    }
+
+    /// The accepted requests, once there are `count` of them.
+    #[track_caller]
+    fn wait_for(&self, count: usize) -> Vec<Received> {
+        wait_until(WITHIN, "the requests arrive", || {
+            let received = self.received.lock().expect("the lock is not poisoned");
+            let is_done = received.len() >= count;
+            is_done
+                .then(|| received.clone())
+                .ok_or(format!("{received:?}"))
+        })
     }
 
     fn bodies(&self) -> Vec<String> {
@@ -54,6 +72,7 @@ fn serve(
     stream: &TcpStream,
     to: &Mutex<Vec<Received>>,
     left: &Mutex<usize>,
+    refusal: &str,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     loop {
@@ -77,11 +96,13 @@ fn serve(
         let mut left = left.lock().expect("the lock is not poisoned");
         let response = if *left > 0 {
             *left -= 1;
-            "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n"
+            refusal
         } else {
-            to.lock()
-                .expect("the lock is not poisoned")
-                .push(Received { headers, body });
+            to.lock().expect("the lock is not poisoned").push(Received {
+                headers,
+                body,
+                at: Instant::now(),
+            });
             "HTTP/1.1 204 Taken\r\n\r\n"
         };
         (&*stream).write_all(response.as_bytes())?;
@@ -195,4 +216,156 @@ fn a_webhook_with_an_invalid_secret_does_not_start() {
     let service = Service::start(0);
     let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
     run(hook.env("QIANG_WEBHOOK_SECRET", "short")).fails_naming(2, &["QIANG_WEBHOOK_SECRET"]);
+}
+
+fn json_of(requests: &[Received]) -> Vec<Value> {
+    let parse = |request: &Received| serde_json::from_str(&request.body).expect("JSON");
+    requests.iter().map(parse).collect()
+}
+
+/// Grants and cancels carts over two shards.
+fn sell_and_cancel(node: &Node, numbers: std::ops::Range<usize>) {
+    for order in numbers.map(|number| format!("o-{number}")) {
+        node.grab(&order, "alice").of("A", 1).of("C", 1).granted();
+        node.order(&order).cancel("user").expect(200);
+    }
+}
+
+#[test]
+fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.promotion("C").create();
+    sell_and_cancel(&node, 0..10);
+    let (service, state) = (Service::start(0), node.scratch("webhook.json"));
+    let start = |concurrency: &str| {
+        let mut hook = hook(&node, &service, &state);
+        hook.args([
+            "--feed",
+            "changes",
+            "--types",
+            "order.*",
+            "--promotion",
+            "C",
+        ]);
+        Hook(
+            hook.args(["--concurrency", concurrency])
+                .spawn()
+                .expect("a webhook"),
+        )
+    };
+    let running = start("1");
+    let received = service.wait_for(20);
+    let changes = node.changes("&type=order.*");
+    assert_eq!(json_of(&received), changes);
+    assert_eq!(received[1].headers["ce-type"], "qiang.order.returned");
+    let history = node.get("/v1/changes").expect(200)["history"].clone();
+    let id = format!("{history}-{}", changes[1]["cursor"]).replace('"', "");
+    assert_eq!(received[1].headers["webhook-id"], id);
+    let last = qiang_tests::cursor_in(&changes[19], "cursor");
+    wait_until(WITHIN, "the position of every lane is saved", || {
+        let text = std::fs::read_to_string(&state).unwrap_or_default();
+        let saved: Value = serde_json::from_str(&text).unwrap_or_default();
+        let is_saved = |lane: u16| saved["cursors"][lane.to_string()].as_u64() >= Some(last);
+        (0..16).all(is_saved).then_some(()).ok_or(text)
+    });
+    drop(running);
+    run(&mut hook(&node, &service, &state)).fails_naming(2, &["--feed changes"]);
+
+    sell_and_cancel(&node, 10..20);
+    let _running = start("5");
+    let (mut found, mut expected) = (
+        json_of(&service.wait_for(40)),
+        node.changes("&type=order.*"),
+    );
+    for changes in [&mut found, &mut expected] {
+        changes.sort_by_key(|change| change["order_id"].to_string());
+    }
+    assert_eq!(found, expected, "each order's changes, in order");
+}
+
+#[test]
+fn a_checkpoint_of_a_released_version_keeps_its_position_and_its_feed() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.grab("o-1", "alice").of("A", 1).granted();
+    let flows = node.flows(4);
+    let history = node.get("/v1/changes").expect(200)["history"].clone();
+    let (service, state) = (Service::start(0), node.scratch("webhook.json"));
+    let released = json!({"history": history, "cursors": {"4": flows[0].cursor}, "sink": "93f7"});
+    std::fs::write(&state, released.to_string()).expect("a file");
+    let mut changes = hook(&node, &service, &state);
+    run(changes.args(["--feed", "changes"])).fails_naming(2, &["--feed flows"]);
+    let _running = Hook(hook(&node, &service, &state).spawn().expect("a webhook"));
+    assert_eq!(json_of(&service.wait_for(1))[0], flows[1].json);
+}
+
+#[test]
+fn a_retry_waits_as_long_as_the_service_asks() {
+    let node = Node::start();
+    node.promotion("A").create();
+    let refusal = "HTTP/1.1 429 Slow Down\r\nretry-after: 3\r\ncontent-length: 0\r\n\r\n";
+    let service = Service::refusing(1, refusal);
+    let started_at = Instant::now();
+    let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+    let _running = Hook(hook.spawn().expect("a webhook"));
+    // A slow machine can only make the wait longer.
+    assert!(service.wait_for(1)[0].at - started_at >= Duration::from_secs(3));
+}
+
+#[test]
+fn a_connection_error_is_reported_with_its_cause() {
+    let node = Node::start();
+    node.promotion("A").create();
+    let closed = Service {
+        port: free_port(),
+        received: Arc::default(),
+    };
+    let log = node.scratch("stderr");
+    let mut hook = hook(&node, &closed, &node.scratch("webhook.json"));
+    hook.args(["--give-up-after", "0", "--dead-letters"]);
+    hook.arg(node.scratch("letters.ndjson"));
+    hook.stderr(std::fs::File::create(&log).expect("a file"));
+    let _running = Hook(hook.spawn().expect("a webhook"));
+    let line = wait_until(WITHIN, "the failure is logged", || {
+        let text = std::fs::read_to_string(&log).expect("the log");
+        text.ends_with('\n').then(|| text.clone()).ok_or(text)
+    });
+    assert!(line.contains("Connection refused"), "{line}");
+}
+
+#[test]
+fn every_sink_refuses_a_type_that_its_feed_does_not_have() {
+    let node = Node::start();
+    let state = node.scratch("state.json");
+    let (url, path) = (
+        format!("http://{}/", node.http_address()),
+        state.to_string_lossy(),
+    );
+    let webhook = format!("webhook {url} --state {path}");
+    let kafka = format!(
+        "kafka topic --brokers {} --state {path}",
+        node.http_address()
+    );
+    let database = format!("mysql://qiang@{}/qiang", node.http_address());
+    for (arguments, named) in [
+        (
+            format!("{webhook} --types granted,retruned"),
+            "\"retruned\"",
+        ),
+        (
+            format!("{webhook} --types order.returned"),
+            "--feed changes",
+        ),
+        (
+            format!("{webhook} --feed changes --types returned"),
+            "order.returned",
+        ),
+        (format!("{kafka} --types grant"), "\"grant\""),
+        (format!("{database} --types Granted"), "\"Granted\""),
+    ] {
+        let arguments: Vec<&str> = ["sink"].into_iter().chain(arguments.split(' ')).collect();
+        node.cli(&arguments).fails_naming(2, &["--types", named]);
+    }
+    assert!(!state.exists());
 }

@@ -1,16 +1,18 @@
-//! The webhook sink. It posts one request per flow, with CloudEvents headers, signed according to
-//! Standard Webhooks
+//! The webhook sink. It posts one request per change or flow, with CloudEvents headers, signed
+//! according to Standard Webhooks
 //! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
-//! Invariant: the flows of a shard, and therefore of a promotion, are delivered in order, one at a
-//! time. Delivery is at least once: flows after the last checkpoint are resent with the same id.
+//! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
+//! Delivery is at least once: what follows the last checkpoint is resent with the same id.
+
+mod retry;
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base64::Engine;
@@ -24,14 +26,15 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use jiff::Timestamp;
 use ring::hmac;
-use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
+use self::retry::{cause_of, retry_after};
 use super::FlowOptions;
+use super::change_source::{Cursors, SinkSource};
+use super::feed::Feed;
 use super::flow::SinkFlow;
 use super::progress::SinkProgress;
-use super::source::FlowSource;
 use super::state::StateFile;
 use crate::client::{Client, trust};
 use crate::program::Failure;
@@ -63,6 +66,9 @@ pub(crate) struct WebhookOptions {
     pub(crate) dead_letters: PathBuf,
     pub(crate) give_up_after: Duration,
     pub(crate) ca: Option<PathBuf>,
+    pub(crate) feed: Feed,
+    /// The number of requests in flight, for changes.
+    pub(crate) concurrency: u16,
     pub(crate) flows: FlowOptions,
 }
 
@@ -74,10 +80,11 @@ struct Webhook {
     url: Uri,
     keys: Vec<hmac::Key>,
     history: String,
+    feed: Feed,
     types: Vec<String>,
     give_up_after: Duration,
     dead_letters: PathBuf,
-    cursors: Mutex<BTreeMap<u16, u64>>,
+    cursors: Mutex<Cursors>,
     progress: Arc<SinkProgress>,
 }
 
@@ -88,23 +95,32 @@ pub(super) async fn run(
     progress: Arc<SinkProgress>,
 ) -> DeliveryResult {
     let keys = keys(options.secret_file.as_ref())?;
-    let (mut file, mut state) = StateFile::open(&options.state, &client, &options.flows).await?;
-    let wanted = state.wanted(&options.flows);
+    let (mut file, mut state) =
+        StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
     let hook = Arc::new(Webhook {
         http: http_client(options.ca.as_ref())?,
         url: options.url,
         keys,
         history: state.history.clone(),
-        types: options.flows.types,
+        feed: options.feed,
+        types: options.flows.types.clone(),
         give_up_after: options.give_up_after,
         dead_letters: options.dead_letters,
         cursors: Mutex::new(state.cursors.clone()),
         progress: progress.clone(),
     });
+    // Each sender reads for itself, so one that has to retry does not hold up the others.
+    let mut shares: BTreeMap<u16, Cursors> = BTreeMap::new();
+    for (lane, cursor) in state.cursors.clone() {
+        let sender = match options.feed {
+            Feed::Changes => lane % options.concurrency,
+            Feed::Flows => lane,
+        };
+        shares.entry(sender).or_default().insert(lane, cursor);
+    }
     let mut senders = JoinSet::new();
-    for (shard, after) in state.cursors.clone() {
-        let cursor = [(shard, after)];
-        let source = FlowSource::begin(&client, cursor, &wanted, &progress, &Handle::current());
+    for cursors in shares.into_values() {
+        let source = SinkSource::begin(&client, &state, cursors, &options.flows, &progress);
         senders.spawn(hook.clone().send_all(source));
     }
     let mut writes = interval(CHECKPOINT_INTERVAL);
@@ -113,8 +129,7 @@ pub(super) async fn run(
             ended = senders.join_next() => ended,
             _ = writes.tick() => None,
         };
-        let cursors = hook.cursors.lock();
-        state.cursors = cursors.unwrap_or_else(PoisonError::into_inner).clone();
+        state.cursors.clone_from(&hook.cursors());
         file.write(&state)?;
         progress.show();
         if let Some(ended) = ended {
@@ -168,64 +183,83 @@ fn signature(keys: &[hmac::Key], id: &str, timestamp: i64, body: &str) -> String
 }
 
 impl Webhook {
-    async fn send_all(self: Arc<Self>, mut source: FlowSource) -> DeliveryResult {
+    fn cursors(&self) -> MutexGuard<'_, Cursors> {
+        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn send_all(self: Arc<Self>, mut source: SinkSource) -> DeliveryResult {
         loop {
-            let page = source.next().await?;
-            let first = page.flows.first().map_or(0, |flow| flow.index);
+            let mut page = source.next(0).await?;
             for flow in page.flows {
                 if self.types.is_empty() || self.types.contains(&flow.kind) {
                     self.send(&flow).await?;
                 }
-                let cursors = self.cursors.lock();
-                let mut cursors = cursors.unwrap_or_else(PoisonError::into_inner);
-                cursors.insert(flow.shard, flow.cursor);
-                self.progress.on_delivered(first, &flow, 1);
+                self.cursors().insert(flow.shard, flow.cursor);
+                self.progress.on_delivered(flow.index, &flow, 1);
             }
+            self.cursors().append(&mut page.cursors);
         }
     }
 
     /// Sends a flow, retrying until it is accepted or is written to the dead-letter file.
     async fn send(&self, flow: &SinkFlow) -> Result<(), Failure> {
-        let started_at = Instant::now();
-        let mut pause = RETRY_AFTER;
-        loop {
-            let why = match timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await
-            {
-                Ok(Ok(response)) if response.status().is_success() => return Ok(()),
-                // The standard defines 410 as a request to stop sending.
-                Ok(Ok(response)) if response.status() == StatusCode::GONE => {
-                    let message =
-                        format!("{} accepts no more flows: it responded with 410", self.url);
-                    return Err(Failure::Refused(message));
-                }
-                Ok(Ok(response)) => format!("it responded with {}", response.status().as_u16()),
-                Ok(Err(error)) => format!("{error}"),
-                Err(_) => format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()),
-            };
-            if started_at.elapsed() + pause >= self.give_up_after {
+        let (started_at, url) = (Instant::now(), &self.url);
+        let mut backoff = RETRY_AFTER;
+        while let Some((why, requested)) = self.attempt(flow).await? {
+            let time_left = self.give_up_after.saturating_sub(started_at.elapsed());
+            if backoff >= time_left {
+                let (path, shard, cursor) = (self.dead_letters.display(), flow.shard, flow.cursor);
+                let what = match self.feed {
+                    Feed::Changes => format!("the change with cursor {cursor}"),
+                    Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
+                };
                 print_stderr(format_args!(
-                    "{}: {why}; given up, and written to {}: the flow of shard {} with cursor {}",
-                    self.url,
-                    self.dead_letters.display(),
-                    flow.shard,
-                    flow.cursor
+                    "{url}: {why}; given up, and written to {path}: {what}"
                 ));
                 return self.write_dead_letter(flow);
             }
+            // A requested delay beyond the deadline ends there, with one last attempt.
+            let requested = requested.min(time_left);
+            let pause = backoff.max(requested);
             if pause >= 8 * RETRY_AFTER {
-                print_stderr(format_args!(
-                    "{}: {why}; trying again in {pause:?}",
-                    self.url
-                ));
+                let seconds = pause.as_secs();
+                print_stderr(format_args!("{url}: {why}; trying again in {seconds}s"));
             }
-            // Add jitter, so that the shards do not retry at the same time.
-            sleep(pause.mul_f64(rand::random_range(0.8..1.2))).await;
-            pause = (pause * 2).min(RETRY_AFTER_MAX);
+            // Add jitter, so that the senders do not retry at the same time.
+            sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
+            backoff = (backoff * 2).min(RETRY_AFTER_MAX);
         }
+        Ok(())
+    }
+
+    /// Sends one request. If it fails, returns why, and the delay that the receiver asks for.
+    async fn attempt(&self, flow: &SinkFlow) -> Result<Option<(String, Duration)>, Failure> {
+        let response = timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await;
+        Ok(Some(match response {
+            Ok(Ok(response)) if response.status().is_success() => return Ok(None),
+            // The standard defines 410 as a request to stop sending.
+            Ok(Ok(response)) if response.status() == StatusCode::GONE => {
+                let (url, feed) = (&self.url, self.feed.name());
+                let message = format!("{url} accepts no more {feed}: it responded with 410");
+                return Err(Failure::Refused(message));
+            }
+            Ok(Ok(response)) => (
+                format!("it responded with {}", response.status().as_u16()),
+                retry_after(response.headers(), Timestamp::now()),
+            ),
+            Ok(Err(error)) => (cause_of(&error), Duration::ZERO),
+            Err(_) => (
+                format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()),
+                Duration::ZERO,
+            ),
+        }))
     }
 
     fn request(&self, flow: &SinkFlow) -> Result<Request<Full<Bytes>>, Failure> {
-        let id = format!("{}-{}-{:020}", self.history, flow.shard, flow.cursor);
+        let id = match self.feed {
+            Feed::Changes => format!("{}-{:020}", self.history, flow.cursor),
+            Feed::Flows => format!("{}-{}-{:020}", self.history, flow.shard, flow.cursor),
+        };
         let timestamp = Timestamp::now().as_second();
         let signature = signature(&self.keys, &id, timestamp, &flow.line);
         let request = Request::builder()

@@ -1,0 +1,179 @@
+//! Reads the change feed for the webhook and Kafka sinks.
+//!
+//! A hash of its order id or promotion id puts each change in one of sixteen *lanes*. A lane is to
+//! changes what a shard is to flows: it has its own position in the checkpoint, and is delivered in
+//! order. So a sink treats a change as a flow of its lane.
+//!
+//! Invariant: a source returns each change after its lane's cursor once, in commit order.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_engine::routing::{SHARDS, murmur_hash_64a};
+use serde::Deserialize;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use super::FlowOptions;
+use super::feed::Feed;
+use super::flow::SinkFlow;
+use super::progress::SinkProgress;
+use super::source::FlowSource;
+use super::state::SinkState;
+use crate::client::Client;
+use crate::client::change_reader::{ChangeFilter, ChangeReader};
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+
+/// The long-poll timeout.
+const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
+
+/// The delay before retrying a failed request.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The seed of the hash that selects a lane. Checkpoints depend on it, so it never changes.
+const LANE_SEED: u64 = 0;
+
+/// The cursor of each shard or lane.
+pub(super) type Cursors = BTreeMap<u16, u64>;
+
+/// Reads some of the shards or lanes of either feed.
+pub(super) enum SinkSource {
+    Flows(FlowSource),
+    Changes(Box<ChangeSource>),
+}
+
+/// Flows or changes to deliver.
+#[derive(Debug)]
+pub(super) struct SinkPage {
+    pub(super) flows: Vec<SinkFlow>,
+    /// The positions after the whole page has been delivered.
+    pub(super) cursors: Cursors,
+}
+
+impl SinkSource {
+    /// Starts reading the checkpoint's feed after these of its cursors.
+    pub(super) fn begin(
+        client: &Client,
+        state: &SinkState,
+        cursors: Cursors,
+        options: &FlowOptions,
+        progress: &Arc<SinkProgress>,
+    ) -> Self {
+        let wanted = state.wanted(options);
+        if state.feed == Feed::Flows {
+            let source = FlowSource::begin(client, cursors, &wanted, progress, &Handle::current());
+            return SinkSource::Flows(source);
+        }
+        let filter = ChangeFilter {
+            types: options.types.clone(),
+            promotion_id: wanted.promotion_id,
+            ..ChangeFilter::default()
+        };
+        let after = cursors.values().copied().min().unwrap_or_default();
+        SinkSource::Changes(Box::new(ChangeSource {
+            reader: ChangeReader::new(client, after, Some(wanted.history), filter),
+            cursors,
+            has_caught_up: false,
+            progress: progress.clone(),
+        }))
+    }
+
+    /// Waits for the next page. Adds prefetched flows to it until it has `flows_min` of them.
+    ///
+    /// # Errors
+    /// Reading cannot continue: the changes were purged, or the history has changed.
+    pub(super) async fn next(&mut self, flows_min: usize) -> Result<SinkPage, Failure> {
+        let source = match self {
+            SinkSource::Changes(source) => return source.next().await,
+            SinkSource::Flows(source) => source,
+        };
+        let mut flows = source.next().await?.flows;
+        while flows.len() < flows_min
+            && let Some(page) = source.try_next()
+        {
+            flows.extend(page?.flows);
+        }
+        let cursors = flows.iter().map(|flow| (flow.shard, flow.cursor)).collect();
+        Ok(SinkPage { flows, cursors })
+    }
+}
+
+/// Reads the changes of some lanes.
+pub(super) struct ChangeSource {
+    reader: ChangeReader,
+    /// The position up to which each lane was returned.
+    cursors: Cursors,
+    /// Whether the previous page reached the end of the feed.
+    has_caught_up: bool,
+    progress: Arc<SinkProgress>,
+}
+
+/// The fields of a change that sinks need.
+#[derive(Deserialize)]
+struct ChangeHead {
+    cursor: String,
+    #[serde(rename = "type")]
+    kind: String,
+    at: String,
+    order_id: Option<String>,
+    promotion_id: Option<String>,
+}
+
+impl ChangeSource {
+    async fn next(&mut self) -> Result<SinkPage, Failure> {
+        // The caller has delivered the previous page by now.
+        for lane in self.cursors.keys().filter(|_| self.has_caught_up) {
+            self.progress.on_all_read(*lane);
+        }
+        let mut has_reported = false;
+        let page = loop {
+            match self.reader.next(LONG_POLL_WAIT).await {
+                Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
+                    // All sources usually fail together, so only that of lane 0 reports it.
+                    if self.cursors.contains_key(&0) && !has_reported {
+                        print_stderr(format_args!("{failure}; retrying until the node responds"));
+                    }
+                    has_reported = true;
+                    sleep(RETRY_AFTER).await;
+                }
+                page => break page?,
+            }
+        };
+        let mut flows = Vec::with_capacity(page.changes().len());
+        for change in page.changes() {
+            let flow = as_flow(change).map_err(|why| {
+                Failure::Server(format!("the node sent a change that cannot be read: {why}"))
+            })?;
+            let known = self.cursors.get(&flow.shard);
+            if known.is_some_and(|known| flow.cursor > *known) {
+                flows.push(flow);
+            }
+        }
+        for cursor in self.cursors.values_mut() {
+            *cursor = page.next.max(*cursor);
+        }
+        self.has_caught_up = page.is_last();
+        let cursors = self.cursors.clone();
+        Ok(SinkPage { flows, cursors })
+    }
+}
+
+/// A change, as a flow of its lane.
+fn as_flow(change: &str) -> Result<SinkFlow, String> {
+    let head: ChangeHead = serde_json::from_str(change).map_err(|error| error.to_string())?;
+    let cursor: Result<u64, _> = head.cursor.parse();
+    let cursor = cursor.map_err(|_| format!("its cursor is {:?}", head.cursor))?;
+    let key = head.order_id.or(head.promotion_id).unwrap_or_default();
+    let lane = murmur_hash_64a(key.as_bytes(), LANE_SEED) % u64::from(SHARDS);
+    Ok(SinkFlow {
+        cursor,
+        shard: u16::try_from(lane).expect("there are few lanes"),
+        index: cursor >> 16,
+        at: head.at,
+        kind: head.kind,
+        line: change.to_owned(),
+        ..SinkFlow::default()
+    })
+}

@@ -1,0 +1,59 @@
+//! Explains why a webhook request failed, and reads the receiver's `Retry-After`.
+
+use std::error::Error;
+use std::time::Duration;
+
+use hyper::HeaderMap;
+use hyper::header::RETRY_AFTER;
+use hyper_util::client::legacy;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
+
+/// The delay that a response asks for: a number of seconds, or the time until an HTTP date. Zero if
+/// the header is absent, invalid or in the past.
+pub(super) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
+    let delay = |text: &str| {
+        let until = || DateTimeParser::new().parse_timestamp(text).ok();
+        let seconds = text.parse().ok().map(Duration::from_secs);
+        seconds.or_else(|| until()?.duration_since(now).try_into().ok())
+    };
+    let text = headers.get(RETRY_AFTER).and_then(|text| text.to_str().ok());
+    text.and_then(delay).unwrap_or_default()
+}
+
+/// Why a request got no response. hyper's own message names only the stage that failed.
+pub(super) fn cause_of(error: &legacy::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    let causes: Vec<String> = causes.map(ToString::to_string).collect();
+    let stage = if error.is_connect() {
+        "cannot connect"
+    } else {
+        "it sent no response"
+    };
+    let cause = if causes.is_empty() {
+        error.to_string()
+    } else {
+        causes.join(": ")
+    };
+    format!("{stage}: {cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_a_number_of_seconds_or_a_date() {
+        let now = "2026-06-18T00:00:00Z".parse().unwrap();
+        for (text, seconds) in [
+            ("120", 120),
+            ("Thu, 18 Jun 2026 00:01:30 GMT", 90),
+            ("Wed, 17 Jun 2026 00:00:00 GMT", 0),
+            ("-1", 0),
+            ("soon", 0),
+        ] {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
+            assert_eq!(retry_after(&headers, now).as_secs(), seconds, "{text}");
+        }
+    }
+}
