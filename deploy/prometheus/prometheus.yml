@@ -9,7 +9,7 @@ scrape_configs:
     # A sale may be over within a minute. The dashboard needs an interval of 5 s or less.
     scrape_interval: 5s
     # If the nodes require tokens and use TLS:
-    # authorization: {credentials_file: /etc/prometheus/qiang.token}  # a token with the role client
+    # authorization: {credentials_file: /etc/prometheus/qiang.token}  # a token with the role monitor
     # scheme: https
     # tls_config: {ca_file: /etc/prometheus/ca.pem}
     static_configs:

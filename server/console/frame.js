@@ -1,6 +1,7 @@
 // What surrounds every view: the way to the others, the node that answers, and what everybody has
 // to know first.
 
+import { currentToken, may } from "./base/access.js";
 import { element, redraw } from "./base/dom.js";
 import { linkTo } from "./base/place.js";
 import { time, ZONE } from "./base/time.js";
@@ -21,34 +22,41 @@ import { switchLanguage, t } from "./texts/language.js";
 
 const TABS = /** @type {const} */ (["promotions", "day", "orders", "cluster", "config"]);
 
-/** @type {(view: View, place: Place, known: Known) => Child} */
-export const page = (view, place, known) => [
+/** @type {(views: Record<string, View>, place: Place, known: Known) => Child} */
+export const page = (views, place, known) => [
   element(
     "header",
     {},
     element("a", { class: "brand", href: linkTo("promotions") }, "qiang ", element("span", { lang: "zh" }, "抢")),
-    element("nav", {}, tabs(place)),
+    element("nav", {}, tabs(views, place)),
     paragraph("node", nodeName(known)),
+    tokenButton(),
     button(t("language.other"), speakTheOther),
   ),
   element("div", { role: "status" }, notices(known, place)),
-  element(
-    "main",
-    { class: known.loaded?.isOld && "old" },
-    known.loaded ? view.show(known.loaded.value, place) : [heading(view.title(place)), whyNothing(known)],
-  ),
+  element("main", { class: known.loaded?.isOld && "old" }, content(views[place.view], place, known)),
   element("footer", {}, t("frame.zone", { zone: ZONE })),
 ];
+
+/** @type {(view: View, place: Place, known: Known) => Child} */
+const content = (view, place, known) =>
+  known.loaded ? view.show(known.loaded.value, place) : [heading(view.title(place)), whyNothing(known)];
+
+/** Names the token in use, and asks for another one when pressed. */
+function tokenButton() {
+  const { name, roles = [] } = currentToken() ?? {};
+  return name && button(t("token.in_use", { name, roles: roles.join(", ") }), () => askForToken({ again: true }));
+}
 
 function speakTheOther() {
   switchLanguage();
   redraw();
 }
 
-/** @param {Place} place */
-function tabs({ view }) {
+/** @type {(views: Record<string, View>, place: Place) => Child} */
+function tabs(views, { view }) {
   const here = TABS.find((name) => name === view) ?? "promotions";
-  return TABS.map((name) =>
+  return TABS.filter((name) => may(views[name].needs)).map((name) =>
     element("a", { href: linkTo(name), "aria-current": name === here && "page" }, t(`${name}.title`)),
   );
 }
@@ -66,6 +74,7 @@ const isCutOff = ({ cluster, problem }) => cluster && !problem?.isSilence && lac
 const whyNothing = (known) =>
   // Of what is not there the notice has said all.
   known.problem?.status !== 404 &&
+  known.problem?.code !== "forbidden" &&
   paragraph("empty", t(isCutOff(known) ? "frame.needs_quorum" : known.problem ? "frame.unread" : "frame.loading"));
 
 /** @type {(known: Known, place: Place) => Child} */

@@ -3,6 +3,7 @@
 // Invariant: one round of requests at a time, and what is on the screen stays until something newer
 // has come.
 
+import { knowsPermissions, may, readPermissions } from "./base/access.js";
 import { api, Problem } from "./base/api.js";
 import { element, show } from "./base/dom.js";
 import { placeOf } from "./base/place.js";
@@ -49,11 +50,20 @@ async function refresh() {
   const began = performance.now();
   // A follower does not know that its leader has lost the quorum: in doubt all nodes are asked.
   const isInDoubt = known.problem || place.view === "cluster" || (known.cluster && lacksQuorum(known.cluster));
+  const permissions = readPermissions(signal);
+  // The permissions decide what else is requested, so the first round waits for them.
+  if (!knowsPermissions()) await Promise.allSettled([permissions]);
+  if (signal.aborted) return;
+  const { load, needs } = VIEWS[place.view];
+  if (!may(needs)) known.loaded = undefined;
+  if (!may("read_cluster")) known.config = known.cluster = undefined;
   // The frame does not wait for the view: without a quorum that is refused only after seconds.
   const [view, ...frame] = await Promise.allSettled([
-    VIEWS[place.view].load(place, signal),
-    api.config(signal).then((config) => Object.assign(known, { config })),
-    api.cluster({ local: !isInDoubt }, signal).then((cluster) => Object.assign(known, { cluster })),
+    may(needs) ? load(place, signal) : permissions.then(() => Promise.reject(new Problem({ code: "forbidden" }))),
+    permissions,
+    may("read_cluster") && api.config(signal).then((config) => Object.assign(known, { config })),
+    may("read_cluster") &&
+      api.cluster({ local: !isInDoubt }, signal).then((cluster) => Object.assign(known, { cluster })),
   ]);
   if (signal.aborted) return;
   if (view.status === "fulfilled") known.loaded = { value: view.value, at: now() };
@@ -72,7 +82,7 @@ function draw() {
   const view = VIEWS[place.view];
   document.title = `${view.title(place)} · qiang`;
   document.documentElement.lang = t("language.tag");
-  show(root, page(view, place, known));
+  show(root, page(VIEWS, place, known));
 }
 
 /** Another view begins anew; another page or filter of the same one replaces what is there. */

@@ -9,6 +9,7 @@ type Config = Schemas["Config"];
 type Group = Schemas["Group"];
 type NewPromotion = Schemas["NewPromotion"];
 type Order = Schemas["Order"];
+type Permission = Schemas["Token"]["permissions"][number];
 type Preview = Schemas["Sheet"];
 type Promotion = Schemas["Promotion"];
 type Timeline = Schemas["Timeline"];
@@ -34,6 +35,8 @@ type Place = { view: string } & Partial<Record<string, string>>;
 type Query = Record<string, Maybe<string | number | boolean | string[]>>;
 
 interface View {
+  /** The permission without which the view is not offered. */
+  needs: Permission;
   title(place: Place): string;
   load(place: Place, signal: AbortSignal): Promise<unknown>;
   show(loaded: unknown, place: Place): Child;

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::api::access_log::AccessLog;
 use crate::api::{ServerContext, ServerLimits, Workers};
 use crate::auth::{Auth, AuthError};
 use crate::fast_path::FastPath;
@@ -55,6 +57,14 @@ pub enum ServeError {
     /// The tokens or the certificate for clients cannot be used.
     #[error(transparent)]
     Auth(#[from] AuthError),
+    /// The access log cannot be opened.
+    #[error("log.access: cannot open {}: {source}", path.display())]
+    AccessLog {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
     /// The certificate for peers cannot be used.
     #[error("no TLS between nodes: {0}")]
     Tls(#[from] TlsError),
@@ -78,6 +88,7 @@ impl ServeError {
             self,
             ServeError::NotLoopback { .. }
                 | ServeError::Auth(_)
+                | ServeError::AccessLog { .. }
                 | ServeError::Tls(_)
                 | ServeError::Start(
                     StartError::NotBootstrapped { .. }
@@ -106,10 +117,19 @@ pub async fn run(
     {
         return Err(ServeError::NotLoopback { key, address });
     }
+    let access_log = AccessLog::open(&config.log).map_err(|source| ServeError::AccessLog {
+        path: config.log.access.clone(),
+        source,
+    })?;
     // Install the signal handlers before starting anything that needs a graceful shutdown.
     let stop_requested = stop_signal()?;
     let hang_up = watch(SignalKind::hangup())?;
-    tokio::spawn(reload(auth.clone(), config.clone(), hang_up));
+    tokio::spawn(reload(
+        auth.clone(),
+        access_log.clone(),
+        config.clone(),
+        hang_up,
+    ));
     // Bind now, but listen only when the node can serve. Until then, clients are refused and try
     // another node.
     let callers = bind(&mut config.http.listen)?;
@@ -143,6 +163,7 @@ pub async fn run(
         timeline,
         ServerLimits::from(&config.http),
         auth.clone(),
+        access_log.clone(),
         workers,
     );
     let fast_path = FastPath::start(&context).map_err(|source| ServeError::System {
@@ -193,6 +214,7 @@ pub async fn run(
     drop(fast_path);
     recording.end().await;
     node.stop().await;
+    access_log.iter().for_each(AccessLog::flush);
     if let Some(error) = halted {
         return Err(error.into());
     }
@@ -222,7 +244,8 @@ async fn wait_for_shutdown(
 /// Startup warnings for operators.
 fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
     let all = [open_peer_port(config), auth.certificate_warning()];
-    all.into_iter().flatten().collect()
+    let all = all.into_iter().flatten();
+    all.chain(auth.token_warnings()).collect()
 }
 
 /// A warning if other machines can reach the peer port without a certificate.
@@ -295,14 +318,25 @@ fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
     }
 }
 
-/// Reloads the tokens and the certificate on every SIGHUP. Revoked tokens stop working, and other
-/// clients are not affected.
-async fn reload(auth: Arc<Auth>, config: NodeConfig, mut hang_up: Signal) {
+/// Reloads the tokens and the certificate on every SIGHUP, and reopens the access log. Revoked
+/// tokens stop working, and other clients are not affected.
+async fn reload(
+    auth: Arc<Auth>,
+    access_log: Option<AccessLog>,
+    config: NodeConfig,
+    mut hang_up: Signal,
+) {
     let address = config.http_address();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
     while hang_up.recv().await.is_some() {
+        access_log.iter().for_each(AccessLog::reopen);
         match auth.reload(&config.http, host.trim_matches(['[', ']'])) {
-            Ok(()) => tracing::info!("reloaded the tokens and the certificate for clients"),
+            Ok(()) => {
+                for warning in auth.token_warnings() {
+                    tracing::warn!("{warning}");
+                }
+                tracing::info!("reloaded the tokens and the certificate for clients");
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot reload the tokens and the certificate for clients; the previous ones stay in use");
             }

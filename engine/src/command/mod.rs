@@ -220,7 +220,7 @@ pub enum Command {
 
 impl Command {
     /// The order that the command is about, if any.
-    pub(crate) fn order_id(&self) -> Option<&OrderId> {
+    pub fn order_id(&self) -> Option<&OrderId> {
         match self {
             Command::Grab(grab) => Some(&grab.order_id),
             Command::Confirm { order_id, .. }

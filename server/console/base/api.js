@@ -21,6 +21,9 @@ const MERGED = "application/merge-patch+json";
 const id = encodeURIComponent;
 
 export const api = {
+  /** @type {(signal: AbortSignal) => Promise<Schemas["Token"]>} */
+  token: (signal) => ask("GET", `/v1/token`, { signal }),
+
   /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["Promotions"]>} */
   promotions: (query, signal) => ask("GET", `/v1/promotions`, { query, signal }),
   /** @type {(name: string, signal: AbortSignal) => Promise<Promotion>} */

@@ -1,5 +1,6 @@
 // The cluster's configuration: one document, changed by compare-and-set, with its history.
 
+import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
@@ -8,6 +9,8 @@ import { openDialog } from "../parts/dialog.js";
 import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
 import { rateFields, rateOf, rateText } from "../parts/rate.js";
 import { t, textIfKnown } from "../texts/language.js";
+
+export const needs = "read_cluster";
 
 export const title = () => t("config.title");
 
@@ -30,15 +33,17 @@ export function show({ config, versions }) {
       versions[at + 1] && changes(versions[at + 1], past),
       past.version === config.version
         ? t("config.in_force")
-        : button(t("rollback.button"), () => rollback(config, past)),
+        : may("administer") && button(t("rollback.button"), () => rollback(config, past)),
     ],
   }));
   const deed = config.degraded ? "restore" : "lower";
   return [
     heading(
       title(),
-      button(t(`${deed}.button`), () => lower(config, deed)),
-      button(t("word.change"), () => change(config), "main"),
+      may("administer") && [
+        button(t(`${deed}.button`), () => lower(config, deed)),
+        button(t("word.change"), () => change(config), "main"),
+      ],
     ),
     paragraph("lead", inForce(config)),
     facts(members(config)),

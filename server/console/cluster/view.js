@@ -1,6 +1,7 @@
 // The cluster: its nodes by data centre, who leads the shards, and what can safely be changed from
 // a page.
 
+import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, sum } from "../base/format.js";
@@ -9,6 +10,8 @@ import { badge, button, heading, numbers, paragraph, small, subheading, table } 
 import { t } from "../texts/language.js";
 import { loadSamples, nodeCharts } from "./charts.js";
 import { changes, groupNames, groupsOf, health, isAway, lacksQuorum, WITNESS_DC } from "./health.js";
+
+export const needs = "read_cluster";
 
 export const title = () => t("cluster.title");
 
@@ -25,14 +28,14 @@ export async function load(_place, signal) {
     api.cluster({}, signal),
     api.moves(signal),
     why,
-    loadSamples(signal),
+    may("read_metrics") && loadSamples(signal),
   ]);
   return { cluster, moves, unready, samples };
 }
 
 /** @param {Loaded<typeof load>} loaded */
 export const show = ({ cluster, moves, unready, samples }) => [
-  heading(title(), cluster.meta.has_quorum && button(t("rebalance.button"), () => rebalance(moves))),
+  heading(title(), mayChange(cluster) && button(t("rebalance.button"), () => rebalance(moves))),
   health(cluster, unready),
   changes(cluster),
   [...new Set(cluster.nodes.map(({ dc }) => dc))].sort().map((dc) => dataCentre(cluster, dc)),
@@ -42,12 +45,15 @@ export const show = ({ cluster, moves, unready, samples }) => [
   paragraph("note", t("cluster.command_line")),
 ];
 
+/** @param {Cluster} cluster */
+const mayChange = (cluster) => may("administer") && cluster.meta.has_quorum;
+
 /** @type {(cluster: Cluster, dc: string) => Node} */
 function dataCentre(cluster, dc) {
   const nodes = cluster.nodes.filter((node) => node.dc === dc);
   const name = t("cluster.dc", { dc });
   const isPreferred = dc === cluster.preferred_dc;
-  const canChange = cluster.meta.has_quorum;
+  const canChange = mayChange(cluster);
   const canLead = canChange && !isPreferred && dc !== WITNESS_DC && !nodes.every(isAway);
   const columns = [
     t("node.node"),

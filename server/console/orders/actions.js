@@ -1,5 +1,6 @@
 // What can be done with an order.
 
+import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { fromField, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
@@ -13,9 +14,9 @@ export function actions(order, among) {
   if (order.state === "returned") return null;
   const deed = order.state === "held" ? "cancel" : "refund";
   return [
-    order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
-    button(t("word.change"), () => change(order, among)),
-    button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
+    may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
+    may("change_orders") && button(t("word.change"), () => change(order, among)),
+    may(`${deed}_orders`) && button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
   ];
 }
 

@@ -1,5 +1,6 @@
 // Orders as a list, and one of them: what became of it, and what can still be done.
 
+import { may } from "../base/access.js";
 import { api, Problem } from "../base/api.js";
 import { element, valuesOf } from "../base/dom.js";
 import { count, money } from "../base/format.js";
@@ -31,6 +32,8 @@ const ROWS = 100;
 
 const STATES = ["held", "confirmed", "returned"];
 
+export const needs = "read_order";
+
 /** @param {Place} place */
 export const title = ({ order }) => order ?? t("orders.title");
 
@@ -52,6 +55,7 @@ export async function load(place, signal) {
   const { order: asked, after } = place;
   try {
     if (asked) return { asked, order: await api.order(asked, among(place), signal) };
+    if (!may("find_orders")) return { asked };
     return {
       asked,
       list: await api.orders({ ...filterOf(place), pay_before: fromField(place.due), after, limit: ROWS }, signal),
@@ -109,9 +113,11 @@ function search({ order, promotion, pin, state, due }) {
     { class: "filters", role: "search", onsubmit },
     searchField("order", t("order.id"), order),
     searchField("promotion", t("terms.id"), promotion),
-    searchField("pin", t("order.pin"), pin),
-    stateChoice(STATES, state),
-    element("label", {}, t("orders.due"), element("input", { name: "due", type: "datetime-local", value: due })),
+    may("find_orders") && [
+      searchField("pin", t("order.pin"), pin),
+      stateChoice(STATES, state),
+      element("label", {}, t("orders.due"), element("input", { name: "due", type: "datetime-local", value: due })),
+    ],
     element("button", { class: "main" }, t("orders.look_up")),
   );
 }
@@ -125,7 +131,7 @@ function found(order, place) {
   return [
     subheading([order_id, " ", badge(state)], actions(order, among(place))),
     facts([
-      [t("order.pin"), pin && link(pin, "orders", { pin })],
+      [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
       [t("order.ip"), order.ip],
       [t("order.channel"), order.channel && t(`channel.${order.channel}`)],
       [t("order.granted"), moment(order.granted_at)],

@@ -1,5 +1,6 @@
 // Asks for a bearer token when a node wants one. It is kept until the tab is closed.
 
+import { forgetPermissions } from "../base/access.js";
 import { useToken } from "../base/api.js";
 import { t } from "../texts/language.js";
 import { openDialog } from "./dialog.js";
@@ -20,6 +21,7 @@ export function askForToken({ again = false } = {}) {
     action: t("token.action"),
     send: async ({ token }) => {
       useToken(token);
+      forgetPermissions();
       declined = false;
     },
     done: () => t("token.done"),

@@ -1,5 +1,6 @@
 // What can be done with a promotion.
 
+import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { fromField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
@@ -9,21 +10,27 @@ import { t } from "../texts/language.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 
 /** @param {Promotion} promotion */
-export function actions(promotion) {
+export const actions = (promotion) => [
+  may("find_orders") && link(t("orders.title"), "orders", { promotion: promotion.promotion_id }, "button"),
+  may("change_promotions") && changes(promotion),
+  may("administer") &&
+    promotion.state !== "deleted" && [
+      button(t("call_off.button"), () => callOff(promotion), "danger"),
+      button(t("delete.button"), () => confirm(promotion, "delete"), "danger"),
+    ],
+];
+
+/** @param {Promotion} promotion */
+function changes(promotion) {
   const { state } = promotion;
   const deed = state === "stopped" ? "resume" : "stop";
   return [
-    link(t("orders.title"), "orders", { promotion: promotion.promotion_id }, "button"),
     button(t("duplicate.button"), () => createPromotion(promotion)),
     state === "ended" && button(t("go_on.button"), () => goOn(promotion)),
     !["ended", "deleted"].includes(state) && [
       button(t("add.button"), () => addQuantity(promotion)),
       button(t("word.change"), () => changePromotion(promotion)),
       button(t(`${deed}.button`), () => confirm(promotion, deed), deed === "resume" ? "main" : undefined),
-    ],
-    state !== "deleted" && [
-      button(t("call_off.button"), () => callOff(promotion), "danger"),
-      button(t("delete.button"), () => confirm(promotion, "delete"), "danger"),
     ],
   ];
 }

@@ -1,5 +1,6 @@
 // One day: its sales in the order in which they start, and the picture of all of them together.
 
+import { may } from "../base/access.js";
 import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { linkTo } from "../base/place.js";
@@ -23,6 +24,8 @@ import { flags, limit, named, prices, stock } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
 import { paymentRate, revenue, revenueTiles } from "./revenue.js";
+
+export const needs = "read_promotions";
 
 export const title = () => t("day.title");
 
@@ -58,7 +61,7 @@ export async function load(place, signal) {
   const soFar = { from, to: new Date(Math.min(Date.parse(to), now())).toJSON() };
   const [found, timeline] = await Promise.all([
     findPromotions({}, isOfTheDay, signal),
-    from < soFar.to && loadPicture(soFar, withRange(place), signal),
+    may("read_timeline") && from < soFar.to && loadPicture(soFar, withRange(place), signal),
   ]);
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart), (one) =>
     startOf(one) < from ? "earlier" : "own",

@@ -1,5 +1,6 @@
 // All promotions, live: found by state and by what their id, title or SKUs contain.
 
+import { may } from "../base/access.js";
 import { element, valuesOf } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { linkTo } from "../base/place.js";
@@ -27,6 +28,8 @@ import { byActivity, readPace } from "./pace.js";
 import { paymentRate, revenue } from "./revenue.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
+
+export const needs = "read_promotions";
 
 export const title = () => t("promotions.title");
 
@@ -98,8 +101,10 @@ export function show({ promotions, next, readings, asked }, place) {
     heading(
       title(),
       downloadButton("promotions", { state: place.state }),
-      link(t("sheet.title"), "sheet", {}, "button"),
-      button(t("create.button"), () => createPromotion(), "main"),
+      may("change_promotions") && [
+        link(t("sheet.title"), "sheet", {}, "button"),
+        button(t("create.button"), () => createPromotion(), "main"),
+      ],
     ),
     filters(place, asked !== place),
     rows.length ? table(title(), columns, rows) : paragraph("empty", t(none)),

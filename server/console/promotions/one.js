@@ -1,5 +1,6 @@
 // One promotion: how it stands, how it sold, and all its terms.
 
+import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { count, money } from "../base/format.js";
 import { span } from "../base/time.js";
@@ -12,6 +13,8 @@ import { limit, saleTime, stock } from "./cells.js";
 import { startOf } from "./find.js";
 import { revenueTiles } from "./revenue.js";
 
+export const needs = "read_promotions";
+
 /** @param {Place} place */
 export const title = ({ id = "" }) => id;
 
@@ -23,7 +26,7 @@ export async function load(place, signal) {
   const { id = "" } = place;
   const [promotion, timeline] = await Promise.all([
     api.promotion(id, signal),
-    loadPicture({ promotion_id: id }, place, signal),
+    may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
   return { promotion, timeline };
 }
@@ -39,7 +42,7 @@ export const show = ({ promotion, timeline }, place) => [
     ...revenueTiles([promotion]),
     saleTime(promotion),
   ]),
-  picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
+  timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
   subheading(t("terms.terms")),
   terms(promotion),
 ];

@@ -36,6 +36,8 @@ let mapping = new Mapping(readFile);
 
 let reading = new AbortController();
 
+export const needs = "change_promotions";
+
 export const title = () => t("sheet.title");
 
 /** The file is read when it is chosen, not every second. */

@@ -40,10 +40,11 @@ export const en = {
   "dialog.meant": "Yes, this is what I mean",
   "dialog.may_be_done": "It may have been done. Close this, and look before you repeat it.",
   "token.title": "This node asks for a token",
-  "token.about": "Operators have one with the role admin. This tab keeps it until it is closed.",
+  "token.about": "The console shows what the token may do. This tab keeps the token until it is closed.",
   "token.label": "Token",
   "token.action": "Use it",
   "token.done": "The token is sent from now on.",
+  "token.in_use": "{name} ({roles})",
   "token.enter": "Enter a token",
 
   // States of promotions, orders, rows, nodes and groups
@@ -530,7 +531,8 @@ export const en = {
   "refusal.no_answer": "{host} does not answer.",
   "refusal.invalid_request": "This is not accepted.",
   "refusal.unauthorised": "The node wants a token that it knows.",
-  "refusal.forbidden": "This takes a token with the role admin.",
+  "refusal.forbidden": "This token's roles do not permit this.",
+  "refusal.proxied_request": "This node has no tokens, so it refuses requests that come through a proxy.",
   "refusal.promotion_not_found": "There is no such promotion.",
   "refusal.promotion_exists":
     "A promotion with other terms has this id. Choose another id, or open that one and change it.",

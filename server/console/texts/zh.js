@@ -41,10 +41,11 @@ export const zh = {
   "dialog.meant": "我已核对，确认无误",
   "dialog.may_be_done": "操作可能已经生效。请关闭窗口，核实后再决定是否重试。",
   "token.title": "需要访问令牌",
-  "token.about": "请向运维索取 admin 角色的令牌。关闭标签页后需重新输入。",
+  "token.about": "控制台只显示该令牌有权使用的功能。关闭标签页后需重新输入。",
   "token.label": "令牌",
   "token.action": "确定",
   "token.done": "令牌已保存。",
+  "token.in_use": "{name}（{roles}）",
   "token.enter": "输入令牌",
 
   // States of promotions, orders, rows, nodes and groups
@@ -525,7 +526,8 @@ export const zh = {
   "refusal.no_answer": "{host} 没有响应。",
   "refusal.invalid_request": "填写有误。",
   "refusal.unauthorised": "需要有效的访问令牌。",
-  "refusal.forbidden": "此操作需要 admin 角色的令牌。",
+  "refusal.forbidden": "当前令牌的角色无权执行此操作。",
+  "refusal.proxied_request": "该节点未配置令牌，因此拒绝经代理转发的请求。",
   "refusal.promotion_not_found": "活动不存在。",
   "refusal.promotion_exists": "该编号已被内容不同的活动使用。请换一个编号，或打开原活动修改。",
   "refusal.deleted": "该编号的活动已删除，编号不能再用。",

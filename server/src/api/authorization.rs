@@ -1,12 +1,104 @@
-//! The role that each route requires.
+//! The permission that each operation requires. [`Permission`] lists the roles that have it. An
+//! element of a batch and a Redis command require the same as their equivalent HTTP request.
 //!
 //! Invariant: one exhaustive match lists every route, so a new route does not compile until its
-//! role is chosen.
+//! permission is chosen.
 
 use hyper::Method;
 
+use super::request::route::ClusterRoute;
 use super::{Problem, Route, ServerContext};
-use crate::auth::{Caller, Denied, Role};
+use crate::auth::{Caller, ClientIdentity, Denied, Permission};
+use crate::service::BatchRequest;
+
+/// The permission that a request needs, or `None` if the route is public.
+fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> {
+    let reads = matches!(*method, Method::GET | Method::HEAD);
+    Some(match route {
+        Route::Grabs | Route::GrabsBatch => Permission::Grab,
+        // Each element is authorized separately. Every role that may send any of them may cancel.
+        Route::Batch | Route::OrderCancel(_) => Permission::CancelOrders,
+        Route::OrderConfirm(_) => Permission::ConfirmOrders,
+        Route::Order(_) if reads => Permission::ReadOrder,
+        Route::Order(_) => Permission::ChangeOrders,
+        Route::Orders | Route::OrdersCsv => Permission::FindOrders,
+        // Browsers send no token with a CORS preflight request.
+        Route::Availability if method == Method::OPTIONS => return None,
+        Route::Promotions | Route::Promotion(_) if reads => Permission::ReadPromotions,
+        Route::PromotionsCsv | Route::Availability | Route::Events => Permission::ReadPromotions,
+        // A deletion cannot be undone.
+        Route::Promotion(_) if method == Method::DELETE => Permission::Administer,
+        Route::Promotions
+        | Route::Promotion(_)
+        | Route::PromotionStop(_)
+        | Route::PromotionResume(_)
+        | Route::SheetPreview => Permission::ChangePromotions,
+        Route::Timeline => Permission::ReadTimeline,
+        Route::Changes | Route::Flows => Permission::ReadFeed,
+        Route::Metrics => Permission::ReadMetrics,
+        Route::Token => Permission::ReadToken,
+        Route::Cluster(ClusterRoute::Snapshot) => Permission::Backup,
+        Route::Config
+        | Route::ConfigHistory
+        | Route::Cluster(ClusterRoute::Status | ClusterRoute::Moves)
+            if reads =>
+        {
+            Permission::ReadCluster
+        }
+        Route::PromotionCallOff(_)
+        | Route::Config
+        | Route::ConfigHistory
+        | Route::ConfigRollback
+        | Route::Cluster(_) => Permission::Administer,
+        // Load balancers have no token, the API description is not secret, and the console prompts
+        // for a token itself. An unknown route has nothing to protect.
+        Route::Livez | Route::Readyz | Route::OpenApi | Route::Console(_) | Route::Unknown => {
+            return None;
+        }
+    })
+}
+
+/// Checks that a client of any protocol may use this route.
+///
+/// # Errors
+/// 401 or 403.
+pub(crate) fn authorize_route(
+    identity: &ClientIdentity,
+    route: Route<'_>,
+    method: &Method,
+) -> Result<(), Problem> {
+    let needed = required_permission(route, method);
+    Ok(needed.map_or(Ok(()), |needed| identity.check(needed))?)
+}
+
+/// Checks the `refund` flag of a cancel. Without the flag, the engine refuses to cancel a paid
+/// order, in the same step that would cancel it. So no payment can slip in between.
+///
+/// # Errors
+/// 403.
+pub(crate) fn authorize_refund(identity: &ClientIdentity, refund: bool) -> Result<(), Problem> {
+    if refund {
+        identity.check(Permission::RefundOrders)?;
+    }
+    Ok(())
+}
+
+/// Checks one element of `POST /v1/batch`.
+///
+/// # Errors
+/// 403.
+pub(crate) fn authorize_element(
+    identity: &ClientIdentity,
+    request: &BatchRequest,
+) -> Result<(), Problem> {
+    let (route, refund) = match request {
+        BatchRequest::Grab(_) => (Route::Grabs, false),
+        BatchRequest::Confirm { .. } => (Route::OrderConfirm(""), false),
+        BatchRequest::Cancel(cancel) => (Route::OrderCancel(""), cancel.refund),
+    };
+    authorize_route(identity, route, &Method::POST)?;
+    authorize_refund(identity, refund)
+}
 
 impl ServerContext {
     /// Checks that the sender of an HTTP request may use this route.
@@ -15,30 +107,35 @@ impl ServerContext {
     /// 401 or 403.
     pub(crate) fn authorize(
         &self,
+        identity: &ClientIdentity,
         route: Route<'_>,
         method: &Method,
         caller: &Caller<'_>,
     ) -> Result<(), Problem> {
-        // Public data needs no protection against foreign pages either.
-        if route == Route::Availability && self.auth.availability_public {
+        // Public data needs no protection against foreign pages or proxies either.
+        if self.is_made_public(route) {
             return Ok(());
         }
-        Ok(self
-            .auth
-            .check(required_role(route, method), method, caller)?)
+        let is_health_check = matches!(route, Route::Livez | Route::Readyz);
+        self.auth.check_local(method, caller, is_health_check)?;
+        authorize_route(identity, route, method)
     }
 
-    /// Checks that a client of any protocol may use this route with this token.
-    ///
-    /// # Errors
-    /// 401 or 403.
-    pub(crate) fn authorize_token(
+    /// Returns a future that completes when a reload of the tokens forbids a request that is in
+    /// flight, or `None` if no reload can do that.
+    pub(crate) fn revocation(
         &self,
+        identity: &ClientIdentity,
         route: Route<'_>,
         method: &Method,
-        token: Option<&[u8]>,
-    ) -> Result<(), Problem> {
-        Ok(self.auth.check_token(required_role(route, method), token)?)
+    ) -> Option<impl Future<Output = Denied> + use<>> {
+        let needed = required_permission(route, method).filter(|_| !self.is_made_public(route))?;
+        self.auth.revocation(identity, needed)
+    }
+
+    /// Whether a setting opens this route to everybody.
+    pub(crate) fn is_made_public(&self, route: Route<'_>) -> bool {
+        route == Route::Availability && self.auth.availability_public
     }
 }
 
@@ -47,56 +144,19 @@ impl From<Denied> for Problem {
         match denied {
             Denied::NoToken => Problem::no_token(),
             Denied::UnknownToken => Problem::unknown_token(),
-            Denied::Forbidden => Problem::forbidden(),
+            Denied::Forbidden { needed, held } => {
+                Problem::forbidden(&needed.names(), &held.names())
+            }
             Denied::ForeignPage => Problem::foreign_page(),
+            Denied::Proxied => Problem::proxied_request(),
         }
-    }
-}
-
-/// The role that a request needs, or `None` if the route is public.
-fn required_role(route: Route<'_>, method: &Method) -> Option<Role> {
-    let by_method = if matches!(*method, Method::GET | Method::HEAD) {
-        Role::Client
-    } else {
-        Role::Admin
-    };
-    match route {
-        // Browsers send no token with a CORS preflight request.
-        Route::Availability => (method != Method::OPTIONS).then_some(Role::Client),
-        Route::Grabs
-        | Route::GrabsBatch
-        | Route::Batch
-        | Route::Orders
-        | Route::OrdersCsv
-        | Route::Order(_)
-        | Route::OrderConfirm(_)
-        | Route::OrderCancel(_) => Some(Role::Client),
-        Route::Promotions
-        | Route::PromotionsCsv
-        | Route::SheetPreview
-        | Route::Promotion(_)
-        | Route::PromotionStop(_)
-        | Route::PromotionResume(_)
-        | Route::PromotionCallOff(_)
-        | Route::Changes
-        | Route::Flows
-        | Route::Events
-        | Route::Timeline
-        | Route::Config
-        | Route::ConfigHistory
-        | Route::ConfigRollback
-        | Route::Cluster(_)
-        | Route::Metrics => Some(by_method),
-        // Load balancers have no token, the API description is not secret, and the console prompts
-        // for a token itself. An unknown route has nothing to protect.
-        Route::Livez | Route::Readyz | Route::OpenApi | Route::Console(_) | Route::Unknown => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Auth;
+    use crate::auth::{Auth, TokenCache};
     use hyper::Request;
 
     const CLIENT: &str = "client-0123456789abcdef0123456789";
@@ -113,12 +173,10 @@ mod tests {
             request = request.header("authorization", value);
         }
         let (head, ()) = request.body(()).unwrap().into_parts();
-        let checked = auth().check(
-            required_role(Route::of(path), &head.method),
-            &head.method,
-            &Caller::of(&head.headers),
-        );
-        checked.map_or_else(|denied| Problem::from(denied).status(), |()| 200)
+        let mut cache = TokenCache::default();
+        let identity = auth().identify(Caller::of(&head.headers).token(), &mut cache);
+        let checked = authorize_route(identity, Route::of(path), &head.method);
+        checked.map_or_else(|problem| problem.status(), |()| 200)
     }
 
     #[test]

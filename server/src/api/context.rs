@@ -6,6 +6,7 @@ use std::time::Duration;
 use hyper::header::HeaderValue;
 use tokio::sync::{Semaphore, watch};
 
+use super::access_log::AccessLog;
 use super::connection::idle::Connections;
 use super::connection::workers::Workers;
 use super::event_feed::EventFeed;
@@ -64,6 +65,7 @@ pub(crate) struct ServerContext {
     pub(crate) admission: AdmissionControl,
     pub(crate) settings: ServerLimits,
     pub(crate) auth: Arc<Auth>,
+    pub(crate) access_log: Option<AccessLog>,
     pub(crate) connections: Connections,
     /// One permit for each connection that may still be opened.
     pub(crate) connection_permits: Arc<Semaphore>,
@@ -81,6 +83,7 @@ impl ServerContext {
         timeline: &'static Timeline,
         settings: ServerLimits,
         auth: Arc<Auth>,
+        access_log: Option<AccessLog>,
         workers: Workers,
     ) -> (Arc<Self>, watch::Sender<Phase>) {
         let admission = AdmissionControl::default();
@@ -101,6 +104,7 @@ impl ServerContext {
             admission,
             settings,
             auth,
+            access_log,
             connections: Connections::new(settings.header_timeout),
             connection_permits,
             workers,

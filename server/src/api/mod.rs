@@ -1,8 +1,9 @@
 //! What the HTTP and Redis protocols share: the server context, connection tracking, request
-//! parsing, JSON views, [`Problem`], authorization and admission control.
+//! parsing, JSON views, [`Problem`], authorization, admission control and the access log.
 
 pub(crate) mod accept;
-mod authorization;
+pub(crate) mod access_log;
+pub(crate) mod authorization;
 pub(crate) mod connection;
 mod context;
 pub(crate) mod event_feed;
@@ -10,6 +11,8 @@ pub(crate) mod grabs;
 pub(crate) mod orders;
 pub(crate) mod reply;
 pub(crate) mod request;
+pub(crate) mod request_ids;
+pub(crate) mod request_trace;
 pub(crate) mod sale;
 
 pub use connection::workers::Workers;

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use hyper::Method;
 use qiang_engine::command::{Code, Rejection};
 use qiang_engine::order::{Order, OrderState};
-use qiang_engine::{Answer, Command, UnixMs};
+use qiang_engine::{Answer, Command, OrderId, UnixMs};
 
+use super::authorization::authorize_refund;
 use super::grabs::redact;
 use super::reply::order_view::{OrderJson, write_granted};
 use super::reply::promotion_view::PromotionJson;
@@ -18,6 +19,7 @@ use super::request::json::check_no_body;
 use super::request::order_body::{parse_cancel, parse_order_target};
 use super::request::query::{Query, path_id};
 use super::{Problem, Route, ServerContext};
+use crate::auth::ClientIdentity;
 
 /// Whether an HTTP request is a sale request.
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
@@ -41,11 +43,22 @@ pub(crate) fn needs_hyper(name: &str, value: &[u8]) -> bool {
         || is("connection") && !value.eq_ignore_ascii_case(b"keep-alive")
 }
 
-/// Parses a [sale request](is_sale_request).
+/// The order that a route names in its path.
+pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
+    match route {
+        Route::Order(id) | Route::OrderConfirm(id) | Route::OrderCancel(id) => {
+            path_id("order_id", id).ok()
+        }
+        _ => None,
+    }
+}
+
+/// Parses a [sale request](is_sale_request) whose route `identity` may use.
 ///
 /// # Errors
-/// 400, naming the invalid field or parameter.
+/// 400, naming the invalid field or parameter, or 403 for a refund without the permission.
 pub(crate) fn parse(
+    identity: &ClientIdentity,
     route: Route<'_>,
     query: Option<&str>,
     body: &[u8],
@@ -65,7 +78,9 @@ pub(crate) fn parse(
         }
         Route::OrderCancel(id) => {
             let (order_id, promotion_id) = parse_order_target(id, query)?;
-            parse_cancel(order_id, promotion_id, body)?.into_command()
+            let cancel = parse_cancel(order_id, promotion_id, body)?;
+            authorize_refund(identity, cancel.refund)?;
+            cancel.into_command()
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;

@@ -12,9 +12,10 @@ use qiang_raft::peer::{TlsError, certificates};
 use tokio_rustls::TlsAcceptor;
 
 use super::certificate::Certificate;
-use super::host::{is_origin_of, is_public_name};
-use super::roles::{Role, RoleConflict, TokenTable};
-use super::{Caller, Denied, tls};
+use super::local::refuse_foreign_page;
+use super::token_table::TokenTable;
+use super::tokens::Tokens;
+use super::{Caller, ClientIdentity, Denied, Permission, TokenCache, tls};
 use crate::settings::node_config::HttpSection;
 use crate::settings::origins::Origins;
 use crate::settings::tokens;
@@ -22,7 +23,7 @@ use crate::settings::tokens;
 /// Why the authentication settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthError {
-    /// Tokens of a role cannot be used.
+    /// The tokens of a setting cannot be used.
     #[error("{key}: {source}")]
     Tokens {
         /// The name of the setting.
@@ -41,8 +42,10 @@ pub enum AuthError {
 /// The tokens and the TLS configuration of the client interface.
 #[derive(Default)]
 pub struct Auth {
-    token_table: Option<RwLock<TokenTable>>,
+    tokens: Option<Tokens>,
     tls: Option<RwLock<ServerTls>>,
+    /// Whether a node without tokens serves requests that a proxy has forwarded.
+    gateway_authenticates: bool,
     /// Whether anyone may read `/v1/availability`.
     pub(crate) availability_public: bool,
     /// The origins whose pages may read `/v1/availability`.
@@ -69,23 +72,25 @@ impl Auth {
     /// # Errors
     /// A file cannot be read, or its content is invalid.
     pub fn load(section: &HttpSection) -> Result<Self, AuthError> {
-        let token_table = read_tokens(section)?;
+        let table = TokenTable::read(section)?;
         Ok(Auth {
-            token_table: section.has_tokens().then(|| RwLock::new(token_table)),
+            // The settings decide this, not the files. So an empty file never opens the node.
+            tokens: section.has_tokens().then(|| Tokens::new(table)),
+            gateway_authenticates: section.gateway_authenticates,
             tls: read_tls(section)?.map(RwLock::new),
             availability_public: section.availability_public,
             availability_origins: section.availability_origins.clone(),
         })
     }
 
-    /// Reloads the tokens and the certificate. Connections stay open, but their next requests need
-    /// a currently valid token. `host` is the host that this node advertises to clients.
+    /// Reloads the tokens and the certificate. `host` is the host that this node advertises to
+    /// clients.
     ///
     /// # Errors
     /// As [`Self::load`], or the certificate is not currently valid or belongs to another host.
     /// Nothing changes on error.
     pub fn reload(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
-        let (new_access, new_tls) = (read_tokens(section)?, read_tls(section)?);
+        let (table, new_tls) = (TokenTable::read(section)?, read_tls(section)?);
         if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
             let mut tls = tls.write().unwrap_or_else(PoisonError::into_inner);
             let (next, present) = (&new.certificate, &tls.certificate);
@@ -93,10 +98,15 @@ impl Auth {
             checked.map_err(|why| new.unusable(why))?;
             *tls = new;
         }
-        if let Some(token_table) = &self.token_table {
-            *token_table.write().unwrap_or_else(PoisonError::into_inner) = new_access;
+        if let Some(tokens) = &self.tokens {
+            tokens.replace(table);
         }
         Ok(())
+    }
+
+    /// A warning for each token setting whose files are empty.
+    pub fn token_warnings(&self) -> Vec<String> {
+        self.tokens.iter().flat_map(Tokens::warnings).collect()
     }
 
     /// A warning for operators if the certificate is not currently valid. The node still runs,
@@ -113,7 +123,7 @@ impl Auth {
 
     /// Whether clients must present a token.
     pub fn needs_tokens(&self) -> bool {
-        self.token_table.is_some()
+        self.tokens.is_some()
     }
 
     /// Whether TLS is enabled.
@@ -127,91 +137,60 @@ impl Auth {
         Some(tls.unwrap_or_else(PoisonError::into_inner).acceptor.clone())
     }
 
-    /// Whether the caller has admin rights. Without tokens, every caller does.
-    pub(crate) fn is_admin(&self, caller: &Caller<'_>) -> bool {
-        self.token_table.as_ref().is_none_or(|token_table| {
-            let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
-            caller.token().and_then(|token| token_table.role_of(token)) == Some(Role::Admin)
-        })
+    /// Identifies the sender of a request. `cache` belongs to the request's connection.
+    pub(crate) fn identify<'a>(
+        &self,
+        token: Option<&[u8]>,
+        cache: &'a mut TokenCache,
+    ) -> &'a ClientIdentity {
+        match (&self.tokens, token) {
+            (None, _) => &ClientIdentity::Local,
+            (Some(_), None) => &ClientIdentity::NoToken,
+            (Some(tokens), Some(token)) => tokens.identify(token, cache),
+        }
     }
 
-    /// Authorizes an HTTP request. Without tokens, every request is allowed except cross-origin
-    /// requests from a browser on this machine.
+    /// Identifies the token that `cache` was last used for, as of the latest reload.
+    pub(crate) fn identify_again<'a>(&self, cache: &'a mut TokenCache) -> &'a ClientIdentity {
+        match &self.tokens {
+            None => &ClientIdentity::Local,
+            Some(tokens) => tokens.identify_again(cache),
+        }
+    }
+
+    /// Returns a future that completes when a reload takes `permission` from `identity`, or `None`
+    /// if no reload can do that.
+    pub(crate) fn revocation(
+        &self,
+        identity: &ClientIdentity,
+        permission: Permission,
+    ) -> Option<impl Future<Output = Denied> + use<>> {
+        let ClientIdentity::Token(token) = identity else {
+            return None;
+        };
+        Some(self.tokens.as_ref()?.revocation(token.hash, permission))
+    }
+
+    /// On a node without tokens, checks that an HTTP request really comes from this machine. The
+    /// loopback address does not prove that, because browsers and proxies relay foreign requests.
     ///
     /// # Errors
-    /// 401 or 403.
-    pub(crate) fn check(
+    /// 403.
+    pub(crate) fn check_local(
         &self,
-        needed: Option<Role>,
         method: &Method,
         caller: &Caller<'_>,
+        is_health_check: bool,
     ) -> Result<(), Denied> {
-        if self.token_table.is_none() {
-            return refuse_foreign_page(method, caller);
-        }
-        self.check_token(needed, caller.token())
-    }
-
-    /// Authorizes a client of any protocol by its token.
-    ///
-    /// # Errors
-    /// 401 or 403.
-    pub(crate) fn check_token(
-        &self,
-        needed: Option<Role>,
-        token: Option<&[u8]>,
-    ) -> Result<(), Denied> {
-        let Some(token_table) = &self.token_table else {
+        if self.needs_tokens() {
             return Ok(());
-        };
-        let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
-        token_table.check(needed, token)
+        }
+        refuse_foreign_page(method, caller)?;
+        if caller.is_proxied && !self.gateway_authenticates && !is_health_check {
+            return Err(Denied::Proxied);
+        }
+        Ok(())
     }
-
-    /// Whether this token is valid.
-    pub(crate) fn knows(&self, token: &[u8]) -> bool {
-        self.token_table.as_ref().is_some_and(|token_table| {
-            let token_table = token_table.read().unwrap_or_else(PoisonError::into_inner);
-            token_table.role_of(token).is_some()
-        })
-    }
-}
-
-/// Rejects cross-origin writes (CSRF). Browsers mark them with headers that a page cannot forge.
-/// With DNS rebinding, however, a foreign page appears to be same-origin, so every request whose
-/// `Host` is a domain name is rejected too.
-fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denied> {
-    let only_reads = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
-    if !only_reads && is_foreign_page(caller) || caller.host.is_some_and(is_public_name) {
-        return Err(Denied::ForeignPage);
-    }
-    Ok(())
-}
-
-/// Browsers send `Sec-Fetch-Site` only over TLS and to loopback addresses, and `Origin` with every
-/// write. `Sec-Fetch-Site` takes precedence, because it also works behind a gateway that rewrites
-/// `Host`.
-fn is_foreign_page(caller: &Caller<'_>) -> bool {
-    let is_own = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));
-    match caller.fetch_site {
-        Some(b"same-origin") => false,
-        Some(b"none") | None => !caller.origin.is_none_or(is_own),
-        Some(_) => true,
-    }
-}
-
-fn read_tokens(section: &HttpSection) -> Result<TokenTable, AuthError> {
-    let mut token_table = TokenTable::default();
-    for (role, key, list) in [
-        (Role::Client, "http.client_tokens", &section.client_tokens),
-        (Role::Admin, "http.admin_tokens", &section.admin_tokens),
-    ] {
-        let tokens = list.load();
-        let tokens = tokens.map_err(|source| AuthError::Tokens { key, source })?;
-        let admitted = token_table.add(role, &tokens);
-        admitted.map_err(|RoleConflict| AuthError::BothRoles)?;
-    }
-    Ok(token_table)
 }
 
 fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
@@ -235,7 +214,6 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hyper::Request;
 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -244,11 +222,9 @@ mod tests {
     }
 
     fn is_allowed(auth: &Auth, token: &str) -> bool {
-        let request = Request::get("/v1/config").header("authorization", format!("Bearer {token}"));
-        let (head, ()) = request.body(()).unwrap().into_parts();
-        let caller = Caller::of(&head.headers);
-        auth.check(Some(Role::Client), &head.method, &caller)
-            .is_ok()
+        let mut cache = TokenCache::default();
+        let identity = auth.identify(Some(token.as_bytes()), &mut cache);
+        identity.may(Permission::Grab)
     }
 
     #[test]
@@ -272,39 +248,60 @@ mod tests {
         write(&next);
         auth.reload(&settings, "node").unwrap();
         assert!(!is_allowed(&auth, TOKEN) && is_allowed(&auth, &next));
-        for unusable in ["", "short"] {
-            write(unusable);
-            auth.reload(&settings, "node").unwrap_err();
-            assert!(is_allowed(&auth, &next));
+        write("short");
+        auth.reload(&settings, "node").unwrap_err();
+        assert!(is_allowed(&auth, &next));
+    }
+
+    #[test]
+    fn an_empty_file_admits_nobody_at_a_reload_and_at_a_start() {
+        for (key, prefix) in [
+            ("client_tokens", ""),
+            ("admin_tokens", ""),
+            ("tokens", "shop checkout "),
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let settings = section(&format!("{key} = \"@{}\"", file.path().display()));
+            std::fs::write(&file, format!("{prefix}{TOKEN}")).unwrap();
+            let reloaded = Auth::load(&settings).unwrap();
+            assert!(is_allowed(&reloaded, TOKEN) && reloaded.token_warnings().is_empty());
+            std::fs::write(&file, format!("# {prefix}{TOKEN}")).unwrap();
+            reloaded.reload(&settings, "node").unwrap();
+            for auth in [reloaded, Auth::load(&settings).unwrap()] {
+                assert!(auth.needs_tokens() && !is_allowed(&auth, TOKEN), "{key}");
+                assert!(auth.token_warnings()[0].contains(key));
+            }
         }
     }
 
     #[test]
-    fn without_tokens_a_domain_name_as_host_is_rejected() {
-        let auth = Auth::default();
-        let accepts_host = |host: &str| {
-            let caller = Caller {
-                host: Some(host.as_bytes()),
-                ..Caller::default()
-            };
-            auth.check(Some(Role::Client), &Method::GET, &caller)
-                .is_ok()
+    fn a_name_may_have_several_tokens_but_a_token_has_one_name() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let load = |lines: &str, others: &str| {
+            std::fs::write(&file, lines).unwrap();
+            let settings = format!("tokens = \"@{}\"\n{others}", file.path().display());
+            Auth::load(&section(&settings)).map_err(|error| error.to_string())
         };
-        for host in [
-            "127.0.0.1:7400",
-            "localhost:7400",
-            "[::1]:7400",
-            "shop.localhost",
-            "qiang",
-        ] {
-            assert!(accepts_host(host), "{host}");
-        }
-        for host in [
-            "evil.example:7400",
-            "EVIL.example.",
-            "127.0.0.1.evil.example",
-        ] {
-            assert!(!accepts_host(host), "{host}");
+        let (line, next) = (format!("shop checkout {TOKEN}\n"), TOKEN.to_uppercase());
+        let auth = load(&format!("{line}{line}shop checkout {next}"), "").unwrap();
+        assert!(is_allowed(&auth, TOKEN) && is_allowed(&auth, &next));
+        let error = load(&format!("{line}\nops admin {TOKEN}"), "")
+            .err()
+            .unwrap();
+        assert!(error.contains("line 3: this token is already given as `shop`"));
+        let error = load(&line, &format!("admin_tokens = \"{TOKEN}\"")).err();
+        assert!(error.unwrap().contains("given as `admin_tokens`"));
+    }
+
+    #[test]
+    fn the_hash_of_an_empty_string_admits_nobody() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let hash = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        std::fs::write(&file, format!("ops admin sha256:{hash}")).unwrap();
+        let settings = section(&format!("tokens = \"@{}\"", file.path().display()));
+        let auth = Auth::load(&settings).unwrap();
+        for token in ["", hash, &format!("sha256:{hash}")] {
+            assert!(!is_allowed(&auth, token), "{token}");
         }
     }
 

@@ -1,91 +1,176 @@
-//! Roles, and the tokens that have them.
+//! Roles, and the permissions that each role has.
 //!
-//! Invariant: tokens are compared in constant time.
+//! Invariant: `admin` has every permission, and a token with several roles has the permissions of
+//! all of them.
 
-use subtle::ConstantTimeEq;
+use std::str::FromStr;
 
-use super::Denied;
-use crate::settings::tokens::TOKEN_BYTES_MAX;
+use serde::Serialize;
 
-/// The permissions of a token. A higher role includes the lower one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A role of a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Grabs, order operations and all reads.
+    Monitor,
+    Checkout,
+    Support,
+    Merchandiser,
+    Feed,
+    /// The role of `http.client_tokens`. Named tokens cannot have it.
     Client,
-    /// Everything.
     Admin,
 }
 
-/// A token, zero-padded to the maximum length and stored as 128-bit words. Comparing words takes a
-/// sixteenth as many steps as comparing bytes.
-type Padded = [u128; TOKEN_BYTES_MAX / size_of::<u128>()];
+impl Role {
+    /// The roles that a named token can have.
+    const NAMED: [Role; 6] = [
+        Role::Monitor,
+        Role::Checkout,
+        Role::Support,
+        Role::Merchandiser,
+        Role::Feed,
+        Role::Admin,
+    ];
 
-/// The valid tokens and their roles.
-#[derive(Default)]
-pub(crate) struct TokenTable(Vec<(Padded, Role)>);
-
-impl TokenTable {
-    /// Grants `role` to each of `tokens`.
-    ///
-    /// # Errors
-    /// One of the tokens already has another role.
-    pub(crate) fn add(&mut self, role: Role, tokens: &[String]) -> Result<(), RoleConflict> {
-        for token in tokens {
-            match self.role_of(token.as_bytes()) {
-                Some(known) if known == role => {}
-                Some(_) => return Err(RoleConflict),
-                None => {
-                    let token = padded(token.as_bytes());
-                    let token = token.expect("a token that was checked is not too long");
-                    self.0.push((token, role));
-                }
-            }
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Role::Monitor => "monitor",
+            Role::Checkout => "checkout",
+            Role::Support => "support",
+            Role::Merchandiser => "merchandiser",
+            Role::Feed => "feed",
+            Role::Client => "client",
+            Role::Admin => "admin",
         }
-        Ok(())
-    }
-
-    /// Checks that the presented token has the needed role.
-    ///
-    /// # Errors
-    /// 401 if the token is missing or unknown, 403 if its role is not sufficient.
-    pub(crate) fn check(
-        &self,
-        needed: Option<Role>,
-        presented: Option<&[u8]>,
-    ) -> Result<(), Denied> {
-        let Some(needed) = needed else {
-            return Ok(());
-        };
-        let presented = presented.ok_or(Denied::NoToken)?;
-        match self.role_of(presented) {
-            Some(role) if role >= needed => Ok(()),
-            Some(_) => Err(Denied::Forbidden),
-            None => Err(Denied::UnknownToken),
-        }
-    }
-
-    /// The role of a token, or `None` if it is unknown.
-    pub(crate) fn role_of(&self, presented: &[u8]) -> Option<Role> {
-        let presented = padded(presented)?;
-        let mut known = self.0.iter();
-        let (_, role) = known.find(|(token, _)| token.ct_eq(&presented).into())?;
-        Some(*role)
     }
 }
 
-/// A token already has another role.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct RoleConflict;
+impl FromStr for Role {
+    type Err = String;
 
-/// Pads a token, or returns `None` if it is too long. Padding is unambiguous, because a header
-/// cannot contain zero bytes.
-fn padded(token: &[u8]) -> Option<Padded> {
-    let mut bytes = [0; TOKEN_BYTES_MAX];
-    bytes.get_mut(..token.len())?.copy_from_slice(token);
-    let (words, _) = bytes.as_chunks();
-    Some(std::array::from_fn(|index| {
-        u128::from_ne_bytes(words[index])
-    }))
+    /// The error does not quote `name`, because it may be a token in the wrong column.
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Role::NAMED.into_iter().find(|role| role.name() == name);
+        found.ok_or_else(|| {
+            let known = Role::NAMED.map(Role::name).join(", ");
+            format!("unknown role: the roles are {known}")
+        })
+    }
+}
+
+/// A set of roles.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Roles(u8);
+
+impl Roles {
+    fn contains(self, role: Role) -> bool {
+        self.0 & (1 << role as u8) != 0
+    }
+
+    /// Whether one of these roles has `permission`.
+    pub(crate) fn permit(self, permission: Permission) -> bool {
+        let mut holders = permission.holders().iter();
+        self.contains(Role::Admin) || holders.any(|role| self.contains(*role))
+    }
+
+    /// The names of these roles.
+    pub(crate) fn names(self) -> Vec<&'static str> {
+        let all = Role::NAMED.into_iter().chain([Role::Client]);
+        let own = all.filter(|role| self.contains(*role));
+        own.map(Role::name).collect()
+    }
+}
+
+impl FromIterator<Role> for Roles {
+    fn from_iter<I: IntoIterator<Item = Role>>(roles: I) -> Self {
+        let bits = roles.into_iter().map(|role| 1 << role as u8);
+        Roles(bits.fold(0, |all, bit| all | bit))
+    }
+}
+
+impl From<Role> for Roles {
+    fn from(role: Role) -> Self {
+        Roles::from_iter([role])
+    }
+}
+
+/// A group of operations that a role may or may not use. `GET /v1/token` lists them by name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Permission {
+    Grab,
+    ConfirmOrders,
+    /// Cancel unpaid orders.
+    CancelOrders,
+    /// Cancel paid orders too.
+    RefundOrders,
+    /// Read one order by its id.
+    ReadOrder,
+    /// List and download orders.
+    FindOrders,
+    ChangeOrders,
+    ReadPromotions,
+    ChangePromotions,
+    ReadTimeline,
+    ReadFeed,
+    /// Read the cluster's status and configuration.
+    ReadCluster,
+    ReadMetrics,
+    /// Read the name and the roles of one's own token.
+    ReadToken,
+    Backup,
+    /// Everything else.
+    Administer,
+}
+
+impl Permission {
+    pub(crate) const ALL: [Permission; 16] = [
+        Permission::Grab,
+        Permission::ConfirmOrders,
+        Permission::CancelOrders,
+        Permission::RefundOrders,
+        Permission::ReadOrder,
+        Permission::FindOrders,
+        Permission::ChangeOrders,
+        Permission::ReadPromotions,
+        Permission::ChangePromotions,
+        Permission::ReadTimeline,
+        Permission::ReadFeed,
+        Permission::ReadCluster,
+        Permission::ReadMetrics,
+        Permission::ReadToken,
+        Permission::Backup,
+        Permission::Administer,
+    ];
+
+    /// The roles that have this permission, besides `admin`.
+    fn holders(self) -> &'static [Role] {
+        use Role::{Checkout, Client, Feed, Merchandiser, Monitor, Support};
+        match self {
+            Self::Grab | Self::ConfirmOrders => &[Checkout, Client],
+            Self::CancelOrders => &[Checkout, Support, Client],
+            Self::RefundOrders | Self::FindOrders | Self::ChangeOrders => &[Support, Client],
+            // The SQL sink reads single orders when it reconciles its tables.
+            Self::ReadOrder => &[Checkout, Support, Feed, Client],
+            Self::ReadPromotions | Self::ReadToken => {
+                &[Monitor, Checkout, Support, Merchandiser, Feed, Client]
+            }
+            Self::ChangePromotions => &[Merchandiser],
+            Self::ReadTimeline => &[Monitor, Merchandiser, Client],
+            Self::ReadFeed => &[Feed, Client],
+            Self::ReadCluster => &[Monitor, Feed, Client],
+            Self::ReadMetrics => &[Monitor, Client],
+            Self::Backup => &[Feed],
+            Self::Administer => &[],
+        }
+    }
+
+    /// The roles of named tokens that have this permission.
+    pub(crate) fn roles(self) -> Roles {
+        let named = Role::NAMED.into_iter();
+        named
+            .filter(|role| Roles::from(*role).permit(self))
+            .collect()
+    }
 }
 
 #[cfg(test)]
@@ -93,11 +178,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_has_one_role() {
-        let mut token_table = TokenTable::default();
-        let tokens = ["admin-0123456789abcdef0123456789ab".to_owned()];
-        token_table.add(Role::Admin, &tokens).unwrap();
-        assert_eq!(token_table.add(Role::Admin, &tokens), Ok(()));
-        assert_eq!(token_table.add(Role::Client, &tokens), Err(RoleConflict));
+    fn several_roles_add_their_permissions() {
+        let both = Roles::from_iter([Role::Support, Role::Monitor]);
+        assert_eq!(both.names(), ["monitor", "support"]);
+        for permission in Permission::ALL {
+            let alone = |role| Roles::from(role).permit(permission);
+            let expected = alone(Role::Monitor) || alone(Role::Support);
+            assert_eq!(both.permit(permission), expected, "{permission:?}");
+            assert!(alone(Role::Admin), "{permission:?}");
+            assert!(!Roles::default().permit(permission), "{permission:?}");
+        }
     }
 }

@@ -17,6 +17,7 @@ mod promo;
 mod raft;
 mod sink;
 mod timeline;
+mod token;
 mod values;
 
 use std::ffi::OsString;
@@ -135,6 +136,9 @@ enum TopLevelCommand {
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(raft::RaftCommand),
+    /// Access tokens: generate one, or show what one may do
+    #[command(subcommand)]
+    Token(token::TokenCommand),
     /// Check whether a node is ready for traffic
     Health(health::HealthArgs),
     /// Print a completion script for a shell
@@ -203,6 +207,10 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
         TopLevelCommand::Raft(command) => {
             block_on(raft::run(command, prompt, &client()?, &mut out))
+        }
+        TopLevelCommand::Token(token::TokenCommand::New(args)) => token::new(&args, &mut out),
+        TopLevelCommand::Token(token::TokenCommand::Show) => {
+            block_on(token::show(&client()?, &mut out))
         }
         TopLevelCommand::Health(args) => block_on(health::run(&args, &client()?, &mut out)),
         TopLevelCommand::Completions(args) => {

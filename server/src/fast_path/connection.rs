@@ -6,6 +6,7 @@
 //! - Memory per connection is bounded: reading pauses while many requests or responses are queued.
 //! - As with Redis, a Redis client may be idle between commands indefinitely. It times out if it
 //!   stalls within a command, does not authenticate when required, or stops reading replies.
+//!   If its token is revoked, the connection closes after the replies to the started commands.
 
 use std::io::ErrorKind;
 use std::net::Shutdown;
@@ -25,6 +26,7 @@ use crate::api::connection::client::ClientInfo;
 use crate::api::connection::idle::ConnectionEnd;
 use crate::api::connection::stream::ClientStream;
 use crate::api::{Phase, ServerContext};
+use crate::auth::TokenCache;
 use crate::redis::Replies;
 
 /// Maximum size of unsent responses. Beyond it, reading pauses until the client reads them.
@@ -84,6 +86,8 @@ pub(super) struct Connection<'a> {
     client: ClientInfo,
     /// `Some` for a Redis connection, `None` for HTTP.
     redis: Option<RedisState<'a>>,
+    /// The last token of an HTTP connection. A Redis session has its own.
+    token_cache: TokenCache,
     state: ConnectionState,
     input: ReadState,
     /// Bytes that were read but not yet processed.
@@ -112,6 +116,7 @@ impl<'a> Connection<'a> {
             token,
             stream: new_connection.stream.map_socket(TcpStream::from_std),
             redis: new_connection.session.map(RedisState::new),
+            token_cache: TokenCache::default(),
             state: ConnectionState::Pipelining,
             input: ReadState::Readable,
             read_buffer: std::mem::take(&mut client.read).into(),
@@ -208,7 +213,7 @@ impl<'a> Connection<'a> {
         while used < input.len() && self.can_read_requests() {
             let parsed = match &self.redis {
                 Some(redis) => redis.parse(self.context, &input[used..]),
-                None => http::parse(self.context, &input[used..]),
+                None => http::parse(self.context, &mut self.token_cache, &input[used..]),
             };
             match parsed {
                 Parsed::Sale {
@@ -382,6 +387,7 @@ impl<'a> Connection<'a> {
             let stalled_since = stalled_since.into_iter().flatten().min();
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
+            let must_close = is_stopping || redis.is_revoked(self.context);
             self.state = match self.state {
                 ConnectionState::Lingering { since }
                     if has_elapsed(Some(since), LINGER_TIMEOUT) =>
@@ -391,11 +397,11 @@ impl<'a> Connection<'a> {
                 _ if has_elapsed(stalled_since, self.context.settings.header_timeout) => {
                     ConnectionState::Broken
                 }
-                ConnectionState::Pipelining if is_stopping && self.is_idle() => {
+                ConnectionState::Pipelining if must_close && self.is_idle() => {
                     ConnectionState::Broken
                 }
                 ConnectionState::Pipelining | ConnectionState::OtherRequest
-                    if is_stopping && !redis.is_busy() =>
+                    if must_close && !redis.is_busy() =>
                 {
                     ConnectionState::Closing
                 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use hyper::Method;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
@@ -11,7 +12,10 @@ use qiang_engine::Answer;
 
 use super::http_request::{self, HttpParse};
 use super::parsed::{Parsed, ResponseFormat};
+use crate::api::request_ids::RequestIds;
+use crate::api::request_trace::RequestTrace;
 use crate::api::{Problem, Route, ServerContext, sale};
+use crate::auth::{Permission, TokenCache};
 
 /// Header values shared by all responses of one event-loop iteration.
 #[derive(Debug, Default)]
@@ -38,7 +42,7 @@ impl HeaderCache {
 }
 
 /// Parses the first request in `input`, which must not be empty.
-pub(super) fn parse(context: &ServerContext, input: &[u8]) -> Parsed {
+pub(super) fn parse(context: &ServerContext, token_cache: &mut TokenCache, input: &[u8]) -> Parsed {
     // While the node drains, hyper serves the request and tells the client to reconnect elsewhere.
     if context.service.draining() {
         return Parsed::Other;
@@ -49,28 +53,42 @@ pub(super) fn parse(context: &ServerContext, input: &[u8]) -> Parsed {
         HttpParse::Other => return Parsed::Other,
     };
     let (route, caller) = (request.route, &request.caller);
-    let admitted = context.authorize(route, &request.method, caller);
+    let identity = context.auth.identify(caller.token(), token_cache);
+    let admitted = context.authorize(identity, route, &request.method, caller);
+    let command = admitted.and_then(|()| sale::parse(identity, route, request.query, request.body));
+    let ids = RequestIds::new(request.request_id, request.traceparent);
+    let method = if request.method == Method::GET {
+        "GET"
+    } else {
+        "POST"
+    };
+    let trace = RequestTrace::start(context, ids, Some(method), identity, || match &command {
+        Ok(command) => command.order_id().cloned(),
+        Err(_) => sale::order_in_path(route),
+    });
     let is_grab = route == Route::Grabs;
     let format = HttpFormat {
         route: route.name(),
         is_grab,
         // Only the refusal of a grab shows more to an admin.
-        to_admin: is_grab && context.auth.is_admin(caller),
+        to_admin: is_grab && identity.may(Permission::Administer),
+        trace,
     };
     Parsed::Sale {
         length: request.length,
-        command: admitted.and_then(|()| sale::parse(route, request.query, request.body)),
+        command,
         format: ResponseFormat::Http(format),
     }
 }
 
 /// How the result of an HTTP request is written and counted.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct HttpFormat {
     /// The route's name in the metrics.
     route: &'static str,
     is_grab: bool,
     to_admin: bool,
+    trace: Option<Box<RequestTrace>>,
 }
 
 impl HttpFormat {
@@ -92,6 +110,10 @@ impl HttpFormat {
         reply.close |= closes;
         let metrics = &context.metrics;
         metrics.on_request(self.route, reply.status, reply.code, took);
+        if let Some(trace) = self.trace {
+            trace.ids.echo(&mut reply);
+            trace.log(context, self.route, reply.status, reply.code, took);
+        }
         reply.write(&headers.date, body, out);
     }
 }

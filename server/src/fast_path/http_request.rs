@@ -6,6 +6,7 @@
 use hyper::Method;
 
 use crate::api::Route;
+use crate::api::request_ids::{REQUEST_ID, TRACEPARENT};
 use crate::api::sale::{is_sale_request, needs_hyper};
 use crate::auth::{Caller, SEC_FETCH_SITE, host};
 
@@ -37,6 +38,8 @@ pub(super) struct SaleRequest<'a> {
     pub(super) route: Route<'a>,
     pub(super) query: Option<&'a str>,
     pub(super) caller: Caller<'a>,
+    pub(super) request_id: Option<&'a [u8]>,
+    pub(super) traceparent: Option<&'a [u8]>,
     pub(super) body: &'a [u8],
     /// The total length in bytes, including the headers.
     pub(super) length: usize,
@@ -69,7 +72,7 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
         return None;
     }
     let mut caller = Caller::default();
-    let mut length = None;
+    let (mut length, mut request_id, mut traceparent) = (None, None, None);
     for header in request.headers.iter() {
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         let value = header.value;
@@ -88,6 +91,12 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
             caller.authorization.get_or_insert(value);
         } else if is(SEC_FETCH_SITE.as_str()) {
             caller.fetch_site.get_or_insert(value);
+        } else if is(REQUEST_ID.as_str()) {
+            request_id.get_or_insert(value);
+        } else if is(TRACEPARENT.as_str()) {
+            traceparent.get_or_insert(value);
+        } else if Caller::is_proxy_header(header.name) {
+            caller.is_proxied = true;
         } else if needs_hyper(header.name, value) {
             return None;
         }
@@ -103,6 +112,8 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
             route,
             query,
             caller,
+            request_id,
+            traceparent,
             body,
             length: end,
         }),

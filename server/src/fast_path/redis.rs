@@ -49,7 +49,14 @@ impl<'a> RedisState<'a> {
     /// When the connection was opened, if the client still has to authenticate.
     pub(super) fn unauthenticated_since(&self, context: &ServerContext) -> Option<Instant> {
         let session = self.session.as_ref()?;
-        session.needs_auth(context).then_some(self.opened_at)
+        let has_never_logged_in = session.needs_auth(context) && !session.is_revoked(context);
+        has_never_logged_in.then_some(self.opened_at)
+    }
+
+    /// Whether the client's token was revoked. Always false while a command is running.
+    pub(super) fn is_revoked(&self, context: &ServerContext) -> bool {
+        let session = self.session.as_ref();
+        session.is_some_and(|session| session.is_revoked(context))
     }
 
     /// Appends the messages that were published for this client, unless a command is running.

@@ -8,15 +8,15 @@
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, Version};
+use hyper::{Method, Request, Version};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -25,19 +25,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::async_stream::AsyncStream;
-use super::router::{check_method, dispatch};
-use super::routes::{availability, events};
+use super::respond::respond;
+use super::routes::events;
 use super::socket::Socket;
 use crate::api::accept::{accept, after_handshake};
 use crate::api::connection::client::ClientInfo;
-use crate::api::connection::idle::{ConnectionEnd, OpenConnection, TrackedBody};
+use crate::api::connection::idle::{ConnectionEnd, TrackedBody};
 use crate::api::connection::stream::ClientStream;
-use crate::api::reply::streamed::ReplyBody;
-use crate::api::request::ApiRequest;
-use crate::api::request::body::{discard, read_body};
 use crate::api::sale::{is_sale_request, needs_hyper};
 use crate::api::{Phase, Problem, Route, ServerContext, wait_past_phase};
-use crate::auth::{Auth, Caller, host};
+use crate::auth::Auth;
 
 /// Maximum size of the request headers, and of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -159,17 +156,18 @@ async fn serve_requests(
     let tracker = &client.tracker;
     let has_request = AtomicBool::new(client.has_sent_request);
     let sale_requests = &AtomicU32::new(0);
+    let token_cache = &Mutex::default();
     let respond = service_fn(|request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         socket.request_handback(false);
         let in_flight = tracker.begin();
         async move {
             let route = Route::of(request.uri().path());
-            let may_wait = matches!(route, Route::Changes | Route::Flows);
+            let may_wait = route.may_wait();
             let is_fast = suits_fast_path(route, &request);
             let mut response = tokio::select! {
                 biased;
-                response = respond(context, request, tracker) => response,
+                response = respond(context, request, tracker, token_cache) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
             // With these statuses, the request's body may not have been read to its end.
@@ -231,60 +229,4 @@ fn suits_fast_path(route: Route<'_>, request: &Request<Incoming>) -> bool {
         && request.version() == Version::HTTP_11
         && (method == Method::POST || method == Method::GET && request.body().is_end_stream())
         && !headers.any(|(name, value)| needs_hyper(name.as_str(), value.as_bytes()))
-}
-
-async fn respond(
-    context: &ServerContext,
-    request: Request<Incoming>,
-    tracker: &OpenConnection,
-) -> Response<ReplyBody> {
-    let started = Instant::now();
-    let (head, body) = request.into_parts();
-    let path = head.uri.path();
-    let route = Route::of(path);
-    let caller = Caller::of(&head.headers);
-    // Simple health checkers and scrapers send no `Host`.
-    let is_probe = matches!(route, Route::Livez | Route::Readyz | Route::Metrics);
-    let admitted = host::check(head.version, &head.headers, is_probe)
-        .map_err(|why| Problem::invalid("Host", why))
-        .and_then(|()| check_method(route, &head.method, path))
-        .and_then(|()| context.authorize(route, &head.method, &caller));
-    let body = match admitted {
-        // These requests need no body. Never buffer one, because some of these routes are open to
-        // clients without a token.
-        Ok(()) if matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS) => {
-            discard(body);
-            Ok(Bytes::new())
-        }
-        Ok(()) => read_body(body, context.settings.body_timeout).await,
-        Err(problem) => {
-            discard(body);
-            Err(problem)
-        }
-    };
-    let outcome = match body {
-        Ok(body) => {
-            let request = ApiRequest {
-                method: &head.method,
-                path,
-                query: head.uri.query(),
-                headers: &head.headers,
-                body: &body,
-                tracker,
-            };
-            dispatch(context, route, request).await
-        }
-        Err(problem) => Err(problem),
-    };
-    let mut reply = outcome.unwrap_or_else(Problem::into_reply);
-    if route == Route::Availability {
-        // These responses may reach the public, so they do not name the leader's address.
-        availability::add_shared_headers(&context.auth, &caller, &mut reply);
-    } else {
-        reply.leader = context.leader_elsewhere();
-    }
-    context
-        .metrics
-        .on_request(route.name(), reply.status, reply.code, started.elapsed());
-    reply.into_response()
 }

@@ -3,6 +3,7 @@
 //! Sale requests usually take the fast path instead. Their parsing, authorization and responses are
 //! in [`crate::api`], which both paths use.
 //! - `listener` accepts connections and serves their requests with hyper.
+//! - `respond` authorizes a request, reads its body and logs it.
 //! - `router` dispatches a request to its handler.
 //! - `routes` has the handlers, one module per group of routes.
 //! - `socket` buffers writes and detects disconnected clients.
@@ -13,6 +14,7 @@
 
 mod async_stream;
 mod listener;
+mod respond;
 mod router;
 mod routes;
 mod socket;

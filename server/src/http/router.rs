@@ -8,7 +8,7 @@ use hyper::Method;
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
     availability, batches, changes, cluster, config, console, downloads, events, flows, health,
-    openapi, orders, sale, timeline,
+    openapi, orders, sale, timeline, token,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
@@ -71,6 +71,7 @@ pub(super) async fn dispatch(
         Route::Config => config::get(context, query),
         Route::ConfigHistory => config::history(context, query),
         Route::ConfigRollback => config::rollback(context, query, body).await,
+        Route::Token => token::get(request),
         Route::Cluster(route) => cluster::dispatch(context, route, request).await,
         Route::Console(route) => Ok(console::dispatch(route)),
         Route::Livez => Ok(health::livez()),

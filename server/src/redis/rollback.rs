@@ -25,7 +25,7 @@ const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 /// A call of `rollback.lua`. It reads the order before it cancels it, because a repeated cancel
 /// succeeds like the first one, and the script must return 0 for it.
 pub(super) struct Rollback {
-    order_id: OrderId,
+    pub(super) order_id: OrderId,
     promotion_id: PromotionId,
 }
 

@@ -13,10 +13,13 @@ use super::reply::{Protocol, Replies};
 use super::rollback::Rollback;
 use super::session::Session;
 use super::{orders, script};
+use crate::api::authorization::{authorize_refund, authorize_route};
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
+use crate::api::request_ids::RequestIds;
+use crate::api::request_trace::RequestTrace;
 use crate::api::sale::{success_label, write_answer};
 use crate::api::{Problem, Route, ServerContext};
-use crate::service::CancelOrder;
+use crate::auth::ClientIdentity;
 
 /// The sale commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +51,7 @@ pub(crate) struct RedisFormat {
     route: &'static str,
     is_grab: bool,
     shape: ReplyShape,
+    trace: Option<Box<RequestTrace>>,
 }
 
 #[derive(Debug)]
@@ -71,6 +75,27 @@ pub(super) fn parse(
     session: &Session,
     context: &ServerContext,
 ) -> SaleCommand {
+    session.with_identity(context, |identity| {
+        let mut sale = parse_as(identity, name, args, session.protocol);
+        let (format, order_id) = match &mut sale {
+            SaleCommand::Single(command, format) => {
+                (format, command.as_ref().ok().and_then(Command::order_id))
+            }
+            SaleCommand::Counters(_, format) => (format, None),
+            SaleCommand::Rollback(rollback, format) => (format, Some(&rollback.order_id)),
+        };
+        let ids = RequestIds::default();
+        format.trace = RequestTrace::start(context, ids, None, identity, || order_id.cloned());
+        sale
+    })
+}
+
+fn parse_as(
+    identity: &ClientIdentity,
+    name: SaleName,
+    args: &[&[u8]],
+    protocol: Protocol,
+) -> SaleCommand {
     let (route, method) = match name {
         SaleName::Grab | SaleName::GrabScript => (Route::Grabs, Method::POST),
         SaleName::Confirm => (Route::OrderConfirm(""), Method::POST),
@@ -82,9 +107,10 @@ pub(super) fn parse(
         route: route.name(),
         is_grab: route == Route::Grabs,
         shape,
+        trace: None,
     };
     let json = |command| SaleCommand::Single(command, format(ReplyShape::Json));
-    if let Err(problem) = session.check(context, route, &method) {
+    if let Err(problem) = authorize_route(identity, route, &method) {
         return json(Err(problem));
     }
     let hash = |fields| match CounterRead::parse(args[1]) {
@@ -93,7 +119,7 @@ pub(super) fn parse(
             let format = format(ReplyShape::Hash {
                 kind: only.as_ref().and_then(|(_, kind)| *kind),
                 fields,
-                protocol: session.protocol,
+                protocol,
             });
             match only {
                 Some((command, _)) => SaleCommand::Single(Ok(command), format),
@@ -106,7 +132,10 @@ pub(super) fn parse(
         SaleName::Grab => json(parse_grab(args)),
         SaleName::Order => json(orders::parse_read(args)),
         SaleName::Confirm => json(orders::parse_confirm(args)),
-        SaleName::Cancel => json(orders::parse_cancel(args).map(CancelOrder::into_command)),
+        SaleName::Cancel => json(orders::parse_cancel(args).and_then(|cancel| {
+            authorize_refund(identity, cancel.refund)?;
+            Ok(cancel.into_command())
+        })),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args).map(Command::Grab);
@@ -218,5 +247,8 @@ impl RedisFormat {
             context.metrics.on_grab(code);
         }
         context.metrics.on_request(self.route, status, code, took);
+        if let Some(trace) = &self.trace {
+            trace.log(context, self.route, status, code, took);
+        }
     }
 }

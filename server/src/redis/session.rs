@@ -1,12 +1,13 @@
 //! Per-connection state, and the commands that clients send during connection setup.
 
-use hyper::Method;
+use std::cell::RefCell;
 
 use super::reply::{Protocol, Replies};
 use super::subscriptions::Subscriptions;
 use super::topology::replication_info;
 use super::transaction::Transaction;
-use crate::api::{Problem, Route, ServerContext};
+use crate::api::ServerContext;
+use crate::auth::{ClientIdentity, TokenCache};
 
 /// The Redis version reported to clients. It is the first version with `CLIENT SETINFO`, which
 /// clients use to identify themselves.
@@ -23,7 +24,7 @@ pub(crate) struct Session {
     /// The protocol version chosen with `HELLO`.
     pub(crate) protocol: Protocol,
     name: Vec<u8>,
-    token: Option<Vec<u8>>,
+    token: RefCell<TokenCache>,
     /// Present between `MULTI` and `EXEC` or `DISCARD`.
     pub(super) transaction: Option<Transaction>,
     pub(super) subscriptions: Subscriptions,
@@ -40,23 +41,30 @@ impl Session {
         }
     }
 
-    /// Checks that the client may use the equivalent HTTP route. The token is checked every time,
-    /// because it may have been revoked.
-    ///
-    /// # Errors
-    /// 401 or 403.
-    pub(super) fn check(
+    /// Calls `with` with the client's current identity. It changes when the tokens are reloaded.
+    pub(super) fn with_identity<T>(
         &self,
         context: &ServerContext,
-        route: Route<'_>,
-        method: &Method,
-    ) -> Result<(), Problem> {
-        context.authorize_token(route, method, self.token.as_deref())
+        with: impl FnOnce(&ClientIdentity) -> T,
+    ) -> T {
+        with(context.auth.identify_again(&mut self.token.borrow_mut()))
+    }
+
+    /// Whether the client has authenticated with a token that is no longer valid.
+    pub(crate) fn is_revoked(&self, context: &ServerContext) -> bool {
+        self.with_identity(context, |identity| {
+            matches!(identity, ClientIdentity::UnknownToken)
+        })
     }
 
     /// Whether the client still has to authenticate.
     pub(crate) fn needs_auth(&self, context: &ServerContext) -> bool {
-        context.auth.needs_tokens() && self.token.is_none()
+        self.with_identity(context, |identity| {
+            matches!(
+                identity,
+                ClientIdentity::NoToken | ClientIdentity::UnknownToken
+            )
+        })
     }
 
     /// Whether the client may only manage its subscriptions. In RESP2, it could not tell other
@@ -103,9 +111,12 @@ impl Session {
             );
             return false;
         }
-        let is_known = user == USER && context.auth.knows(token);
+        // A failed attempt must leave the present token in effect, so it gets a cache of its own.
+        let mut cache = TokenCache::default();
+        let identity = context.auth.identify(Some(token), &mut cache);
+        let is_known = user == USER && matches!(identity, ClientIdentity::Token(_));
         if is_known {
-            self.token = Some(token.to_vec());
+            self.token = RefCell::new(cache);
         } else {
             replies.error(
                 "WRONGPASS",

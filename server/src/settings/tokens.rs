@@ -3,12 +3,12 @@
 //! Invariant: a token never appears in printed settings or in an error message.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize, Serializer};
 
 /// Minimum token length: 128 bits in hexadecimal, too many to guess.
-const TOKEN_BYTES_MIN: usize = 32;
+pub(crate) const TOKEN_BYTES_MIN: usize = 32;
 
 /// Maximum token length: twice what any generator needs, and still cheap to compare.
 pub(crate) const TOKEN_BYTES_MAX: usize = 128;
@@ -31,7 +31,7 @@ pub enum TokenError {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// The file contains no token.
+    /// A client's token file contains no token.
     #[error("{} holds no token: write one per line", path.display())]
     Empty {
         /// The file.
@@ -57,30 +57,36 @@ pub(crate) enum TokenSource {
 }
 
 impl TokenSource {
-    /// Reads the tokens without validating them. A file must contain at least one.
+    /// Reads a client's tokens without validating them. A file must contain at least one.
     pub(crate) fn read(&self) -> Result<Vec<String>, TokenError> {
-        let path = match self {
-            TokenSource::Text(text) => return Ok(vec![text.clone()]),
-            TokenSource::File(path) => path.clone(),
-        };
-        let text = match super::secret_file::read(&path) {
-            Ok(text) => text,
-            Err(source) => return Err(TokenError::Read { path, source }),
-        };
-        let lines = text.lines().map(str::trim);
-        let tokens: Vec<String> = lines
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-            .map(str::to_owned)
-            .collect();
-        if tokens.is_empty() {
-            return Err(TokenError::Empty { path });
+        let tokens = self.read_all()?;
+        match (self, tokens.first()) {
+            (TokenSource::File(path), None) => Err(TokenError::Empty { path: path.clone() }),
+            (TokenSource::File(_), Some(first)) if first.contains(char::is_whitespace) => {
+                let why = "expected only a token on the line; a node's file of named tokens cannot be used here";
+                Err(TokenError::Token {
+                    given: self.to_string(),
+                    why: why.to_owned(),
+                })
+            }
+            _ => Ok(tokens),
         }
-        Ok(tokens)
     }
 
-    /// Reads and validates the tokens.
+    fn read_all(&self) -> Result<Vec<String>, TokenError> {
+        Ok(match self {
+            TokenSource::Text(text) => vec![text.clone()],
+            TokenSource::File(path) => {
+                let lines = read_lines(path)?.into_iter();
+                lines.map(|(_, line)| line).collect()
+            }
+        })
+    }
+
+    /// Reads and validates a node's tokens. A file may be empty, so that its last token can be
+    /// revoked.
     fn load(&self) -> Result<Vec<String>, TokenError> {
-        let tokens = self.read()?;
+        let tokens = self.read_all()?;
         for token in &tokens {
             check_token(token).map_err(|why| TokenError::Token {
                 given: self.to_string(),
@@ -89,6 +95,22 @@ impl TokenSource {
         }
         Ok(tokens)
     }
+}
+
+/// Reads the lines of a token file with their numbers, except empty lines and comments.
+///
+/// # Errors
+/// The file cannot be read.
+pub(crate) fn read_lines(path: &Path) -> Result<Vec<(usize, String)>, TokenError> {
+    let text = super::secret_file::read(path).map_err(|source| TokenError::Read {
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok((1..)
+        .zip(text.lines().map(str::trim))
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .map(|(number, line)| (number, line.to_owned()))
+        .collect())
 }
 
 impl From<&str> for TokenSource {
@@ -115,7 +137,7 @@ impl fmt::Debug for TokenSource {
     }
 }
 
-/// The configured tokens of one role.
+/// The tokens and token files of one setting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "UnparsedTokens")]
 pub struct TokenList(Vec<TokenSource>);
@@ -138,6 +160,21 @@ impl TokenList {
         written.try_for_each(|given| given.load().map(drop))
     }
 
+    /// The paths of a setting that takes only files.
+    ///
+    /// # Errors
+    /// An entry is not a file.
+    pub(crate) fn files(&self) -> Result<Vec<&Path>, TokenError> {
+        let paths = self.0.iter().map(|given| match given {
+            TokenSource::File(path) => Ok(path.as_path()),
+            TokenSource::Text(_) => Err(TokenError::Token {
+                given: given.to_string(),
+                why: "write @ and the path of a file with lines of NAME ROLE TOKEN".to_owned(),
+            }),
+        });
+        paths.collect()
+    }
+
     /// Loads all tokens, including those in files.
     ///
     /// # Errors
@@ -149,7 +186,7 @@ impl TokenList {
 }
 
 /// Validates a token. The error does not include the token.
-fn check_token(token: &str) -> Result<(), String> {
+pub(crate) fn check_token(token: &str) -> Result<(), String> {
     if token == REDACTED {
         let why = "this is the placeholder for a hidden token: write the token, or @ and the path of a token file";
         return Err(why.to_owned());
@@ -251,10 +288,19 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().display().to_string();
         let in_file = list(&format!("\"@{path}\""));
-        assert!(refused(&in_file).contains("holds no token"));
         std::fs::write(file.path(), format!("{TOKEN}\nsecret\n")).unwrap();
         let error = refused(&in_file);
         assert!(error.contains(&path), "{error}");
+    }
+
+    #[test]
+    fn a_clients_file_must_start_with_a_plain_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let source = TokenSource::File(file.path().to_owned());
+        let error = || source.read().unwrap_err().to_string();
+        assert!(error().contains("holds no token"));
+        std::fs::write(&file, format!("shop checkout {TOKEN}")).unwrap();
+        assert!(error().contains("named tokens") && !error().contains(TOKEN));
     }
 
     #[test]

@@ -129,10 +129,20 @@ impl Problem {
         Self::new(401, "unauthorised", "Not authorised", detail)
     }
 
-    /// 403: the token is valid, but its role is not sufficient.
-    pub(crate) fn forbidden() -> Self {
-        let detail = "a token of the role `admin` is needed; this one is a `client`'s";
+    /// 403: the token is valid, but it has the roles `held` and needs one of `needed`.
+    pub(crate) fn forbidden(needed: &[&str], held: &[&str]) -> Self {
+        let detail = format!(
+            "a token with the role `{}` is needed; this one has `{}`",
+            needed.join("` or `"),
+            held.join("` and `")
+        );
         Self::new(403, "forbidden", "Not allowed with this token", detail)
+    }
+
+    /// 403: a proxy forwarded the request to a node without tokens.
+    pub(crate) fn proxied_request() -> Self {
+        let detail = "the request has a Forwarded, X-Forwarded-For or X-Real-IP header, and a node without tokens serves only its own machine; configure http.tokens, or set http.gateway_authenticates if the proxy authenticates every client";
+        Self::new(403, "proxied_request", "Forwarded by a proxy", detail)
     }
 
     /// 403: a cross-origin request was rejected (CSRF, DNS rebinding).

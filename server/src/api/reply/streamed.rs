@@ -76,7 +76,9 @@ pub(crate) fn stream(
 ) -> mpsc::Receiver<Block> {
     let (blocks, body) = mpsc::channel(BLOCKS_MAX);
     let runtime = Handle::current();
+    let span = tracing::Span::current();
     tokio::task::spawn_blocking(move || {
+        let _in_span = span.enter();
         let mut writer = BlockWriter {
             blocks,
             runtime,
@@ -92,6 +94,31 @@ pub(crate) fn stream(
         }
     });
     body
+}
+
+/// Passes `body` on until `stop` completes. The body then fails, and its producer sees the client
+/// disconnect.
+pub(crate) fn abort_on(
+    stop: impl Future + Send + 'static,
+    mut body: mpsc::Receiver<Block>,
+) -> mpsc::Receiver<Block> {
+    let (blocks, passed_on) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let pass_on = async {
+            while let Some(block) = body.recv().await {
+                if blocks.send(block).await.is_err() {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = stop => {}
+            () = blocks.closed() => {}
+            () = pass_on => {}
+        }
+    });
+    passed_on
 }
 
 /// Writes a streamed body in blocks. Writes block while the queue is full.

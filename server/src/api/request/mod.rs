@@ -14,6 +14,7 @@ use hyper::Method;
 use hyper::header::HeaderMap;
 
 use super::connection::idle::OpenConnection;
+use crate::auth::ClientIdentity;
 
 /// A fully received request.
 #[derive(Debug, Clone, Copy)]
@@ -25,4 +26,6 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) body: &'a [u8],
     /// The connection that the request arrived on.
     pub(crate) tracker: &'a OpenConnection,
+    /// The sender, with the name and the roles of its token.
+    pub(crate) identity: &'a ClientIdentity,
 }

@@ -9,6 +9,7 @@ use qiang_engine::command::CommandResult;
 use qiang_engine::{Answer, Refusal, UnixMs};
 
 use super::sale::RESULT_BYTES;
+use crate::api::authorization::authorize_element;
 use crate::api::grabs::{admit, redact};
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::request::ApiRequest;
@@ -17,7 +18,7 @@ use crate::api::request::grab_body::parse_batch;
 use crate::api::request::query::Query;
 use crate::api::sale::write_answer;
 use crate::api::{Problem, ServerContext};
-use crate::auth::Caller;
+use crate::auth::Permission;
 use crate::service::{BatchRequest, GrabPermit};
 
 /// The start of a successful result. The fields of the single route's response follow it.
@@ -42,6 +43,13 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     Query::parse(request.query)?.finish()?;
     let mut elements = parse_requests(request.body)?;
     let is_grab: Vec<bool> = elements.iter().map(|element| element.is_grab).collect();
+    for element in &mut elements {
+        if let Ok(valid) = &element.request
+            && let Err(forbidden) = authorize_element(request.identity, valid)
+        {
+            element.request = Err(forbidden);
+        }
+    }
     let _permit = admit_grabs(context, &mut elements);
     let batch = ParsedBatch::of(elements.into_iter().map(|element| element.request));
     let results = context.service.execute_batch(&batch.valid).await;
@@ -92,7 +100,7 @@ fn reply(
     results: impl ExactSizeIterator<Item = Result<Answer, Problem>>,
     is_grab: impl Fn(usize) -> bool,
 ) -> Reply {
-    let to_admin = context.auth.is_admin(&Caller::of(request.headers));
+    let to_admin = request.identity.may(Permission::Administer);
     let now = context.service.now();
     let mut out = Vec::with_capacity(16 + RESULT_BYTES * results.len());
     out.extend_from_slice(b"{\"results\":[");

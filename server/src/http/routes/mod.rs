@@ -15,3 +15,4 @@ pub(crate) mod orders;
 pub(crate) mod promotions;
 pub(crate) mod sale;
 pub(crate) mod timeline;
+pub(crate) mod token;

@@ -14,8 +14,9 @@ use crate::api::Route;
 mod generators;
 
 /// Error codes that belong to no particular operation.
-const OF_NO_OPERATION: [(u16, &str); 4] = [
+const OF_NO_OPERATION: [(u16, &str); 5] = [
     (400, "tls_required"),
+    (403, "proxied_request"),
     (403, "foreign_page"),
     (404, "not_found"),
     (405, "method_not_allowed"),

@@ -8,7 +8,7 @@ use crate::api::grabs::admit;
 use crate::api::reply::response::Reply;
 use crate::api::request::ApiRequest;
 use crate::api::{Problem, Route, ServerContext, sale};
-use crate::auth::Caller;
+use crate::auth::Permission;
 
 /// Estimated size of one result, used as the initial buffer capacity.
 pub(super) const RESULT_BYTES: usize = 256;
@@ -18,11 +18,11 @@ pub(crate) async fn serve(
     route: Route<'_>,
     request: ApiRequest<'_>,
 ) -> Reply {
-    let outcome = match sale::parse(route, request.query, request.body) {
+    let outcome = match sale::parse(request.identity, route, request.query, request.body) {
         Ok(command) => execute(context, command).await,
         Err(problem) => Err(problem),
     };
-    let to_admin = context.auth.is_admin(&Caller::of(request.headers));
+    let to_admin = request.identity.may(Permission::Administer);
     let mut body = Vec::with_capacity(RESULT_BYTES);
     let reply = sale::reply(context, outcome, route == Route::Grabs, to_admin, &mut body);
     let body = body.into();

@@ -135,12 +135,13 @@ impl EffectiveConfig {
     /// Validates the authentication settings. Token files are not read until the node starts.
     fn check_auth(&self) -> Result<(), NodeConfigError> {
         let http = &self.config.http;
-        let roles = [
-            ("http.client_tokens", &http.client_tokens),
-            ("http.admin_tokens", &http.admin_tokens),
+        let checked = [
+            ("http.tokens", http.tokens.files().map(drop)),
+            ("http.client_tokens", http.client_tokens.check()),
+            ("http.admin_tokens", http.admin_tokens.check()),
         ];
-        for (key, tokens) in roles {
-            tokens.check().map_err(|error| NodeConfigError::Tokens {
+        for (key, result) in checked {
+            result.map_err(|error| NodeConfigError::Tokens {
                 key,
                 origin: self.source(key),
                 error,
@@ -149,7 +150,7 @@ impl EffectiveConfig {
         for (key, listen) in self.config.callers_listen() {
             if !listen.ip().is_loopback() && !http.has_tokens() {
                 let detail = "others can reach it: without tokens only a loopback address is served; \
-                              set http.admin_tokens and http.client_tokens";
+                              set http.tokens, or http.admin_tokens and http.client_tokens";
                 return Err(self.wrong(key, &listen, detail));
             }
         }

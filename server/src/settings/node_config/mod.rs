@@ -78,12 +78,19 @@ section! {
     HttpSection {
         /// The address to listen on. Without tokens, it must be a loopback address.
         listen: SocketAddr = loopback(7400),
+        /// "@" followed by the path of a file of named tokens, or a list of such files. Each line
+        /// is `NAME ROLE[,ROLE] TOKEN`, as `qiang token new` prints it. SIGHUP reloads them.
+        tokens: TokenList = TokenList::default(),
         /// Tokens that may grab, handle orders and read. Give one token or a list; each has 32
         /// to 128 characters. "@" followed by a path reads the tokens from that file, one per
         /// line. SIGHUP reloads the file.
         client_tokens: TokenList = TokenList::default(),
         /// Tokens that may do everything, in the same format as `client_tokens`.
         admin_tokens: TokenList = TokenList::default(),
+        /// Whether a node without tokens serves requests that a proxy has forwarded. They get
+        /// admin rights, so set it only if the proxy authenticates every client. It has no effect
+        /// on a node with tokens.
+        gateway_authenticates: bool = false,
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
         /// together with `tls_key` to enable TLS for clients. SIGHUP reloads both files.
         tls_certificate: PathBuf = PathBuf::new(),
@@ -198,6 +205,14 @@ section! {
         level: String = "info,openraft=error".to_owned(),
         /// "text", or "json" for one JSON object per line.
         format: LogFormat = LogFormat::Text,
+        /// The file of the access log, which has one JSON object per request. "-" means standard
+        /// output. If empty, the access log is off. SIGHUP reopens the file.
+        access: PathBuf = PathBuf::new(),
+        /// The access log has a random one in this many requests, and every slow or failed
+        /// request. With 0, it has only the slow and failed requests.
+        access_sample: u32 = 1,
+        /// A request that takes at least this long counts as slow.
+        access_slow_ms: u64 = 1_000,
     }
 }
 
@@ -265,7 +280,7 @@ const SECTIONS: [(&str, Docs); 7] = [
 impl HttpSection {
     /// Whether clients must present a token.
     pub fn has_tokens(&self) -> bool {
-        !(self.client_tokens.is_empty() && self.admin_tokens.is_empty())
+        !(self.tokens.is_empty() && self.client_tokens.is_empty() && self.admin_tokens.is_empty())
     }
 
     /// The paths of the certificate and key, if TLS for clients is enabled.

@@ -5,5 +5,6 @@ mod files;
 mod forms;
 mod mapping;
 mod outages;
+mod roles;
 mod sale;
 mod translations;

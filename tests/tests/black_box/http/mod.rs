@@ -1,5 +1,6 @@
 //! The HTTP interface: access control, malformed requests, slow clients, and monitoring endpoints.
 
+mod access_log;
 mod authorisation;
 mod availability;
 mod bad_input;
@@ -9,3 +10,6 @@ mod disconnects;
 mod fast_path;
 mod health;
 mod openapi;
+mod proxies;
+mod revocation;
+pub(crate) mod roles;

@@ -1,15 +1,12 @@
 //! The Redis commands of a sale: their replies match HTTP's, and they need the same tokens.
 
 use super::serving;
-use qiang_tests::{Node, RedisClient, wait_until};
+use qiang_tests::{Node, RedisClient};
 use serde_json::Value;
 use std::fs;
-use std::time::Duration;
 
 const CLIENT: &str = "client-0123456789abcdef0123456789abcdef";
 const OTHER: &str = "other-0123456789abcdef0123456789abcdef";
-
-const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 fn json(response: &str) -> Value {
     serde_json::from_str(response).unwrap_or_else(|_| panic!("no JSON: {response}"))
@@ -181,14 +178,13 @@ fn tokens_grant_the_same_access_as_over_http() {
     let hello = other.call(&format!("HELLO 3 AUTH default {CLIENT} SETNAME shop"));
     assert!(hello.contains("proto: 3"), "{hello}");
     assert!(other.call(grab).starts_with("-PROMOTION_NOT_FOUND "));
-    // A revoked token also stops working on connections that it has already authenticated.
+    // A revoked token loses the connections that it has already authenticated.
     fs::write(&tokens, OTHER).expect("a file");
     node.send_sighup();
-    wait_until(RENEWED_WITHIN, "the old token is refused", || {
-        let response = redis.call(call);
-        let is_refused = response.starts_with("-NOAUTH ");
-        is_refused.then_some(()).ok_or(response)
-    });
+    assert_eq!(redis.read(), "closed");
+    let mut redis = RedisClient::connect(&address);
+    let refused = redis.call(&format!("AUTH {CLIENT}"));
+    assert!(refused.starts_with("-WRONGPASS "), "{refused}");
     assert_eq!(redis.call(&format!("AUTH {OTHER}")), "OK");
     assert_eq!(redis.call(call), "[]");
 }

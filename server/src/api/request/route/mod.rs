@@ -38,6 +38,7 @@ pub(crate) enum Route<'a> {
     Config,
     ConfigHistory,
     ConfigRollback,
+    Token,
     Cluster(ClusterRoute<'a>),
     Console(ConsoleRoute),
     Livez,
@@ -67,6 +68,7 @@ impl<'a> Route<'a> {
             "/v1/config" => Route::Config,
             "/v1/config/history" => Route::ConfigHistory,
             "/v1/config/rollback" => Route::ConfigRollback,
+            "/v1/token" => Route::Token,
             "/v1/cluster" => Route::Cluster(ClusterRoute::Status),
             "/livez" => Route::Livez,
             "/readyz" => Route::Readyz,
@@ -131,6 +133,7 @@ impl<'a> Route<'a> {
             Route::Config => "config",
             Route::ConfigHistory => "config_history",
             Route::ConfigRollback => "config_rollback",
+            Route::Token => "token",
             Route::Cluster(cluster) => cluster.name(),
             Route::Console(_) => "console",
             Route::Livez => "livez",
@@ -169,6 +172,7 @@ impl<'a> Route<'a> {
             | Route::Events
             | Route::Timeline
             | Route::ConfigHistory
+            | Route::Token
             | Route::Console(_)
             | Route::Livez
             | Route::Readyz
@@ -176,6 +180,11 @@ impl<'a> Route<'a> {
             | Route::OpenApi
             | Route::Unknown => "GET, HEAD",
         }
+    }
+
+    /// Whether a request may wait for new data before it responds (long polling).
+    pub(crate) fn may_wait(self) -> bool {
+        matches!(self, Route::Changes | Route::Flows)
     }
 
     /// Whether the route allows this method.

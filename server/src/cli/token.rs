@@ -1,0 +1,98 @@
+//! `qiang token`: generates a named token, or shows what a token may do.
+//!
+//! Invariant: a new token is printed once and stored nowhere. Its line contains only a hash.
+
+use std::fs::OpenOptions;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::auth::{Role, Roles, check_token_name, generate_token};
+use crate::cli::output::Output;
+use crate::client::Client;
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+
+/// Subcommands of `qiang token`.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Example:\n  qiang token new shop --role checkout")]
+pub(crate) enum TokenCommand {
+    /// Generate a token, and print it and its line for the file of http.tokens
+    #[command(after_help = "Example:\n  qiang token new shop --role checkout\n  \
+        qiang token new alice --role support,merchandiser --append-to /etc/qiang/tokens > alice.token\n\n\
+        The token works once its line is in the file of every node, and the nodes are reloaded.")]
+    New(NewTokenArgs),
+    /// Show the name, the roles and the permissions of the token in --token
+    #[command(after_help = "Example:\n  qiang token show --token @alice.token")]
+    Show,
+}
+
+/// Arguments of `qiang token new`.
+#[derive(Debug, Args)]
+pub(crate) struct NewTokenArgs {
+    /// The service or person that uses the token; the access log shows this name
+    #[arg(value_name = "NAME", value_parser = parse_name)]
+    name: String,
+    /// monitor, checkout, support, merchandiser, feed or admin; separate several with commas
+    #[arg(long, value_name = "ROLE", required = true, value_delimiter = ',')]
+    role: Vec<Role>,
+    /// Append the line to this file, and print only the token
+    #[arg(long, value_name = "FILE")]
+    append_to: Option<PathBuf>,
+}
+
+fn parse_name(name: &str) -> Result<String, String> {
+    check_token_name(name).map(|()| name.to_owned())
+}
+
+/// Generates a token. It needs no node.
+pub(crate) fn new(args: &NewTokenArgs, out: &mut Output) -> Result<(), Failure> {
+    let roles: Roles = args.role.iter().copied().collect();
+    let (token, line) = generate_token(&args.name, roles)
+        .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
+    if let Some(path) = &args.append_to {
+        append(path, &line).map_err(|error| {
+            Failure::Usage(format!("cannot append to {}: {error}", path.display()))
+        })?;
+    }
+    if out.is_json() {
+        let new = json!({"name": args.name, "roles": roles.names(), "token": token, "line": line});
+        return out.json(&new.to_string());
+    }
+    out.text(&token)?;
+    if args.append_to.is_some() {
+        print_stderr("Copy the file to every node, and reload the nodes.");
+    } else {
+        out.text(&line)?;
+        print_stderr(
+            "Give the first line, the token, to the client. Add the second line to the file of \
+             http.tokens on every node, and reload the nodes.",
+        );
+    }
+    Ok(())
+}
+
+fn append(path: &Path, line: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(true).mode(0o640);
+    let mut file = options.open(path)?;
+    // This also rejects a file in UTF-16, which the new line would damage.
+    let mut present = String::new();
+    file.read_to_string(&mut present)?;
+    let is_at_line_start = present.is_empty() || present.ends_with('\n');
+    let line_break = if is_at_line_start { "" } else { "\n" };
+    file.write_all(format!("{line_break}{line}\n").as_bytes())?;
+    file.sync_all()
+}
+
+/// Asks the node about the client's token.
+pub(crate) async fn show(client: &Client, out: &mut Output) -> Result<(), Failure> {
+    let token = client.get("/v1/token").await?.json()?;
+    if out.is_json() {
+        return out.json(&token.to_string());
+    }
+    out.members(&token, &["name", "roles", "permissions"])
+}

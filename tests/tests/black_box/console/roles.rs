@@ -1,0 +1,66 @@
+//! The console offers only what its token may do.
+
+use crate::http::roles::{RoleNode, token};
+use qiang_tests::{Browser, Node};
+
+#[test]
+fn each_role_sees_its_own_tabs_and_buttons() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let RoleNode { node, .. } = RoleNode::start(Node::builder());
+    let admin = node.with_token(&token("admin"));
+    admin.grab("o-1", "alice").of("A", 1).granted();
+    let mut signed_in: Option<String> = None;
+    let mut sign_in = |role: &str| {
+        if let Some(label) = &signed_in {
+            page.press(label);
+        }
+        page.fill("Token", &token(role)).press("Use it");
+        page.sees(signed_in.insert(format!("{role} ({role})")));
+    };
+    // Waits until the element's links and buttons are exactly these.
+    let offers = |selector: &str, expected: &str| {
+        page.until(&format!(
+            "const all = document.querySelectorAll('{selector} :is(a, button)');
+            return [...all].map((one) => one.innerText).join(', ') === '{expected}'"
+        ));
+    };
+
+    page.open(&node, "promotion?id=A");
+    sign_in("merchandiser");
+    offers("header nav", "Promotions, Day");
+    offers(
+        "main .actions",
+        "Duplicate, Add quantity, Change, Stop, All of it, The rush, Last hour, Last 5 min",
+    );
+    page.does_not_see("forbidden");
+    page.open(&node, "orders").sees("roles do not permit this");
+
+    sign_in("support");
+    offers("header nav", "Promotions, Day, Orders");
+    page.sees("alice").press("o-1");
+    offers("main .actions", "Change, Cancel");
+    page.press("A").sees("Terms");
+    offers("main .actions", "Orders");
+    page.does_not_see("forbidden");
+
+    page.open(&node, "orders?order=o-1");
+    sign_in("checkout");
+    offers("main .actions", "Confirm payment, Cancel");
+
+    page.open(&node, "config");
+    sign_in("monitor");
+    offers("header nav", "Promotions, Day, Cluster, Configuration");
+    page.sees("Version").does_not_see("Lower the limits");
+    page.press("Cluster")
+        .sees("Node 1")
+        .does_not_see("Rebalance");
+
+    sign_in("admin");
+    offers(
+        "header nav",
+        "Promotions, Day, Orders, Cluster, Configuration",
+    );
+    page.sees("Rebalance");
+}
