@@ -2,7 +2,6 @@
 
 import { may } from "../base/access.js";
 import { element } from "../base/dom.js";
-import { count } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { clockOf, dateOf, howFar, now } from "../base/time.js";
 import {
@@ -23,7 +22,7 @@ import { t } from "../texts/language.js";
 import { flags, limit, named, prices, stock } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
-import { paymentRate, revenue, revenueTiles } from "./revenue.js";
+import { revenueCells, revenueTiles } from "./revenue.js";
 
 export const needs = "read_promotions";
 
@@ -126,8 +125,7 @@ function row(promotion, date) {
     [badge(state), state === "scheduled" && flags(doubtsOf({ price, limits }))],
     when(startOf(promotion)),
     stock(promotion),
-    [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
-    revenue([promotion]),
+    ...revenueCells(promotion),
     prices(promotion),
     limit(limits.per_pin),
     ends_at ? when(ends_at) : state !== "ended" && t("word.never"),

@@ -16,7 +16,6 @@ import {
   pages,
   paragraph,
   searchField,
-  small,
   stateChoice,
   table,
 } from "../parts/parts.js";
@@ -25,7 +24,7 @@ import { named, prices, stock } from "./cells.js";
 import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
-import { paymentRate, revenue } from "./revenue.js";
+import { revenueCells } from "./revenue.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
@@ -88,8 +87,7 @@ export function show({ promotions, next, readings, asked }, place) {
       badge(promotion.state),
       stock(promotion),
       count(promotion.held),
-      [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
-      revenue([promotion]),
+      ...revenueCells(promotion),
       count(promotion.attempts),
       count(readings.get(promotion.promotion_id)?.pace),
       prices(promotion),

@@ -2,6 +2,7 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
+import { element } from "../base/dom.js";
 import { count, money } from "../base/format.js";
 import { span } from "../base/time.js";
 import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
@@ -34,7 +35,7 @@ export async function load(place, signal) {
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
 export const show = ({ promotion, timeline }, place) => [
   heading(promotion.title.trim() || promotion.promotion_id, actions(promotion)),
-  paragraph("lead", badge(promotion.state), promotion.title.trim() && promotion.promotion_id),
+  paragraph("lead", badge(promotion.state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
   tiles([
     [t("counter.remaining"), stock(promotion)],
     [t("counter.held"), count(promotion.held), t("counter.held_means")],

@@ -2,7 +2,9 @@
 //
 // Invariant: amounts in different currencies are never added.
 
-import { money, sum } from "../base/format.js";
+import { element } from "../base/dom.js";
+import { count, money, sum } from "../base/format.js";
+import { small } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 
 /**
@@ -10,7 +12,7 @@ import { t } from "../texts/language.js";
  * so the amount is marked as an estimate if a promotion has been changed.
  * @type {(promotions: Promotion[]) => string}
  */
-export function revenue(promotions) {
+function revenue(promotions) {
   /** @type {Map<string, number>} */
   const cents = new Map();
   for (const { price, confirmed } of promotions) {
@@ -25,10 +27,19 @@ export function revenue(promotions) {
  * The share of the granted units that is paid. It is rounded down, so 100% means all.
  * @type {(promotions: Promotion[]) => string}
  */
-export function paymentRate(promotions) {
+function paymentRate(promotions) {
   const granted = sum(promotions.map((promotion) => promotion.granted));
   return granted ? `${Math.floor((100 * sum(promotions.map(({ confirmed }) => confirmed))) / granted)}%` : "–";
 }
+
+/**
+ * Two cells of a table row: the paid units with the payment rate, and the revenue.
+ * @type {(promotion: Promotion) => Child[]}
+ */
+export const revenueCells = (promotion) => [
+  [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
+  element("span", { class: "amount" }, revenue([promotion])),
+];
 
 /** @type {(promotions: Promotion[]) => [name: string, value: string, note: string][]} */
 export const revenueTiles = (promotions) => [

@@ -100,7 +100,7 @@ export const en = {
   "counter.revenue": "Revenue",
   "counter.revenue_means": "paid units × sale price",
   "counter.payment_rate": "Payment rate",
-  "counter.payment_rate_means": "of the granted units are paid",
+  "counter.payment_rate_means": "of the granted units",
   "counter.tried": "Attempts",
   "counter.pace": "Units/s",
   "counter.starts_in": "Starts in",

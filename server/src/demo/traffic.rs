@@ -25,7 +25,7 @@ const TICKS_PER_SECOND: u32 = 5;
 /// A new rush begins every two minutes, after a restock.
 const TICKS_PER_RUSH: u32 = 120 * TICKS_PER_SECOND;
 
-/// The units on sale when a rush begins. They last about 20 s.
+/// The units on sale when a rush begins. They last about 25 s.
 const UNITS_PER_RUSH: u64 = 1000;
 
 /// The most buyers that arrive in one second. This load is small even for a laptop.
