@@ -37,8 +37,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--promotion", metavar="ID", default="earbuds", help="the promotion to sell (default: %(default)s)")
     add = parser.add_argument_group("terms of the promotion, if it does not exist yet").add_argument
     add("--units", type=int, default=5, help="default: %(default)s")
-    add("--starts-in", metavar="SECONDS", type=int, default=20, help="default: %(default)s")
-    add("--pay-within", metavar="SECONDS", type=int, default=30, help="default: %(default)s")
+    add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
+    add("--pay-within", metavar="SECONDS", type=seconds, default=30, help="default: %(default)s")
     arguments = parser.parse_args()
     if arguments.database != ":memory:" and not arguments.qiang:
         parser.error("--database needs --qiang, because the demo cluster forgets its orders when it stops")
@@ -47,6 +47,12 @@ def parse_arguments() -> argparse.Namespace:
 
 def port(text: str) -> int:
     if not 0 <= int(text) <= 65535:
+        raise ValueError(text)
+    return int(text)
+
+
+def seconds(text: str) -> int:
+    if not 0 <= int(text) <= timedelta(days=365).total_seconds():
         raise ValueError(text)
     return int(text)
 
@@ -97,7 +103,10 @@ async def serve(arguments: argparse.Namespace) -> None:
         nodes = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
         qiang = await stack.enter_async_context(AsyncClient(nodes, token=os.environ.get("QIANG_TOKEN")))
         promotion = await find_or_create_promotion(qiang, arguments)
-        db = Database(arguments.database)
+        try:
+            db = Database(arguments.database)
+        except sqlite3.Error as error:
+            raise StartError(f"cannot open the database {arguments.database}: {error}") from None
         stocked = db.stock_product(promotion.promotion_id, promotion.quantity + promotion.added)
         if stocked != promotion.promotion_id:
             raise StartError(f"{arguments.database} belongs to the promotion {stocked}. Choose another --database")
@@ -128,7 +137,7 @@ def main() -> None:
     logging.basicConfig(format="shop: %(message)s")
     try:
         asyncio.run(serve_until_stopped(parse_arguments()))
-    except* (StartError, QiangError, OSError, OverflowError, ValueError, sqlite3.Error) as errors:
+    except* (StartError, QiangError, OSError, ValueError, sqlite3.Error) as errors:
         failure = errors.exceptions[0]
     else:
         return

@@ -107,14 +107,14 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     if !has_python_venv() {
         return skip_missing("python3-venv");
     }
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
     let _permit = ClusterPermit::acquire();
     let port = free_port_range(4);
     let demo_port = format!("--demo-port={port}");
     let terms = ["--units=2", "--starts-in=3600", "--pay-within=600"];
     let mut shop = Shop::start(&[&[demo_port.as_str()], &terms[..]].concat());
-    let Some(page) = Browser::with_language("en") else {
-        return;
-    };
     let qiang = Client::new(&format!("127.0.0.1:{}", port + 3));
     let earbuds = qiang.promotion_by_id("earbuds");
 
