@@ -121,7 +121,7 @@ impl ChangeEvent {
 pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
     let mut events = Vec::new();
     decisions_in(change_set, |decision| {
-        events.extend(ChangeEvent::of(decision))
+        events.extend(ChangeEvent::of(decision));
     })?;
     Ok(events)
 }

@@ -111,7 +111,7 @@ fn refund(order: &str) -> Command {
         order_id: order_id(order),
         reason: ReturnReason::User,
         refund: true,
-        promotion_ids: Default::default(),
+        promotion_ids: Vec::new(),
         promotion_hint: None,
     }
 }

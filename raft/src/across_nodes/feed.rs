@@ -56,7 +56,7 @@ enum ReadFailure {
     Failed(FlowError),
 }
 
-fn storage(error: impl ToString) -> ReadFailure {
+fn storage(error: impl std::fmt::Display) -> ReadFailure {
     ReadFailure::Failed(FlowError::Storage(error.to_string()))
 }
 

@@ -27,6 +27,9 @@ pub const CONTIGUOUS_COMMANDS_MAX: usize = 1024;
 /// longer than a round trip between data centres.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The first peer protocol in which every leader finds the shard of a promotion read by itself.
+const READS_ON_ANY_SHARD_PROTOCOL: u16 = 14;
+
 impl Router {
     /// Sends commands to another node, in their order.
     pub(super) async fn forward(
@@ -45,7 +48,9 @@ impl Router {
             self.forward_chunks(target, chunks.collect(), deadline)
                 .await
         };
-        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result) {
+        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result)
+            && self.groups.shards.protocol_version() < READS_ON_ANY_SHARD_PROTOCOL
+        {
             self.repeat_missed_reads(target, commands, outcomes, deadline)
                 .await;
         }

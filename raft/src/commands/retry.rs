@@ -4,8 +4,8 @@
 //! - A command with an unknown outcome is retried only if it is idempotent. If that retry is
 //!   refused for any reason, the outcome stays unknown, because the first attempt may still take
 //!   effect.
-//! - In a list that must keep its order, a retry never follows a later command that was decided,
-//!   unless both are grabs.
+//! - In a list that must keep its order, a write is never retried after a later command was
+//!   decided, unless both are grabs.
 
 use std::iter::zip;
 
@@ -129,13 +129,14 @@ impl<'a> RetryState<'a> {
         self.unknown[position] && !self.commands[position].is_read()
     }
 
-    /// Ends the retries of the commands that a later command has overtaken. Grabs do not depend on
-    /// one another, so a grab is still retried after later grabs.
+    /// Ends the retries of the writes that a later command has overtaken. A grab is still retried
+    /// after later grabs, because grabs are independent. A read is too, because it changes nothing.
     pub fn fail_overtaken(&mut self) {
         let (mut any_decided, mut other_decided) = (false, false);
         for position in (0..self.commands.len()).rev() {
             let is_grab = matches!(self.commands[position], Command::Grab(_));
             match &self.outcomes[position] {
+                None if self.commands[position].is_read() => {}
                 None if other_decided || any_decided && !is_grab => self.fail(position),
                 None | Some(Err(Refusal::Overloaded)) => {}
                 Some(_) => {
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_not_retried_after_a_later_one_unless_both_are_grabs() {
+    fn a_write_is_not_retried_after_a_later_command_unless_both_are_grabs() {
         let grab = Command::Grab(Grab {
             order_id: OrderId::new("o-1").expect("an id"),
             pin: Pin::new("alice").expect("an id"),
@@ -287,6 +288,7 @@ mod tests {
             (&grab, &read(), &rejected, &[]),
             (&delete(), &grab, &done, &[]),
             (&delete(), &grab, &shed, &[0]),
+            (&read(), &grab, &done, &[0]),
             (&grab, &delete(), &missed, &[0, 1]),
         ] {
             let commands = [first.clone(), second.clone()];

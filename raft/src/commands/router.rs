@@ -4,6 +4,7 @@
 //! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::RaftMetrics;
@@ -213,6 +214,30 @@ impl Router {
             .answer(&self.groups.shards, index_of(shard), command)
     }
 
+    /// Answers the first commands of a forwarded list without the sequencer, as far as possible.
+    ///
+    /// The list may be a transaction, whose reads must see no other client's change in between. So
+    /// reads are answered only all together, and from one state of the read view.
+    fn answer_leading(&self, shard: ShardId, commands: &[Command]) -> PerCommand<CommandResult> {
+        let answer = |command| self.answer_command(shard, command);
+        if commands
+            .iter()
+            .all(|command| matches!(command, Command::Grab(_)))
+        {
+            // Stop at the first grab that needs the sequencer, because later ones may depend on it.
+            return commands.iter().map_while(answer).collect();
+        }
+        let revealed_index = || self.groups.shards.revealed_index.load(Ordering::Acquire);
+        let before = revealed_index();
+        let read = |command: &Command| {
+            let is_read = command.is_read();
+            is_read.then(|| self.answer_command(shard, command))?
+        };
+        let all: Option<PerCommand<_>> = commands.iter().map(read).collect();
+        all.filter(|_| revealed_index() == before)
+            .unwrap_or_default()
+    }
+
     /// Handles commands from a node that believes this node is the leader, or that requests a
     /// relay.
     pub fn handle_forwarded(&self, forwarded: Forwarded<PerCommand<Command>>, to: Responder) {
@@ -251,10 +276,7 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        // Early responses stop at the first command that must go to the sequencer, because the
-        // later commands may depend on that one.
-        let answer_early = |command| self.answer_command(shard, command);
-        let answered: PerCommand<_> = commands.iter().map_while(answer_early).collect();
+        let answered = self.answer_leading(shard, &commands);
         commands.drain(..answered.len());
         if commands.is_empty() {
             return answer(to, ForwardResponse::Decided(answered));

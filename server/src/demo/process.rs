@@ -146,6 +146,7 @@ impl NodeProcess {
         if std::env::var_os(THREADS_VARIABLE).is_none() {
             command.env(THREADS_VARIABLE, spec.threads.to_string());
         }
+        command.env("QIANG_REDIS__REPORT_REPLICA_ROLE", "true");
         for variable in AUTH_VARIABLES {
             command.env_remove(variable);
         }

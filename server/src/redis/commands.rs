@@ -281,6 +281,8 @@ async fn exec(
         if let Sale(_) = name {
             let written = sale_replies.next().expect("each sale command has a reply");
             replies.bytes.extend(written);
+        } else if replies.bytes.len() > transaction::REPLY_BYTES_MAX {
+            replies.error("ERR", "not executed: the reply to EXEC is too large");
         } else {
             run_local(*name, args, session, context, replies);
         }

@@ -18,6 +18,10 @@ use crate::api::{Problem, ServerContext};
 /// with the text of the published script.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
+/// Beyond this size of the reply to `EXEC`, only sale commands are still answered. Their replies
+/// are limited by their number, while a short command such as `CLIENT GETNAME` can have a long one.
+pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
+
 /// The bookkeeping that each queued argument needs, which counts towards that size.
 const ARG_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>();
 

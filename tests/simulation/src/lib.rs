@@ -93,6 +93,14 @@ pub fn run_leader_transfer(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::leader_transfer::play(seed))
 }
 
+/// Runs the `frozen_leader` schedule.
+///
+/// # Errors
+/// The violated invariant.
+pub fn run_frozen_leader(seed: u64) -> Result<(), String> {
+    simulated(seed, schedule::frozen_leader::play(seed))
+}
+
 /// Runs the `full_disk` schedule. Returns whether the disk filled up during a sale.
 ///
 /// # Errors

@@ -123,9 +123,9 @@ section! {
         /// The host:port that cluster and Sentinel clients are told to use for this node. If empty,
         /// it is `listen`, with the host of peer.advertise in place of a wildcard address.
         advertise: String = String::new(),
-        /// Whether INFO reports the role `slave` on a node that is not the leader. Turn it off for
-        /// single-server clients that refuse to write to a replica.
-        report_replica_role: bool = true,
+        /// Whether INFO reports the role `slave` on a node that is not the leader. Some
+        /// single-server clients refuse to use such a node.
+        report_replica_role: bool = false,
     }
 }
 

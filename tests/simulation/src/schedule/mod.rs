@@ -1,5 +1,6 @@
 //! Scripted scenarios, called schedules, that random faults would rarely produce:
 //! - a leader that does not know that it has been replaced;
+//! - a leader that falls silent while a grab is forwarded to it;
 //! - a reachable leader that cannot commit;
 //! - a leader that returns after its removal;
 //! - a voter that never returns;
@@ -9,6 +10,7 @@
 //! state from before that grant.
 
 pub mod delayed_acks;
+pub mod frozen_leader;
 pub mod full_disk;
 pub mod leader_transfer;
 pub mod lost_voter;

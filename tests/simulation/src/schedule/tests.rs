@@ -2,8 +2,8 @@
 //! only with some seeds. For those, the test also asserts that at least one seed reached it.
 
 use crate::{
-    run_delayed_acks, run_full_disk, run_leader_transfer, run_lost_voter, run_removed_leader,
-    run_slow_clock, run_wrong_clock,
+    run_delayed_acks, run_frozen_leader, run_full_disk, run_leader_transfer, run_lost_voter,
+    run_removed_leader, run_slow_clock, run_wrong_clock,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -11,6 +11,7 @@ use crate::{
 const SEEDS_DELAYED_ACKS: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
 const SEEDS_LEADER_TRANSFER: u64 = 10;
+const SEEDS_FROZEN_LEADER: u64 = 5;
 const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
@@ -62,6 +63,13 @@ fn a_leader_with_a_full_disk_is_replaced_quickly() {
         both.contains(&count),
         "the disk filled up during a sale in {count} of {SEEDS_FULL_DISK} seeds"
     );
+}
+
+#[test]
+fn a_grab_that_was_forwarded_to_a_frozen_leader_follows_its_successor() {
+    for seed in 1..=SEEDS_FROZEN_LEADER {
+        run_frozen_leader(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
 }
 
 #[test]

@@ -52,6 +52,7 @@ const lines = require("readline").createInterface({ input: process.stdin })[Symb
 
 fn on_port(node: NodeBuilder, port: u16) -> NodeBuilder {
     node.env("QIANG_REDIS__LISTEN", &format!("127.0.0.1:{port}"))
+        .env("QIANG_REDIS__REPORT_REPLICA_ROLE", "true")
 }
 
 fn connect(port: u16) -> RedisClient {
@@ -59,7 +60,7 @@ fn connect(port: u16) -> RedisClient {
 }
 
 /// Four nodes that know each other's Redis ports. Returns those ports, and the leader's number.
-fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
+pub(super) fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
     let ports = [(); 4].map(|()| free_port());
     let mut cluster = Cluster::of_one(on_port(Node::builder(), ports[0]));
     for ((id, dc), port) in [(2, "a"), (3, "b"), (4, "b")].into_iter().zip(&ports[1..]) {

@@ -2,6 +2,7 @@
 //! does not reach a successful `EXEC` changes nothing.
 
 use super::serving;
+use super::topology::cluster_of_four;
 use qiang_tests::{Node, RedisClient, RedisServer, skip_missing};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -92,27 +93,26 @@ fn a_transaction_that_is_refused_discarded_or_abandoned_takes_nothing() {
 }
 
 #[test]
-fn no_grab_of_another_client_is_decided_inside_a_transaction() {
-    const GRABS: u64 = 100;
-    let (node, address) = serving(Node::builder());
-    node.promotion("A").quantity(100_000).create();
-    let buy = |client: u32| {
-        let mut redis = RedisClient::connect(&address);
-        for round in 0..10 {
-            let grabs = (0..GRABS).map(|at| grab(&format!("o-{client}-{round}-{at}")));
-            let reply = transaction(&mut redis, &grabs.collect::<Vec<_>>());
-            let remaining = reply.split("\"remaining\":").skip(1).map(|rest| {
-                let digits = rest.split('}').next().unwrap_or_default();
-                digits.parse().expect("a number")
-            });
-            let remaining: Vec<u64> = remaining.collect();
-            let expected: Vec<u64> = (0..GRABS).map(|at| remaining[0] - at).collect();
-            assert_eq!(remaining, expected);
+fn no_grab_of_another_client_is_decided_inside_a_transaction_on_any_node() {
+    const GRABS: u64 = 40;
+    let (cluster, ports, _) = cluster_of_four();
+    cluster.any().promotion("A").quantity(100_000).create();
+    let buy = |port: u16| {
+        let mut redis = RedisClient::connect(&format!("127.0.0.1:{port}"));
+        let read = || ["HGET C_A_0 b".to_owned()];
+        for round in 0..20 {
+            let grabs = (0..GRABS).map(|at| grab(&format!("o-{port}-{round}-{at}")));
+            let commands: Vec<String> = read().into_iter().chain(grabs).chain(read()).collect();
+            let reply = transaction(&mut redis, &commands);
+            let replies: Vec<&str> = reply.trim_matches(['[', ']']).split(", ").collect();
+            let stock = |reply: &str| -> u64 { reply.parse().expect("a number") };
+            let (before, after) = (stock(replies[0]), stock(replies[replies.len() - 1]));
+            assert_eq!(before - after, GRABS, "{reply}");
         }
     };
     std::thread::scope(|scope| {
-        for client in 0..4 {
-            scope.spawn(move || buy(client));
+        for port in ports {
+            scope.spawn(move || buy(port));
         }
     });
 }
