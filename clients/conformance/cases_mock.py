@@ -192,6 +192,7 @@ async def test_an_unknown_outcome_stays_unknown_and_is_cancelled_in_advance(t: F
     endings: list[Callable[[Request], None]] = [
         lambda request: request.reject(503, "unavailable", retry_after="3600"),
         lambda request: request.reject(401, "unauthorised"),
+        lambda request: request.respond(404, "a gateway has lost its route"),
         lambda request: request.results(success(request.batch[0]) | {"outcome": "newer_outcome"}),
     ]
     for ending in endings:
@@ -243,9 +244,12 @@ async def test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before(t: F
     (await mock.next()).succeed()
     await c("abort_held_result", call=grab.command["call"])
     await grab.fails("cancelled")
+    # The executor still holds the grant. If the cancel waited for it, it would release the order of this repeat.
+    c.grab("o")
     cancel = await mock.next()
     expect(cancel.batch[0], **ABANDONED)
     cancel.succeed()
+    assert "grab" in (await mock.next()).batch[0]
 
 
 async def test_a_refusal_after_a_lost_attempt_is_cancelled_unless_the_order_exists(t: Fixture) -> None:
@@ -295,6 +299,39 @@ async def test_a_change_is_retried_only_if_nothing_was_done(t: Fixture) -> None:
     c = await t.client(frozen, other, hedge_delay_ms=50)
     await c("change_promotion", "P", add_quantity=5, timeout_ms=700).fails("unknown")
     assert not other.requests
+
+
+async def test_the_http_library_does_not_hide_a_lost_attempt(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    # Libraries repeat a DELETE by themselves if it fails on a reused connection.
+    call = c("get_promotion", "P")
+    (await mock.next()).respond(200, PROMOTION)
+    await call
+    call = c("delete_promotion", "P")
+    (await mock.next()).drop()
+    (await mock.next()).reject(503, "unavailable", retry_after="3600")
+    await call.fails("unknown")
+
+
+async def test_a_malformed_response_outside_a_batch_is_retried(t: Fixture) -> None:
+    mock = await t.mock()
+    mock.handler = lambda request: request.respond(200, '{"promotion_id":' if len(mock.requests) == 1 else PROMOTION)
+    c = await t.client(mock)
+    expect(await c("get_promotion", "P"), promotion_id="P")
+
+
+async def test_each_queued_call_ends_at_its_own_deadline(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock, timeout_ms=3_600_000, hedge_delay_ms=3_600_000)
+    held = await occupy_all_batches(c, mock)
+    timeouts = (900, 300, 600)
+    calls = [c.grab(f"o-{timeout_ms}", timeout_ms=timeout_ms) for timeout_ms in timeouts]
+    for timeout_ms, call in zip(timeouts, calls, strict=True):
+        assert (await call.fails("unavailable"))["ms"] >= timeout_ms - 10
+    for request in held:
+        request.succeed()
+    await assert_next_is_not_a_cancel(c, mock)
 
 
 async def test_a_call_off_is_repeated_until_it_is_done(t: Fixture) -> None:
@@ -394,6 +431,26 @@ async def test_a_feed_that_is_not_followed_stops_at_the_end_and_reports_a_gap(t:
     call = c("changes")
     (await mock.next()).respond(410, problem(410, "flows_forgotten", oldest=cursor(8)))
     expect(await call.is_rejected("flows_forgotten"), oldest=cursor(8))
+
+
+async def test_a_response_that_is_not_a_page_does_not_move_the_feed(t: Fixture) -> None:
+    mock = await t.mock()
+    closed = {"cursor": cursor(4), "type": "promotion.closed", "at": TIME, "promotion_id": "P", "reason": "ended"}
+    pages = [feed_page(4, closed), {"message": "a gateway's maintenance notice"}]
+    mock.handler = lambda request: request.respond(200, pages.pop())
+    c = await t.client(mock)
+    expect(await c("changes", after={"cursor": cursor(3), "history": "h"}, count=1), changes=[closed])
+    expect(mock.requests[1].query, after=cursor(3), history="h")
+
+
+async def test_closing_the_client_ends_a_call_that_waits_for_its_retry(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock, timeout_ms=1000)
+    grab = c.grab("o", timeout_ms=7_200_000)
+    (await mock.next()).reject(429, "overloaded", retry_after="3600")
+    await c("close")
+    # On a busy machine, the client may close before it has read the response.
+    await grab.fails("unavailable", "unknown")
 
 
 async def test_closing_the_client_ends_a_waiting_feed(t: Fixture) -> None:

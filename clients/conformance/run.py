@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import contextlib
 import os
+import socket
 import sys
 import tempfile
 import time
@@ -80,12 +81,25 @@ async def run_case(name: str, case: Case, fixture: Fixture, slots: asyncio.Semap
         mock.stop()
 
 
+def dead_proxy(stack: contextlib.AsyncExitStack) -> dict[str, str]:
+    """Sets a proxy that refuses connections. Clients must ignore it, because it is not a configured node."""
+    bound = stack.enter_context(socket.socket())
+    bound.bind(("127.0.0.1", 0))
+    port = bound.getsockname()[1]
+    return {
+        "http_proxy": f"http://127.0.0.1:{port}",
+        "no_proxy": "",
+        "NO_PROXY": "",
+        "JDK_JAVA_OPTIONS": f"-Dhttp.proxyHost=127.0.0.1 -Dhttp.proxyPort={port} -Dhttp.nonProxyHosts=",
+    }
+
+
 async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Report) -> None:
     async with contextlib.AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="qiang-clients-")))
         cluster = await stack.enter_async_context(demo(qiang, folder, 4))
         secure = await stack.enter_async_context(secure_node(qiang, folder))
-        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.certificate)}
+        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.certificate)} | dead_proxy(stack)
         adapters, cases, fixtures = [], [], []
         log = stack.enter_context((folder / "adapters.log").open("w+"))
         for adapter_name, command in commands.items():

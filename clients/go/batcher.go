@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -14,12 +15,16 @@ const (
 	// Calls queue up and share a batch only while batchesMax batches are in flight.
 	batchesMax       = 4
 	batchRequestsMax = 1024
+	batchPath        = "/v1/batch"
+	// expiryInterval is the shortest time between two scans for entries that are past their deadline.
+	expiryInterval = 5 * time.Millisecond
 )
 
 type entry struct {
 	json     []byte
 	deadline time.Time
-	reply    chan reply
+	// reply has room for the result and for the expiry. The first counts.
+	reply chan *reply
 
 	// The batcher's mutex guards these fields.
 	batchSizeMax int // the largest batch that this entry may start; halved when a batch is rejected
@@ -34,29 +39,76 @@ type batcher struct {
 	mu        sync.Mutex
 	queue     []*entry
 	senders   int
+	// sent has the batches in flight, by their first entry.
+	sent map[*entry][]*entry
+	// One timer serves the deadlines of all entries. expiryAt is zero while it is stopped.
+	expiry   *time.Timer
+	expiryAt time.Time
 }
 
-// send makes one attempt, and returns when ctx ends at the latest. ctx must have a deadline.
-func (b *batcher) send(ctx context.Context, body []byte) reply {
-	if ctx.Err() != nil {
+func newBatcher(t *transport) *batcher {
+	b := &batcher{transport: t, sent: map[*entry][]*entry{}}
+	b.expiry = time.AfterFunc(time.Hour, b.expire)
+	b.expiry.Stop()
+	return b
+}
+
+// send makes one attempt, and returns at the deadline or when ctx ends at the latest.
+func (b *batcher) send(ctx context.Context, deadline time.Time, body []byte) reply {
+	if ctx.Err() != nil || time.Until(deadline) <= 0 {
 		return failure("the request was not sent", false)
 	}
-	e := &entry{json: body, reply: make(chan reply, 1), batchSizeMax: batchRequestsMax}
-	e.deadline, _ = ctx.Deadline()
+	e := &entry{json: body, deadline: deadline, reply: make(chan *reply, 2), batchSizeMax: batchRequestsMax}
 	b.mu.Lock()
 	b.queue = append(b.queue, e)
+	b.expireBy(deadline)
 	b.startSender()
 	b.mu.Unlock()
 
 	select {
 	case result := <-e.reply:
-		result.uncertain = result.uncertain || e.uncertain
-		return result
+		if result != nil {
+			own := *result
+			own.uncertain = own.uncertain || e.uncertain
+			return own
+		}
 	case <-ctx.Done():
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		e.expired = true
-		return failure("no node responded", e.inFlight || e.uncertain)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	e.expired = true
+	return failure("no node responded", e.inFlight || e.uncertain)
+}
+
+// expireBy needs the mutex. Deadlines mostly increase, so it rarely moves the timer.
+func (b *batcher) expireBy(deadline time.Time) {
+	if b.expiryAt.IsZero() || deadline.Before(b.expiryAt) {
+		b.expiryAt = deadline
+		b.expiry.Reset(max(time.Until(deadline), expiryInterval))
+	}
+}
+
+// expire sends nil to the entries that are past their deadline.
+func (b *batcher) expire() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.expiryAt = time.Time{}
+	now := time.Now()
+	scan := func(entries []*entry) {
+		for _, e := range entries {
+			switch {
+			case e.expired:
+			case now.Before(e.deadline):
+				b.expireBy(e.deadline)
+			default:
+				e.expired = true
+				e.reply <- nil
+			}
+		}
+	}
+	scan(b.queue)
+	for _, batch := range b.sent {
+		scan(batch)
 	}
 }
 
@@ -73,9 +125,12 @@ func (b *batcher) startSender() {
 }
 
 // take returns the next batch. If it is empty, the sender must stop.
-func (b *batcher) take() (batch []*entry) {
+func (b *batcher) take() []*entry {
+	// Callers that are ready to run queue their calls first, so they share this batch.
+	runtime.Gosched()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	batch := make([]*entry, 0, min(len(b.queue), batchRequestsMax))
 	size, taken := 0, 0
 	for _, e := range b.queue {
 		if !e.expired {
@@ -90,8 +145,11 @@ func (b *batcher) take() (batch []*entry) {
 		taken++
 	}
 	b.queue = slices.Delete(b.queue, 0, taken)
-	if len(batch) == 0 {
-		b.senders--
+	if len(batch) > 0 {
+		b.sent[batch[0]] = batch
+	} else if b.senders--; b.senders == 0 {
+		b.expiry.Stop()
+		b.expiryAt = time.Time{}
 	}
 	return batch
 }
@@ -108,23 +166,26 @@ func (b *batcher) sendBatch(batch []*entry) {
 	body = append(body[:len(body)-1], "]}"...)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	whole := b.transport.exchange(ctx, request{method: http.MethodPost, path: "/v1/batch", body: body})
+	whole := b.transport.exchange(ctx, request{method: http.MethodPost, path: batchPath, body: body})
 
-	switch {
-	case len(batch) > 1 && whole.hasStatus(http.StatusBadRequest, http.StatusRequestEntityTooLarge):
-		b.mu.Lock()
+	b.mu.Lock()
+	delete(b.sent, batch[0])
+	if len(batch) > 1 && whole.hasStatus(http.StatusBadRequest, http.StatusRequestEntityTooLarge) {
 		defer b.mu.Unlock()
 		for _, e := range batch {
 			e.batchSizeMax, e.inFlight = (len(batch)+1)/2, false
 			e.uncertain = e.uncertain || whole.uncertain
 		}
 		b.queue = append(batch, b.queue...)
-	case whole.problem != nil:
-		for _, e := range batch {
-			e.reply <- whole
-		}
-	default:
+		return
+	}
+	b.mu.Unlock()
+	if whole.problem == nil {
 		b.deliverResults(batch, whole)
+		return
+	}
+	for _, e := range batch {
+		e.reply <- &whole
 	}
 }
 
@@ -139,8 +200,10 @@ func (b *batcher) deliverResults(batch []*entry, whole reply) {
 	if len(results) != len(batch) {
 		results = make([]json.RawMessage, len(batch))
 	}
+	replies := make([]reply, len(batch))
 	for i, e := range batch {
-		result := resultReply(results[i])
+		result := &replies[i]
+		*result = resultReply(results[i])
 		if result.isNodeFailure() {
 			b.transport.nodes.failed(whole.node)
 		}

@@ -84,7 +84,7 @@ func NewClient(config Config) (*Client, error) {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
-	client := &Client{config: config, transport: t, batcher: &batcher{transport: t}, abort: abort}
+	client := &Client{config: config, transport: t, batcher: newBatcher(t), abort: abort}
 	client.orders.last = map[string]chan struct{}{}
 	return client, nil
 }
@@ -101,22 +101,25 @@ func (c *Client) Close() error {
 	return nil
 }
 
-func (c *Client) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return ctx, func() {}
+// deadline returns the deadline of a call that starts now.
+func (c *Client) deadline(ctx context.Context) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline
 	}
-	return context.WithTimeout(ctx, c.config.Timeout)
+	return time.Now().Add(c.config.Timeout)
 }
 
 // execute sends a request that is not batched, with retries.
-func (c *Client) execute(ctx context.Context, req request) (reply, error) {
+func (c *Client) execute(ctx context.Context, deadline time.Time, req request) (reply, error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	kind := idempotent
 	if req.method == http.MethodGet {
 		kind = read
 	} else if req.once {
 		kind = once
 	}
-	return c.transport.retry(ctx, kind, func(ctx context.Context) reply { return c.transport.exchange(ctx, req) })
+	return c.transport.retry(ctx, deadline, kind, func() reply { return c.transport.exchange(ctx, req) })
 }
 
 // call is a whole call that does not concern an order. It returns the node that responded.
@@ -124,9 +127,7 @@ func (c *Client) call(ctx context.Context, req request, response any) (*node, er
 	if c.closing.Load() {
 		return nil, errClosed
 	}
-	ctx, cancel := c.withDeadline(ctx)
-	defer cancel()
-	result, err := c.execute(ctx, req)
+	result, err := c.execute(ctx, c.deadline(ctx), req)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
 	"net/http"
 	"slices"
@@ -145,5 +146,8 @@ func (f *Feed) readPage(ctx context.Context) (page changePage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, f.client.config.Timeout+req.wait)
 	defer cancel()
 	_, err = f.client.call(ctx, req, &page)
+	if err == nil && (page.Next == "" || page.End == "" || page.History == "") {
+		err = fmt.Errorf("%w: the response is not a page of the change feed", ErrUnavailable)
+	}
 	return page, err
 }

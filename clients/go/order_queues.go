@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"sync"
+	"time"
 )
 
 // orderQueues runs the calls on one order id one after another, in the order in which they entered.
@@ -13,9 +14,9 @@ type orderQueues struct {
 	last map[string]chan struct{}
 }
 
-// enter returns when all earlier calls on the order have left, or when ctx ends. In both cases,
-// the caller must call leave.
-func (q *orderQueues) enter(ctx context.Context, orderID string) (leave func()) {
+// enter returns when all earlier calls on the order have left, at the deadline, or when ctx ends.
+// In each case, the caller must call leave.
+func (q *orderQueues) enter(ctx context.Context, deadline time.Time, orderID string) (leave func()) {
 	left := make(chan struct{})
 	q.mu.Lock()
 	previous := q.last[orderID]
@@ -33,6 +34,8 @@ func (q *orderQueues) enter(ctx context.Context, orderID string) (leave func()) 
 	if previous == nil {
 		return release
 	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	select {
 	case <-previous:
 		return release

@@ -28,10 +28,9 @@ func (c *Client) Grab(ctx context.Context, grab Grab) (GrabResult, error) {
 	if err != nil {
 		return GrabResult{}, err
 	}
-	ctx, cancel := c.withDeadline(ctx)
-	defer cancel()
-	leave := c.orders.enter(ctx, grab.OrderID)
-	last, err := c.batched(ctx, body)
+	deadline := c.deadline(ctx)
+	leave := c.orders.enter(ctx, deadline, grab.OrderID)
+	last, err := c.batched(ctx, deadline, body)
 	result, err := grabResult(last, err)
 	result.OrderID = grab.OrderID
 
@@ -87,9 +86,8 @@ func (c *Client) cancelAbandoned(orderID string, items []Units, leave func()) {
 			body.PromotionIDs = append(body.PromotionIDs, item.PromotionID)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cancelTimeout)
-	defer cancel()
-	if _, err := orderResult(c.closeOrder(ctx, "cancel", closingRequest{orderID, body})); err != nil {
+	ctx, deadline := context.Background(), time.Now().Add(cancelTimeout)
+	if _, err := orderResult(c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, body})); err != nil {
 		c.config.Logger.Warn("qiang: cannot cancel an abandoned order; it may hold stock until it expires",
 			"order_id", orderID, "error", err)
 	}
@@ -97,15 +95,15 @@ func (c *Client) cancelAbandoned(orderID string, items []Units, leave func()) {
 
 // Confirm marks an order as paid. If it is refused with CodeOrderReturned, refund the payment.
 func (c *Client) Confirm(ctx context.Context, orderID string) (OrderResult, error) {
-	return orderResult(c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) {
-		return c.closeOrder(ctx, "confirm", closingRequest{OrderID: orderID})
+	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
+		return c.closeOrder(ctx, deadline, "confirm", closingRequest{OrderID: orderID})
 	}))
 }
 
 // Cancel releases all units of an order.
 func (c *Client) Cancel(ctx context.Context, orderID string, cancel Cancel) (OrderResult, error) {
-	return orderResult(c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) {
-		return c.closeOrder(ctx, "cancel", closingRequest{orderID, &cancel})
+	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
+		return c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, &cancel})
 	}))
 }
 
@@ -138,33 +136,32 @@ func (c *Client) ListOrders(ctx context.Context, filter OrderFilter) iter.Seq2[O
 	return list(ctx, c, "/v1/orders", values, func(page listPage) []Order { return page.Orders })
 }
 
-func (c *Client) closeOrder(ctx context.Context, kind string, req closingRequest) (reply, error) {
+func (c *Client) closeOrder(ctx context.Context, deadline time.Time, kind string, req closingRequest) (reply, error) {
 	body, err := encode(map[string]closingRequest{kind: req})
 	if err != nil {
 		return reply{}, err
 	}
-	return c.batched(ctx, body)
+	return c.batched(ctx, deadline, body)
 }
 
-func (c *Client) batched(ctx context.Context, body []byte) (reply, error) {
-	return c.transport.retry(ctx, idempotent, func(ctx context.Context) reply { return c.batcher.send(ctx, body) })
+func (c *Client) batched(ctx context.Context, deadline time.Time, body []byte) (reply, error) {
+	return c.transport.retry(ctx, deadline, idempotent, func() reply { return c.batcher.send(ctx, deadline, body) })
 }
 
-func (c *Client) onOrder(ctx context.Context, orderID string, run func(context.Context) (reply, error)) (reply, error) {
+func (c *Client) onOrder(ctx context.Context, orderID string, run func(deadline time.Time) (reply, error)) (reply, error) {
 	if c.closing.Load() {
 		return reply{}, errClosed
 	}
-	ctx, cancel := c.withDeadline(ctx)
-	defer cancel()
-	defer c.orders.enter(ctx, orderID)()
-	return run(ctx)
+	deadline := c.deadline(ctx)
+	defer c.orders.enter(ctx, deadline, orderID)()
+	return run(deadline)
 }
 
 func (c *Client) requestOnOrder(ctx context.Context, orderID string, req request) (result reply, err error) {
 	if req.path, err = resourcePath("orders", orderID, ""); err != nil {
 		return reply{}, err
 	}
-	return c.onOrder(ctx, orderID, func(ctx context.Context) (reply, error) { return c.execute(ctx, req) })
+	return c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) { return c.execute(ctx, deadline, req) })
 }
 
 func orderResult(last reply, err error) (result OrderResult, _ error) {

@@ -71,7 +71,7 @@ func (c *Client) ResumePromotion(ctx context.Context, id string) (Promotion, err
 
 // CallOffPromotion ends a sale and releases its held orders, and with refund its paid orders.
 func (c *Client) CallOffPromotion(ctx context.Context, id string, refund bool) (Promotion, error) {
-	ctx, cancel := c.withDeadline(ctx)
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
 	defer cancel()
 	type step struct {
 		Promotion

@@ -54,6 +54,13 @@ func (r reply) isRetryable() bool {
 		(r.hasStatus(http.StatusTooManyRequests) && r.problem.Code != CodeRateLimited)
 }
 
+// isInconclusive reports whether this is a final rejection that was made without looking at the
+// request's effect.
+func (r reply) isInconclusive() bool {
+	return r.hasStatus(http.StatusUnauthorized, http.StatusForbidden) ||
+		(r.problem != nil && r.problem.Code == "" && !r.isRetryable())
+}
+
 func (r reply) isRefusal() bool {
 	return r.hasStatus(http.StatusNotFound, http.StatusConflict, http.StatusGone, http.StatusUnprocessableEntity,
 		http.StatusTooManyRequests) && r.problem.Code != ""

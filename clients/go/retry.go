@@ -24,33 +24,45 @@ const (
 )
 
 // retry repeats attempt until its reply is a success or a final rejection. That reply is uncertain
-// if any attempt was. ctx must have a deadline.
-func (t *transport) retry(ctx context.Context, kind effect, attempt func(context.Context) reply) (reply, error) {
+// if any attempt was.
+func (t *transport) retry(ctx context.Context, deadline time.Time, kind effect, attempt func() reply) (reply, error) {
 	uncertain := false
 	for attempts := 1; ; attempts++ {
-		result := attempt(ctx)
+		result := attempt()
 		uncertain = uncertain || (result.uncertain && kind != read)
 		result.uncertain = uncertain
-		// A rejected token says nothing about an earlier attempt on another node.
-		inconclusive := uncertain && result.hasStatus(http.StatusUnauthorized, http.StatusForbidden)
+		// A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+		inconclusive := uncertain && result.isInconclusive()
 		if !inconclusive && !result.isRetryable() {
 			return result, nil
 		}
 
 		delay := backoff(result, attempts, len(t.nodes.all))
 		forbidden := inconclusive || t.open.Err() != nil || (uncertain && kind == once)
-		if deadline, _ := ctx.Deadline(); !forbidden && delay < time.Until(deadline) && sleep(ctx, delay) {
+		if !forbidden && delay < time.Until(deadline) && t.pause(ctx, delay) {
 			continue
 		}
 		class := ErrUnavailable
 		if uncertain {
 			class = ErrOutcomeUnknown
 		}
-		if ctx.Err() != nil {
-			return reply{}, fmt.Errorf("%w: %s: %w", class, result.problem, ctx.Err())
+		cause := ctx.Err()
+		if cause == nil && !time.Now().Before(deadline) {
+			cause = context.DeadlineExceeded
+		}
+		if cause != nil {
+			return reply{}, fmt.Errorf("%w: %s: %w", class, result.problem, cause)
 		}
 		return reply{}, fmt.Errorf("%w: %s", class, result.problem)
 	}
+}
+
+// pause returns false if ctx ends or the client is closed first.
+func (t *transport) pause(ctx context.Context, delay time.Duration) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.open, cancel)()
+	return sleep(ctx, delay)
 }
 
 func backoff(last reply, attempts, nodeCount int) time.Duration {

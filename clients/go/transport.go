@@ -46,12 +46,12 @@ type transport struct {
 	open context.Context
 }
 
-// exchange returns the first reply, when ctx ends at the latest.
+// exchange returns the first reply, when ctx ends at the latest. ctx must have a deadline.
 func (t *transport) exchange(ctx context.Context, req request) reply {
 	if t.open.Err() != nil {
 		return failure("the client is closed", false)
 	}
-	if ctx.Err() != nil {
+	if deadline, _ := ctx.Deadline(); ctx.Err() != nil || !time.Now().Before(deadline) {
 		return failure("the request was not sent", false)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -115,7 +115,8 @@ func (t *transport) send(ctx context.Context, target *node, req request) reply {
 		_ = json.Unmarshal(content, &problem)
 		problem.Status = response.StatusCode
 		result = rejection(problem)
-	} else if !bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")) {
+	} else if !bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")) || (req.path != batchPath && !json.Valid(content)) {
+		// The batcher checks the response to a batch while it splits it.
 		result = malformed()
 	}
 	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 30); err == nil {

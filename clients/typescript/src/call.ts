@@ -1,5 +1,5 @@
 /** The longest delay that `setTimeout` accepts. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
+export const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** The deadline of one call, and what is known about its earlier attempts. */
 export class Call {
@@ -34,14 +34,6 @@ export class Call {
       this.#interrupt = resolve;
       start(resolve);
     });
-  }
-
-  async sleep(delayMs: number): Promise<void> {
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    await this.wait((deliver) => {
-      timer = setTimeout(deliver, delayMs);
-    });
-    clearTimeout(timer);
   }
 
   finish(): void {

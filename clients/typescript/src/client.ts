@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Batcher, encode } from "./batcher.js";
-import { Call, checkDuration } from "./call.js";
+import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { type Node, Nodes } from "./nodes.js";
@@ -43,7 +43,7 @@ export class Client {
   constructor(nodes: readonly string[], options: ClientOptions = {}) {
     this.#options = { ...options };
     this.#timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? 10_000);
-    const hedgeDelayMs = checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300);
+    const hedgeDelayMs = Math.min(checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300), TIMER_MS_MAX);
     this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, options.token);
     this.#batcher = new Batcher(this.#transport);
   }
@@ -180,7 +180,9 @@ export class Client {
       const path = `/v1/changes?${query({ after, history, type, promotion_id, wait_ms: waitMs })}`;
       const timeoutMs = this.#timeoutMs + waitMs;
       try {
-        return bodyOf<ChangePage>(await this.#request({ method: "GET", path, waitMs }, { timeoutMs, signal }));
+        const page = bodyOf<ChangePage>(await this.#request({ method: "GET", path, waitMs }, { timeoutMs, signal }));
+        if (page.next && page.end && page.history) return page;
+        throw new UnavailableError("the response is not a page of the change feed");
       } catch (error) {
         if (signal?.aborted) return undefined;
         if (!(error instanceof UnavailableError) || !follow || this.#closing) throw error;

@@ -44,6 +44,11 @@ export function isRetryable(reply: Reply): boolean {
   );
 }
 
+/** Whether this is a final rejection that was made without looking at the request's effect. */
+export function isInconclusive(reply: Reply): boolean {
+  return reply.status === 401 || reply.status === 403 || (reply.problem?.code === "" && !isRetryable(reply));
+}
+
 export function isRefusal({ status, code }: Problem): boolean {
   return code !== "" && [404, 409, 410, 422, 429].includes(status);
 }

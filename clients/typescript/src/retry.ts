@@ -1,6 +1,6 @@
 import type { Call } from "./call.js";
 import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
-import { isRetryable, type Reply } from "./reply.js";
+import { isInconclusive, isRetryable, type Reply } from "./reply.js";
 import type { Transport } from "./transport.js";
 
 const BACKOFF_FIRST_MS = 20;
@@ -21,14 +21,14 @@ export async function retry(
   for (let attempts = 1; ; attempts++) {
     const reply = await attempt();
     call.uncertain ||= reply.uncertain && effect !== "read";
-    // A rejected token says nothing about an earlier attempt on another node.
-    const inconclusive = call.uncertain && (reply.status === 401 || reply.status === 403);
+    // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+    const inconclusive = call.uncertain && isInconclusive(reply);
     if (!reply.problem || !(inconclusive || isRetryable(reply))) return reply;
 
     const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
     const forbidden = inconclusive || transport.closed || (call.uncertain && effect === "once");
     if (!forbidden && performance.now() + delayMs < call.deadline) {
-      await call.sleep(delayMs);
+      await transport.pause(call, delayMs);
       if (!call.expired) continue;
     }
     const last = reply.status ? new ApiError(reply.problem) : undefined;

@@ -65,6 +65,15 @@ export class Transport {
     return failure(`${last.url} did not respond`, true);
   }
 
+  /** Returns early if the call expires or the client is closed. */
+  async pause(call: Call, delayMs: number): Promise<void> {
+    const done = new AbortController();
+    this.#open.add(done);
+    await call.wait((deliver) => void sleep(delayMs, undefined, { signal: done.signal }).then(deliver, deliver));
+    done.abort();
+    this.#open.delete(done);
+  }
+
   close(): void {
     this.closed = true;
     for (const done of this.#open) done.abort();

@@ -267,7 +267,10 @@ class AsyncClient:
             request = Request("GET", f"/v1/changes?{place}&wait_ms={round(wait_s * 1000)}", wait_s=wait_s)
             while True:
                 try:
-                    return _body(await self._request(request, self._timeout + wait_s))
+                    page = _body(await self._request(request, self._timeout + wait_s))
+                    if not all(page.get(name) for name in ("next", "end", "history")):
+                        raise UnavailableError("the response is not a page of the change feed")
+                    return page
                 except UnavailableError as error:
                     if not follow or self._closing:
                         raise

@@ -58,5 +58,10 @@ class Reply:
         return self.is_node_failure or self.status == 408 or overloaded
 
     @property
+    def is_inconclusive(self) -> bool:
+        """Whether this is a final rejection that was made without looking at the request's effect."""
+        return self.status in (401, 403) or not (self.is_success or self.is_retryable or self.body["code"])
+
+    @property
     def is_refusal(self) -> bool:
         return self.status in (404, 409, 410, 422, 429) and self.body["code"] != ""

@@ -26,8 +26,8 @@ async def retry(transport: Transport, call: Call, effect: Effect, attempt: Calla
         attempts += 1
         call.in_flight = False
         call.uncertain |= reply.uncertain and effect != "read"
-        # A rejected token says nothing about an earlier attempt on another node.
-        inconclusive = call.uncertain and reply.status in (401, 403)
+        # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+        inconclusive = call.uncertain and reply.is_inconclusive
         if reply.status == 200 or not (inconclusive or reply.is_retryable):
             return reply
 
@@ -39,7 +39,7 @@ async def retry(transport: Transport, call: Call, effect: Effect, attempt: Calla
             if call.uncertain:
                 raise OutcomeUnknownError(f"the request may or may not have taken effect: {problem}") from cause
             raise UnavailableError(f"the request was not executed: {problem}") from cause
-        await asyncio.sleep(delay_s)
+        await transport.pause(delay_s)
 
 
 def _backoff_s(reply: Reply, attempts: int, node_count: int) -> float:

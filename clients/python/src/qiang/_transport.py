@@ -1,6 +1,7 @@
 """Sends one request, and a copy to another node if the first node is silent and fails a health check."""
 
 import asyncio
+import contextlib
 import json
 import re
 from dataclasses import dataclass
@@ -40,7 +41,7 @@ class Request:
 class Transport:
     def __init__(self, nodes: Nodes, hedge_delay_s: float, token: str | None, ssl: SSLContext | None) -> None:
         self.nodes = nodes
-        self.closed = False
+        self._closed = asyncio.Event()
         self._hedge_delay_s = hedge_delay_s
         self._ssl = ssl
         self._session: aiohttp.ClientSession | None = None
@@ -49,6 +50,16 @@ class Transport:
             if not re.fullmatch("[!-~]+", token):
                 raise ValueError("the token must be printable ASCII without whitespace")
             self._headers["authorization"] = f"Bearer {token}"
+
+    @property
+    def closed(self) -> bool:
+        return self._closed.is_set()
+
+    async def pause(self, delay_s: float) -> None:
+        """Returns early if the client is closed."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(delay_s):
+                await self._closed.wait()
 
     async def exchange(self, request: Request, call: Call) -> Reply:
         """Returns the first reply, at the call's deadline at the latest."""
@@ -78,7 +89,7 @@ class Transport:
                     task.cancel()
 
     async def close(self) -> None:
-        self.closed = True
+        self._closed.set()
         if self._session:
             await self._session.close()
 
@@ -91,6 +102,9 @@ class Transport:
             connector = aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=self._ssl or True)
             no_timeout = aiohttp.ClientTimeout()
             self._session = aiohttp.ClientSession(connector=connector, headers=self._headers, timeout=no_timeout)
+            # aiohttp would repeat a DELETE whose connection broke, and hide that the first attempt may have taken
+            # effect. It has no public setting for this.
+            self._session._retry_connection = False
         url = URL(node.url + path, encoded=True)
         async with self._session.request(method, url, data=body, allow_redirects=False) as response:
             return response, await response.read()

@@ -124,9 +124,8 @@ final class Adapter {
                 return inThread(() -> run(aborts.get(args.number("call"))));
             } else if (op.equals("abort_held_result")) {
                 return inThread(() -> {
-                    Runnable delivery = heldResults.take();
-                    aborts.get(args.number("call")).run();
-                    return run(delivery);
+                    heldResults.take();
+                    return run(aborts.get(args.number("call")));
                 });
             } else if (op.equals("open")) {
                 return inThread(() -> run(this::open));

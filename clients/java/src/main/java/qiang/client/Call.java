@@ -1,9 +1,6 @@
 package qiang.client;
 
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 
 /** The deadline of one call, and what is known about its earlier attempts. Used on the event loop. */
@@ -19,18 +16,20 @@ final class Call {
     /** An attempt got no definite response, so it may have taken effect, or may still do so. */
     boolean uncertain;
 
-    private Future<?> timer;
+    /** The grant of a grab, until it is cancelled because its caller will not see it. */
+    Grant grant;
+
     private CompletableFuture<?> waiting;
 
     Call(long deadline) {
         this.deadline = deadline;
     }
 
-    /** Runs the call's work under its timer. */
-    <T> CompletableFuture<T> run(ScheduledExecutorService loop, Function<Call, CompletableFuture<T>> work) {
-        timer = loop.schedule(this::expire, deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
+    /** Runs the call's work under its deadline. */
+    <T> CompletableFuture<T> run(EventLoop loop, Function<Call, CompletableFuture<T>> work) {
+        loop.watch(this);
         return CompletableFuture.completedFuture(this).thenCompose(work).whenComplete((value, error) -> {
-            timer.cancel(false);
+            loop.unwatch(this);
             waiting = null;
         });
     }
@@ -47,7 +46,7 @@ final class Call {
         expire();
     }
 
-    private void expire() {
+    void expire() {
         expired = true;
         if (waiting != null) {
             waiting.complete(null);

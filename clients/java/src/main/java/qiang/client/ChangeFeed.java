@@ -93,7 +93,11 @@ public final class ChangeFeed implements Iterable<Change> {
         Request request = Request.read("/v1/changes" + Encoding.query(parameters), longPoll, null);
         while (true) {
             try {
-                return session.block(timeout.plus(longPoll), session.operations.send(request)).bodyOrThrow();
+                JsonObject body = session.block(timeout.plus(longPoll), session.operations.send(request)).bodyOrThrow();
+                if (body.string("next") == null || body.string("end") == null || body.string("history") == null) {
+                    throw new UnavailableException("the response is not a page of the change feed", null);
+                }
+                return body;
             } catch (UnavailableException error) {
                 if (!follow || session.isClosing() || Thread.currentThread().isInterrupted()) {
                     throw error;

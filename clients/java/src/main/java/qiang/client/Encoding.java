@@ -57,15 +57,15 @@ final class Encoding {
 
     private static void writeString(String text, StringBuilder out) {
         out.append('"');
+        int start = 0;
         for (int i = 0; i < text.length(); i++) {
             char next = text.charAt(i);
             if (next < ' ' || next > '~' || next == '"' || next == '\\') {
-                out.append("\\u").append(HexFormat.of().toHexDigits(next));
-            } else {
-                out.append(next);
+                out.append(text, start, i).append("\\u").append(HexFormat.of().toHexDigits(next));
+                start = i + 1;
             }
         }
-        out.append('"');
+        out.append(text.substring(start)).append('"');
     }
 
     /** Rejects "", "." and "..", with which the request could reach another route. */

@@ -48,6 +48,11 @@ record Reply(JsonObject body, Problem problem, boolean uncertain, Duration retry
         return isNodeFailure() || status() == 408 || (status() == 429 && !problem.code().equals(Codes.RATE_LIMITED));
     }
 
+    /** Whether this is a final rejection that was made without looking at the request's effect. */
+    boolean isInconclusive() {
+        return status() == 401 || status() == 403 || (problem != null && problem.code().isEmpty() && !isRetryable());
+    }
+
     boolean isRefusal() {
         return switch (status()) {
             case 404, 409, 410, 422, 429 -> !problem.code().isEmpty();

@@ -33,8 +33,8 @@ final class Retry {
 
     private CompletableFuture<Reply> onReply(Reply reply) {
         call.uncertain |= reply.uncertain() && effect != Request.Effect.READ;
-        // A rejected token says nothing about an earlier attempt on another node.
-        boolean inconclusive = call.uncertain && (reply.status() == 401 || reply.status() == 403);
+        // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+        boolean inconclusive = call.uncertain && reply.isInconclusive();
         if (!inconclusive && !reply.isRetryable()) {
             return CompletableFuture.completedFuture(reply);
         }
@@ -43,8 +43,7 @@ final class Retry {
         if (forbidden || delay >= call.deadline - System.nanoTime()) {
             throw giveUp(reply);
         }
-        CompletableFuture<Void> pause = call.newWait();
-        transport.loop.schedule(() -> pause.complete(null), delay, TimeUnit.NANOSECONDS);
+        CompletableFuture<Void> pause = transport.pause(call, delay);
         return pause.thenCompose(now -> call.expired ? CompletableFuture.failedFuture(giveUp(reply)) : run());
     }
 

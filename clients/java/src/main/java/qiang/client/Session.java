@@ -8,7 +8,6 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
@@ -22,7 +21,7 @@ final class Session {
     static final System.Logger LOG = System.getLogger("qiang.client");
 
     final Operations operations;
-    private final ScheduledThreadPoolExecutor loop;
+    private final EventLoop loop = new EventLoop();
     private final Transport transport;
     private final OrderQueues orders;
     private final Executor callbacks;
@@ -30,17 +29,9 @@ final class Session {
 
     Session(QiangClient.Builder options) {
         Nodes nodes = new Nodes(options.nodes);
-        loop = new ScheduledThreadPoolExecutor(1, task -> {
-            Thread thread = new Thread(task, "qiang-client");
-            thread.setDaemon(true);
-            return thread;
-        });
-        loop.setRemoveOnCancelPolicy(true);
-        // The thread ends when it is idle. The loop is never shut down, so late responses need no special case.
-        loop.setKeepAliveTime(5, TimeUnit.SECONDS);
-        loop.allowCoreThreadTimeOut(true);
-
         HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1);
+        // Otherwise the JVM's proxy would get the requests and the token.
+        http.proxy(HttpClient.Builder.NO_PROXY);
         if (options.sslContext != null) {
             http.sslContext(options.sslContext);
         }
@@ -93,7 +84,7 @@ final class Session {
         }
         result.whenComplete((value, error) -> {
             if (error != null) {
-                loop.execute(call::abort);
+                loop.execute(() -> abandon(call));
             }
         });
         return result;
@@ -105,8 +96,9 @@ final class Session {
         }
         loop.execute(() -> call.run(loop, operation).whenComplete((value, error) -> {
             Throwable cause = error instanceof CompletionException ? error.getCause() : error;
+            call.grant = value instanceof Grant grant ? grant : null;
             Runnable complete = error == null
-                    ? () -> deliver(result, value)
+                    ? () -> deliver(call, result, value)
                     : () -> result.completeExceptionally(cause);
             try {
                 completer.execute(complete);
@@ -116,10 +108,19 @@ final class Session {
         }));
     }
 
-    private <T> void deliver(CompletableFuture<T> result, T value) {
-        // The future may have been cancelled while its result waited for the executor.
-        if (!result.complete(value) && value instanceof Grant unseen) {
-            loop.execute(() -> operations.abandon(unseen));
+    private <T> void deliver(Call call, CompletableFuture<T> result, T value) {
+        // The application may have completed the future itself, for example with completeOnTimeout.
+        if (!result.complete(value)) {
+            loop.execute(() -> abandon(call));
+        }
+    }
+
+    /** A grant that still waits for the executor is cancelled now, so that no later call on its order comes first. */
+    private void abandon(Call call) {
+        call.abort();
+        if (call.grant != null) {
+            operations.abandon(call.grant);
+            call.grant = null;
         }
     }
 

@@ -17,8 +17,6 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLHandshakeException;
 
 /**
@@ -36,14 +34,15 @@ final class Transport {
     private static final long LONG_POLL_CHECK_NANOS = Duration.ofSeconds(1).toNanos();
 
     final Nodes nodes;
-    final ScheduledExecutorService loop;
-    private final HttpClient http;
+    final EventLoop loop;
+    private HttpClient http;
     private final String token;
     private final Duration hedgeDelay;
     private final Set<Exchange> open = new HashSet<>();
+    private final Set<CompletableFuture<Void>> pauses = new HashSet<>();
     boolean closed;
 
-    Transport(Nodes nodes, ScheduledExecutorService loop, HttpClient http, String token, Duration hedgeDelay) {
+    Transport(Nodes nodes, EventLoop loop, HttpClient http, String token, Duration hedgeDelay) {
         this.nodes = nodes;
         this.loop = loop;
         this.http = http;
@@ -73,9 +72,23 @@ final class Transport {
         });
     }
 
+    /** Completes early if the call expires or the client is closed. */
+    CompletableFuture<Void> pause(Call call, long nanos) {
+        CompletableFuture<Void> pause = call.newWait();
+        Future<?> timer = loop.schedule(() -> pause.complete(null), nanos);
+        pauses.add(pause);
+        return pause.thenRun(() -> {
+            pauses.remove(pause);
+            timer.cancel(false);
+        });
+    }
+
     void close() {
         closed = true;
         List.copyOf(open).forEach(exchange -> exchange.first.complete(Reply.failure("the client is closed", true)));
+        List.copyOf(pauses).forEach(pause -> pause.complete(null));
+        // Java 17 cannot close an HttpClient. Its thread and connections end when it is garbage collected.
+        http = null;
     }
 
     private HttpRequest.Builder newRequest(Nodes.Node node, String path) {
@@ -151,7 +164,7 @@ final class Transport {
 
         private void scheduleCheck() {
             long delay = Math.max(hedgeDelay.toNanos(), request.longPoll().isZero() ? 0 : LONG_POLL_CHECK_NANOS);
-            timer = loop.schedule(this::check, delay, TimeUnit.NANOSECONDS);
+            timer = loop.schedule(this::check, delay);
         }
 
         private void check() {
