@@ -116,3 +116,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has been in degraded mode (lowered limits) for an hour"
+
+      # The remaining rules apply if you run `qiang archive --metrics`.
+      - alert: QiangArchiveBehind
+        expr: qiang_archive_lag_seconds > 60
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "the archive of {{ $labels.instance }} is more than a minute behind the cluster"
+
+      - alert: QiangArchiveDown
+        expr: up{job=~"archiver.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the archiver {{ $labels.instance }} is down or cannot be scraped"
+
+      - alert: QiangArchiveBaseOld
+        expr: time() - qiang_archive_base_timestamp_seconds > 2 * qiang_archive_base_interval_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the archiver {{ $labels.instance }} has missed a base backup"
+
+      - alert: QiangArchiveGap
+        expr: time() - (qiang_archive_gap_timestamp_seconds > 0) < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "the archiver {{ $labels.instance }} could not continue its log, and has started a new series"

@@ -213,3 +213,53 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: qiang}
             exp_annotations: {summary: "qiang has been in degraded mode (lowered limits) for an hour"}
+
+  - name: the archive falls behind
+    interval: 5s
+    input_series:
+      - {series: 'qiang_archive_lag_seconds{job="archiver", instance="a1"}', values: 0+5x30}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QiangArchiveBehind}
+      - eval_time: 2m
+        alertname: QiangArchiveBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver, instance: a1}
+            exp_annotations: {summary: "the archive of a1 is more than a minute behind the cluster"}
+
+  - name: the archiver is down
+    interval: 5s
+    input_series:
+      - {series: 'up{job="archiver", instance="a1"}', values: 0x30}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangArchiveDown}
+      - eval_time: 2m
+        alertname: QiangArchiveDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver, instance: a1}
+            exp_annotations: {summary: "the archiver a1 is down or cannot be scraped"}
+
+  - name: base backups fail
+    interval: 5s
+    input_series:
+      - {series: 'qiang_archive_base_timestamp_seconds{job="archiver", instance="a1"}', values: 1x500}
+      - {series: 'qiang_archive_base_interval_seconds{job="archiver", instance="a1"}', values: 600x500}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: QiangArchiveBaseOld}
+      - eval_time: 40m
+        alertname: QiangArchiveBaseOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver, instance: a1}
+            exp_annotations: {summary: "the archiver a1 has missed a base backup"}
+
+  - name: the archive has a new series
+    interval: 5s
+    input_series:
+      - {series: 'qiang_archive_gap_timestamp_seconds{job="archiver", instance="a1"}', values: 0x11 60x800}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangArchiveGap}
+      - {eval_time: 62m, alertname: QiangArchiveGap}
+      - eval_time: 2m
+        alertname: QiangArchiveGap
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver, instance: a1}
+            exp_annotations: {summary: "the archiver a1 could not continue its log, and has started a new series"}

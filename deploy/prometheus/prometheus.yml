@@ -15,3 +15,8 @@ scrape_configs:
     static_configs:
       # List every node's own address, never a load balancer. These are the demo's addresses.
       - targets: ["127.0.0.1:7400", "127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]
+
+  # If you run `qiang archive --metrics`. This job's name must start with "archiver", not with "qiang".
+  # - job_name: archiver
+  #   static_configs:
+  #     - targets: ["127.0.0.1:7420"]

@@ -133,3 +133,11 @@ fn votes_and_memberships_keep_their_bytes() {
     golden("membership_entry", &encode_entry(&entry));
     assert_eq!(decode_entry(5, &encode_entry(&entry)).unwrap(), entry);
 }
+
+#[test]
+fn a_log_segment_matches_its_golden_file() {
+    let segment = crate::backup::segment::tests::example();
+    let bytes = segment.encode();
+    golden("segment", &bytes);
+    assert_eq!(crate::backup::Segment::decode(&bytes).unwrap(), segment);
+}

@@ -3,9 +3,9 @@
 //! The modules form layers. Each imports only from the layers listed after it:
 //!
 //! 1. [`cli`]: argument parsing and printing.
-//! 2. `demo`, `sink`, `verify`: the programs that the CLI starts.
+//! 2. `archive`, `demo`, `sink`, `verify`: the programs that the CLI starts.
 //! 3. [`serve`]: the composition root of a node.
-//! 4. `client`: the HTTP client of the CLI and the sinks.
+//! 4. `client`: the HTTP client of the CLI, the sinks and the archiver.
 //! 5. `fast_path`: event-loop threads that handle grabs in both protocols.
 //! 6. `http`, `redis`: the two protocols. Neither imports the other.
 //! 7. `api`: what the protocols share, such as request parsing, JSON views and admission control.
@@ -19,6 +19,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;
+mod archive;
 mod auth;
 pub mod cli;
 mod client;

@@ -123,7 +123,7 @@ impl Node {
     }
 
     /// Fetches the earliest entries in `missing` that any other node has.
-    pub(super) async fn find_entries(
+    pub(crate) async fn find_entries(
         &self,
         group: GroupId,
         missing: Range<u64>,

@@ -141,7 +141,7 @@ pub enum BackupError {
     },
 }
 
-fn damaged(detail: impl Into<String>) -> BackupError {
+pub(super) fn damaged(detail: impl Into<String>) -> BackupError {
     BackupError::Damaged {
         detail: detail.into(),
     }

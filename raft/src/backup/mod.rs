@@ -5,12 +5,18 @@
 //! data directory of a new one-node cluster from it, in a `staging` directory. A backup contains no
 //! flows.
 //!
+//! A continuous archive adds the log after a backup. `segment` defines its files, `read_segment`
+//! fills them on a node, and `roll_forward` applies them to a backup.
+//!
 //! Invariants:
 //! - A damaged or truncated file is rejected before anything is created.
 //! - A restored cluster has a new id, so it never mixes with the original cluster.
 
 mod format;
+mod read_segment;
 mod restore;
+mod roll_forward;
+pub(crate) mod segment;
 mod source;
 mod staging;
 mod take;
@@ -31,6 +37,8 @@ use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
 pub use restore::{RestoreError, RestoreOptions, Restored, fill, restore};
+pub use roll_forward::{BaseSummary, RestoreTarget, RestoredPoint, RollForward};
+pub use segment::{LogPosition, Segment, SegmentEntry};
 pub use take::{Backup, TakeError};
 
 /// Bytes read from a file at once.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -16,7 +16,7 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::{Replica, codec, protocol};
-use qiang_storage::{Identity, OpenError, Options, Store};
+use qiang_storage::{Identity, OpenError, Options, SnapshotWriter, Store};
 
 use super::format::{BackupError, Cut, Header, Reader};
 use super::staging::{StagingDir, check_empty};
@@ -105,20 +105,43 @@ pub enum RestoreError {
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, RestoreError> {
-    check_dc(std::iter::empty(), &options.info.dc)?;
-    if options.info.dc == WITNESS_DC {
-        return Err(RestoreError::Witness);
-    }
-    check_empty(&options.data_dir)?;
+    options.check()?;
     let contents = inspect(path)?;
-    let cluster_id = format!("{:016x}", random_u64());
-    let staging = StagingDir::make(&options.data_dir)?;
-    make_store(&staging.unfinished(), path, &contents, &cluster_id, options)?;
-    staging.finish()?;
+    let cluster_id = create(options, |store| fill_store(store, path, &contents, options))?;
     Ok(Restored {
         cluster_id,
         contents,
     })
+}
+
+/// Like [`restore`], for a state in memory and the cuts of the sales log and the meta group.
+/// Returns the new cluster's id.
+pub(super) fn restore_state(
+    replica: &mut Replica,
+    meta: &MetaState,
+    [sales_cut, meta_cut]: [Cut; 2],
+    options: &RestoreOptions,
+) -> Result<String, RestoreError> {
+    options.check()?;
+    create(options, |store| {
+        raise_format(store, meta)?;
+        write_shards(store, replica, &sales_cut, options)?;
+        write_meta(store, meta, &meta_cut, options)
+    })
+}
+
+impl RestoreOptions {
+    /// Checks the data centre, and that the data directory is absent or empty.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn check(&self) -> Result<(), RestoreError> {
+        check_dc(std::iter::empty(), &self.info.dc)?;
+        if self.info.dc == WITNESS_DC {
+            return Err(RestoreError::Witness);
+        }
+        check_empty(&self.data_dir)
+    }
 }
 
 /// Loads the backup at `path` into an empty store, as [`restore`] does with the store that it
@@ -136,27 +159,28 @@ pub fn fill(
     Ok(contents)
 }
 
-/// Creates a store in `dir` and loads the backup into it.
-fn make_store(
-    dir: &Path,
-    backup: &Path,
-    contents: &Contents,
-    cluster_id: &str,
+/// Creates the data directory of a new cluster, whose store `fill` fills. Returns the cluster's id.
+fn create(
     options: &RestoreOptions,
-) -> Result<(), RestoreError> {
-    let identity = Identity::new(cluster_id, options.node_id, 1);
-    let store = Store::open(dir, &identity, &options.storage)?;
-    let filled = fill_store(&store, backup, contents, options);
-    let finished = filled.and_then(|()| {
+    fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
+) -> Result<String, RestoreError> {
+    let cluster_id = format!("{:016x}", random_u64());
+    let staging = StagingDir::make(&options.data_dir)?;
+    let dir = staging.unfinished();
+    let identity = Identity::new(&cluster_id, options.node_id, 1);
+    let store = Store::open(&dir, &identity, &options.storage)?;
+    let finished = fill(&store).and_then(|()| {
         let begun = store.set_has_history();
         begun.map_err(|error| RestoreError::System {
             doing: "finish",
-            path: dir.to_path_buf(),
+            path: dir,
             source: io::Error::other(error),
         })
     });
     store.close();
-    finished
+    finished?;
+    staging.finish()?;
+    Ok(cluster_id)
 }
 
 fn fill_store(
@@ -170,44 +194,69 @@ fn fill_store(
     if *reader.header() != contents.header {
         return Err(changed().into());
     }
-    if contents.meta.protocol > protocol::OLDEST {
-        let raised = store.raise_format(contents.meta.protocol.into());
-        raised.map_err(|error| RestoreError::System {
-            doing: "set the format of",
-            path: store.dir().to_path_buf(),
-            source: io::Error::other(error),
-        })?;
-    }
+    raise_format(store, &contents.meta)?;
     let mut of_old_logs = Vec::new();
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
-        let to_error = |source: io::Error| RestoreError::Write {
-            group: name(group),
-            source,
-        };
+        let to_error = |source| write_error(&cut, source);
         if group == META_GROUP {
-            let state = single_node_state(contents, options.node_id, &options.info);
-            let state = state.encode();
-            let begin = GroupStart::new(&cut, options);
-            begin.write(store, &mut &state[..]).map_err(to_error)?;
+            write_meta(store, &contents.meta, &cut, options)?;
         } else if contents.logs() == 1 {
+            let copy = |out: &mut SnapshotWriter| io::copy(&mut reader, out).map(drop);
             let begin = GroupStart::new(&cut, options);
-            begin.write(store, &mut reader).map_err(to_error)?;
+            begin.write(store, copy).map_err(to_error)?;
         } else {
             let replica = Replica::load(&mut reader, random_u64(), &SingleThread);
             of_old_logs.push(replica.map_err(|error| to_error(io::Error::other(error)))?);
             if of_old_logs.len() == usize::from(contents.logs()) {
                 // The shards now share one log, which continues after all legacy logs.
                 let mut joined = joined(std::mem::take(&mut of_old_logs)).map_err(to_error)?;
-                let cut = contents.last_cut(cut);
-                let mut state = Vec::new();
-                joined.save(&mut state, &SingleThread).map_err(to_error)?;
-                let begin = GroupStart::new(&cut, options);
-                begin.write(store, &mut &state[..]).map_err(to_error)?;
+                write_shards(store, &mut joined, &contents.last_cut(cut), options)?;
             }
         }
     }
     Ok(())
+}
+
+/// Sets the store's format to the protocol that the cluster uses.
+fn raise_format(store: &Store, meta: &MetaState) -> Result<(), RestoreError> {
+    if meta.protocol <= protocol::OLDEST {
+        return Ok(());
+    }
+    let raised = store.raise_format(meta.protocol.into());
+    raised.map_err(|error| RestoreError::System {
+        doing: "set the format of",
+        path: store.dir().to_path_buf(),
+        source: io::Error::other(error),
+    })?;
+    Ok(())
+}
+
+fn write_shards(
+    store: &Store,
+    replica: &mut Replica,
+    cut: &Cut,
+    options: &RestoreOptions,
+) -> Result<(), RestoreError> {
+    let written =
+        GroupStart::new(cut, options).write(store, |out| replica.save(out, &SingleThread));
+    written.map_err(|source| write_error(cut, source))
+}
+
+fn write_meta(
+    store: &Store,
+    meta: &MetaState,
+    cut: &Cut,
+    options: &RestoreOptions,
+) -> Result<(), RestoreError> {
+    let state = single_node_state(meta, options.node_id, &options.info).encode();
+    let written = GroupStart::new(cut, options).write(store, |out| out.write_all(&state));
+    written.map_err(|source| write_error(cut, source))
+}
+
+fn write_error(cut: &Cut, source: io::Error) -> RestoreError {
+    let group = name(cut.group_id());
+    RestoreError::Write { group, source }
 }
 
 /// The error for a file that was modified after its verification.
@@ -218,8 +267,7 @@ fn changed() -> BackupError {
 }
 
 /// The meta state of a cluster whose only remaining node is `node_id`.
-fn single_node_state(contents: &Contents, node_id: u64, info: &NodeInfo) -> MetaState {
-    let state = &contents.meta;
+fn single_node_state(state: &MetaState, node_id: u64, info: &NodeInfo) -> MetaState {
     let before = &state.cluster;
     let mut removed: BTreeSet<u64> = before.removed.clone();
     removed.extend(before.nodes.keys());
@@ -268,7 +316,11 @@ impl<'a> GroupStart<'a> {
 
     /// Writes the snapshot, a log that follows it with one membership entry for the new node, and
     /// the matching vote.
-    fn write(&self, store: &Store, state: &mut impl Read) -> io::Result<()> {
+    fn write(
+        &self,
+        store: &Store,
+        write_state: impl FnOnce(&mut SnapshotWriter) -> io::Result<()>,
+    ) -> io::Result<()> {
         let group = self.cut.group_id();
         let node_id = self.options.node_id;
         let nodes = BTreeMap::from([(node_id, self.options.info.clone())]);
@@ -280,7 +332,7 @@ impl<'a> GroupStart<'a> {
         let mut writer = snapshots
             .create(self.cut.index, &meta)
             .map_err(io::Error::other)?;
-        io::copy(state, &mut writer)?;
+        write_state(&mut writer)?;
         writer.flush()?;
         writer.finish().map_err(io::Error::other)?;
 

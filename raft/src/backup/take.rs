@@ -100,6 +100,7 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
 /// each group (the cut) is chosen. So its content is fixed, however late it is written.
 pub struct Backup {
     header: Header,
+    history: String,
     shards: ShardSource,
     meta: SnapshotReader,
     _only_one: OwnedSemaphorePermit,
@@ -121,6 +122,7 @@ impl Node {
             sleep(POLL_INTERVAL).await;
         }
         self.check_holds_all()?;
+        let history = self.history();
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
         let (groups, cut) = (self.groups().clone(), reached[&SALES_GROUP]);
@@ -136,7 +138,12 @@ impl Node {
             cut_of(META_GROUP, meta_cut),
         ];
         let identity = self.store().identity();
+        // If a recovery started a new history meanwhile, the cut could belong to either.
+        if identity.history() != history {
+            return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
+        }
         Ok(Backup {
+            history,
             header: Header {
                 cluster_id: identity.cluster_id,
                 incarnation: identity.incarnation,
@@ -258,6 +265,11 @@ fn cut_of(group: GroupId, log_id: LogId) -> Cut {
 }
 
 impl Backup {
+    /// The id of the change feed that the backup's cut belongs to.
+    pub fn history(&self) -> &str {
+        &self.history
+    }
+
     /// Writes the whole backup. Blocks on the disk and on `out`.
     ///
     /// # Errors

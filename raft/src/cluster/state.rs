@@ -144,6 +144,12 @@ impl MetaState {
         self.versions.last().map_or(0, |version| version.version)
     }
 
+    /// Removes the oldest versions of the configuration if there are too many.
+    pub(crate) fn trim_versions(&mut self) {
+        let excess = self.versions.len().saturating_sub(HISTORY_MAX);
+        Arc::make_mut(&mut self.versions).drain(..excess);
+    }
+
     /// Applies a command, unless it conflicts with an earlier one.
     pub fn execute(&mut self, command: MetaCommand) -> EntryOutcome {
         match command {
@@ -153,11 +159,8 @@ impl MetaState {
                     return EntryOutcome::Conflict(current);
                 }
                 next.version = current + 1;
-                let versions = Arc::make_mut(&mut self.versions);
-                versions.push(next);
-                if versions.len() > HISTORY_MAX {
-                    versions.remove(0);
-                }
+                Arc::make_mut(&mut self.versions).push(next);
+                self.trim_versions();
                 EntryOutcome::Done(current + 1)
             }
             MetaCommand::PutCluster { next } => {

@@ -37,7 +37,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Changes | Route::Flows => Permission::ReadFeed,
         Route::Metrics => Permission::ReadMetrics,
         Route::Token => Permission::ReadToken,
-        Route::Cluster(ClusterRoute::Snapshot) => Permission::Backup,
+        Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log) => Permission::Backup,
         Route::Config
         | Route::ConfigHistory
         | Route::Cluster(ClusterRoute::Status | ClusterRoute::Moves)

@@ -4,6 +4,7 @@
 //! Invariant: the exit code depends only on the kind of `Failure`, so the same cause gives the
 //! same exit code in every command.
 
+mod archive;
 mod changes;
 mod config;
 mod flows;
@@ -15,6 +16,7 @@ mod output;
 mod progress;
 mod promo;
 mod raft;
+mod restore;
 mod sink;
 mod timeline;
 mod token;
@@ -133,6 +135,10 @@ enum TopLevelCommand {
     Flows(flows::FlowsCommand),
     /// Deliver every flow to a database, a webhook or Kafka
     Sink(sink::SinkArgs),
+    /// Continuously archive the cluster to a directory, for point-in-time restore
+    Archive(archive::ArchiveArgs),
+    /// Create the data directory of a new one-node cluster from an archive, at any point in time
+    Restore(restore::ArchiveRestoreArgs),
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(raft::RaftCommand),
@@ -205,6 +211,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
         TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
+        TopLevelCommand::Archive(args) => block_on(archive::run(args, client, &mut out)),
+        TopLevelCommand::Restore(args) => restore::run(&args, &mut out),
         TopLevelCommand::Raft(command) => {
             block_on(raft::run(command, prompt, &client()?, &mut out))
         }

@@ -70,6 +70,14 @@ impl Progress {
         }
     }
 
+    /// Like [`Self::show`], for steps that are too many to print a line for each.
+    pub(super) fn show_on_terminal(&self, done: usize, total: usize) {
+        if let Some(bar) = &self.bar {
+            bar.set_length(total as u64);
+            bar.set_position(done as u64);
+        }
+    }
+
     /// The line for a stage, or `None` if it equals the previous line.
     fn line(&mut self, stage: &Stage) -> Option<String> {
         let text = self.text(stage);

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
-use qiang_engine::PromotionId;
+use qiang_engine::{PromotionId, UnixMs};
 use serde_json::{Value, json};
 
 use crate::program::Failure;
@@ -80,6 +80,11 @@ impl TimeArg {
     /// The time in the API's JSON format.
     pub(crate) fn to_json(self) -> Value {
         Value::String(format!("{:.3}", self.0))
+    }
+
+    /// The time in milliseconds. A time before 1970 counts as 0.
+    pub(crate) fn unix_ms(self) -> UnixMs {
+        UnixMs(u64::try_from(self.0.as_millisecond()).unwrap_or_default())
     }
 
     /// Whether it has passed.

@@ -22,6 +22,8 @@ const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
 pub(crate) struct SavedBackup {
     pub(crate) header: Header,
     pub(crate) bytes: u64,
+    /// The id of the change feed at the backup. An older node does not send it.
+    pub(crate) history: Option<String>,
 }
 
 /// Requests a backup and writes it to `file`, which messages call `name`. After each Raft group,
@@ -34,7 +36,7 @@ pub(crate) async fn save_backup(
 ) -> Result<SavedBackup, Failure> {
     let download = client.download(Method::POST, "/v1/cluster/snapshot", BEGIN_TIMEOUT);
     let download = download.await?;
-    let server = download.server.clone();
+    let (server, history) = (download.server.clone(), download.history.clone());
     let written = download.read_with(move |input| {
         let mut copy = TeeReader {
             input,
@@ -55,7 +57,11 @@ pub(crate) async fn save_backup(
             error => format!("{server} sent an invalid backup: {error}"),
         })
     })?;
-    Ok(SavedBackup { header, bytes })
+    Ok(SavedBackup {
+        header,
+        bytes,
+        history,
+    })
 }
 
 /// A reader that also writes everything that it reads to a file.

@@ -28,6 +28,8 @@ const BLOCKS_MAX: usize = 16;
 pub(crate) struct Download {
     /// The address of the node that sends it.
     pub(crate) server: String,
+    /// The id of the change feed that the body belongs to.
+    pub(crate) history: Option<String>,
     body: Incoming,
     nodes: Arc<NodeList>,
 }
@@ -37,6 +39,7 @@ impl Download {
         let body = reply.stream.take().ok_or_else(|| reply.failure())?;
         Ok(Download {
             server: reply.server,
+            history: reply.history,
             body,
             nodes,
         })

@@ -1,11 +1,13 @@
 //! Support code for the CLI and the programs that it starts: exit codes, terminal output, stop
-//! signals, and output files that appear only when they are complete.
+//! signals, a metrics endpoint, and output files that appear only when they are complete.
 
 mod atomic_file;
 pub(crate) mod failure;
+mod metrics_server;
 mod signals;
 pub(crate) mod terminal;
 
 pub(crate) use atomic_file::{AtomicFile, means_stdout};
 pub use failure::Failure;
+pub(crate) use metrics_server::serve_metrics;
 pub(crate) use signals::StopSignals;

@@ -1,60 +1,14 @@
 //! A sink's Prometheus metrics.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
-
 use super::progress::SinkProgress;
-use crate::program::Failure;
-
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+use crate::program::{Failure, serve_metrics};
 
 /// Serves `GET /metrics` at `address` until the process exits.
 pub(super) async fn serve(address: SocketAddr, progress: Arc<SinkProgress>) -> Result<(), Failure> {
-    let listener = TcpListener::bind(address).await;
-    let listener = listener
-        .map_err(|error| Failure::Usage(format!("cannot serve metrics at {address}: {error}")))?;
-    tokio::spawn(async move {
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::task::yield_now().await;
-                continue;
-            };
-            let progress = progress.clone();
-            let respond = move |request: Request<Incoming>| {
-                let response = respond(request.uri().path(), &progress);
-                async { Ok::<_, Infallible>(response) }
-            };
-            let connection = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service_fn(respond));
-            tokio::spawn(connection);
-        }
-    });
-    Ok(())
-}
-
-fn respond(path: &str, progress: &SinkProgress) -> Response<Full<Bytes>> {
-    let is_known = path == "/metrics";
-    let body = if is_known {
-        page(progress)
-    } else {
-        String::new()
-    };
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    if !is_known {
-        *response.status_mut() = StatusCode::NOT_FOUND;
-    }
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
-    response
+    serve_metrics(address, move || page(&progress)).await
 }
 
 fn page(progress: &SinkProgress) -> String {

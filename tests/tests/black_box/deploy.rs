@@ -179,7 +179,9 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         read("deploy/prometheus/alerts.yml"),
         dashboard["templating"].to_string(),
     );
-    for metric in names(&rules, "qiang_").chain(names(&variables, "qiang_")) {
+    let metrics = names(&rules, "qiang_").chain(names(&variables, "qiang_"));
+    // The archiver's tests check its metrics.
+    for metric in metrics.filter(|metric| !metric.starts_with("qiang_archive_")) {
         prometheus.wait_for_series(metric, f64::is_finite);
     }
     let alerts = prometheus.data("alerts").expect("it answers").to_string();

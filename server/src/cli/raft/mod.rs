@@ -17,6 +17,7 @@ mod wait;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+pub(super) use self::snapshot::NewNodeArgs;
 use super::output::Output;
 use super::values::Prompt;
 use crate::client::{Client, ClientResponse};

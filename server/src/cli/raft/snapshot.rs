@@ -78,6 +78,13 @@ pub(crate) struct SnapshotStatusArgs {
 pub(crate) struct RestoreArgs {
     /// The backup file
     file: PathBuf,
+    #[command(flatten)]
+    node: NewNodeArgs,
+}
+
+/// The arguments that describe a restored node.
+#[derive(Debug, Args)]
+pub(crate) struct NewNodeArgs {
     /// The new node's data directory, absent or empty
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
@@ -116,10 +123,12 @@ pub(super) fn restore_default(
     let NodeConfig { node, .. } = NodeConfig::default();
     let args = RestoreArgs {
         file: file.to_owned(),
-        data_dir: data_dir.to_owned(),
-        node_id: node.id,
-        dc: node.dc,
-        peer: NodeConfig::default().peer_address(),
+        node: NewNodeArgs {
+            data_dir: data_dir.to_owned(),
+            node_id: node.id,
+            dc: node.dc,
+            peer: NodeConfig::default().peer_address(),
+        },
     };
     make(&args, out)
 }
@@ -139,7 +148,7 @@ async fn save(
     }
     let atomic_file = AtomicFile::create(file)?;
     let target = atomic_file.file().try_clone()?;
-    let SavedBackup { header, bytes } = receive(target, atomic_file.path(), client).await?;
+    let SavedBackup { header, bytes, .. } = receive(target, atomic_file.path(), client).await?;
     atomic_file.replace(file)?;
     if out.is_json() {
         let mut summary = header_json(&header);
@@ -161,7 +170,7 @@ async fn save_to_stdout(client: &Client) -> Result<(), Failure> {
         return Err(Failure::Usage(message.to_owned()));
     }
     let target = File::from(stdout.as_fd().try_clone_to_owned()?);
-    let SavedBackup { header, bytes } = receive(target, Path::new("stdout"), client).await?;
+    let SavedBackup { header, bytes, .. } = receive(target, Path::new("stdout"), client).await?;
     let backup = describe_backup(&header);
     print_stderr(format_args!("{backup}: {bytes} bytes written to stdout"));
     Ok(())
@@ -226,32 +235,50 @@ fn unusable(file: &Path, error: &BackupError) -> Failure {
     }
 }
 
-fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let names_port = |peer: &str| {
-        let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-        port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
-    if !names_port(&args.peer) {
-        let peer = &args.peer;
-        return Err(Failure::Usage(format!(
-            "--peer {peer:?} is not an address: give host:port"
-        )));
+impl NewNodeArgs {
+    /// The options of a restore.
+    pub(crate) fn options(&self) -> Result<RestoreOptions, Failure> {
+        let names_port = |peer: &str| {
+            let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
+            port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        if !names_port(&self.peer) {
+            let peer = &self.peer;
+            return Err(Failure::Usage(format!(
+                "--peer {peer:?} is not an address: give host:port"
+            )));
+        }
+        let defaults = NodeConfig::default();
+        Ok(RestoreOptions {
+            data_dir: self.data_dir.clone(),
+            node_id: self.node_id,
+            info: NodeInfo {
+                peer_address: self.peer.clone(),
+                http_address: defaults.http.listen.to_string(),
+                dc: self.dc.clone(),
+                name: format!("node-{}", self.node_id),
+            },
+            storage: qiang_storage::Options {
+                wal_warm_bytes: 0,
+                ..defaults.storage_options()
+            },
+        })
     }
-    let defaults = NodeConfig::default();
-    let options = RestoreOptions {
-        data_dir: args.data_dir.clone(),
-        node_id: args.node_id,
-        info: NodeInfo {
-            peer_address: args.peer.clone(),
-            http_address: defaults.http.listen.to_string(),
-            dc: args.dc.clone(),
-            name: format!("node-{}", args.node_id),
-        },
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..defaults.storage_options()
-        },
-    };
+
+    /// The command that starts the restored node.
+    pub(crate) fn serve_command(&self) -> String {
+        format!(
+            "qiang serve --data-dir {} --node-id {} --dc {} --peer-listen {}",
+            self.data_dir.display(),
+            self.node_id,
+            self.dc,
+            self.peer,
+        )
+    }
+}
+
+fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    let options = args.node.options()?;
     let restored = restore(&args.file, &options).map_err(|error| match &error {
         RestoreError::Backup(error) => unusable(&args.file, error),
         RestoreError::Dc(_) | RestoreError::Witness | RestoreError::NotEmpty { .. } => {
@@ -260,18 +287,15 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         _ => Failure::Server(error.to_string()),
     })?;
     if out.is_json() {
-        return out.json(&restored_json(&restored, args).to_string());
+        return out.json(&restored_json(&restored, &args.node).to_string());
     }
     out.text(&format!(
-        "{} is node {} of the new cluster {}, as it was in the {}\nStart it: qiang serve --data-dir {} --node-id {} --dc {} --peer-listen {}",
-        args.data_dir.display(),
-        args.node_id,
+        "{} is node {} of the new cluster {}, as it was in the {}\nStart it: {}",
+        options.data_dir.display(),
+        options.node_id,
         restored.cluster_id,
         describe_backup(restored.header()),
-        args.data_dir.display(),
-        args.node_id,
-        args.dc,
-        args.peer,
+        args.node.serve_command(),
     ))
 }
 
@@ -320,7 +344,7 @@ fn contents_json(contents: &Contents) -> Value {
     summary
 }
 
-fn restored_json(restored: &Restored, args: &RestoreArgs) -> Value {
+fn restored_json(restored: &Restored, args: &NewNodeArgs) -> Value {
     json!({
         "cluster_id": restored.cluster_id,
         "node_id": args.node_id,

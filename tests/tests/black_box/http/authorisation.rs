@@ -42,7 +42,7 @@ const FOR_CLIENTS: [(&str, &str); 19] = [
 ];
 
 /// Routes that require the admin role.
-const FOR_ADMINS: [(&str, &str); 16] = [
+const FOR_ADMINS: [(&str, &str); 17] = [
     ("POST", "/v1/promotions"),
     ("POST", "/v1/promotions/import"),
     ("PATCH", "/v1/promotions/A"),
@@ -59,6 +59,7 @@ const FOR_ADMINS: [(&str, &str); 16] = [
     ("POST", "/v1/cluster/rebalance"),
     ("POST", "/v1/cluster/recover"),
     ("POST", "/v1/cluster/snapshot"),
+    ("GET", "/v1/cluster/log"),
 ];
 
 /// A node with a token for each role.

@@ -76,6 +76,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/rebalance", ""),
     ("POST /v1/cluster/recover", ""),
     ("POST /v1/cluster/snapshot", "feed"),
+    ("GET /v1/cluster/log", "feed"),
     ("GET /v1/token", EVERY_ROLE),
     ("GET /metrics", "monitor client"),
     ("GET /livez", PUBLIC),

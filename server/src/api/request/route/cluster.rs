@@ -13,6 +13,7 @@ pub(crate) enum ClusterRoute<'a> {
     Rebalance,
     Recover,
     Snapshot,
+    Log,
 }
 
 impl<'a> ClusterRoute<'a> {
@@ -36,6 +37,7 @@ impl<'a> ClusterRoute<'a> {
             (Some("rebalance"), None, None, None) => Self::Rebalance,
             (Some("recover"), None, None, None) => Self::Recover,
             (Some("snapshot"), None, None, None) => Self::Snapshot,
+            (Some("log"), None, None, None) => Self::Log,
             _ => return None,
         })
     }
@@ -53,13 +55,14 @@ impl<'a> ClusterRoute<'a> {
             Self::Rebalance => "cluster_rebalance",
             Self::Recover => "cluster_recover",
             Self::Snapshot => "cluster_snapshot",
+            Self::Log => "cluster_log",
         }
     }
 
     /// The route's methods, formatted for the `Allow` header.
     pub(crate) fn allow(self) -> &'static str {
         match self {
-            Self::Status | Self::Moves => "GET, HEAD",
+            Self::Status | Self::Moves | Self::Log => "GET, HEAD",
             Self::Node(_) => "DELETE",
             Self::Nodes
             | Self::NodeDrain(_)

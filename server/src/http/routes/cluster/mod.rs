@@ -9,6 +9,7 @@
 
 mod bodies;
 mod group_view;
+mod log;
 mod numbers;
 mod snapshot;
 mod view;
@@ -77,6 +78,7 @@ pub(crate) async fn dispatch(
         ClusterRoute::Moves => moves(context, query),
         ClusterRoute::Rebalance => rebalance(context, query, body).await,
         ClusterRoute::Recover => recover(context, query, body).await,
+        ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: all refusals happen before the first byte. A later error aborts the response. An
 //! aborted backup has no end marker and is invalid.
 
+use hyper::header::HeaderValue;
 use qiang_raft::backup::TakeError;
 
 use crate::api::reply::response::{ApiResult, Media, Reply};
@@ -18,11 +19,11 @@ pub(super) async fn take(context: &ServerContext, query: Option<&str>, body: &[u
     // Taking a backup changes nothing, so the client may safely disconnect at any time.
     let started = context.service.node().begin_backup().await;
     let backup = started.map_err(|error| problem_of(&error))?;
-    Ok(Reply::streamed(
-        200,
-        Media::Bytes,
-        stream(move |out| backup.write(out)),
-    ))
+    let history = HeaderValue::from_str(backup.history()).ok();
+    let body = stream(move |out| backup.write(out));
+    let mut reply = Reply::streamed(200, Media::Bytes, body);
+    reply.history = history;
+    Ok(reply)
 }
 
 fn problem_of(error: &TakeError) -> Problem {

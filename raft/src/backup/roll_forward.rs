@@ -1,0 +1,278 @@
+//! Point-in-time restore: loads a backup, and applies the segments after it up to a target.
+//!
+//! Invariant: the change sets go through the engine's own replay, and the state always lies between two
+//! decisions.
+
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use qiang_engine::change::{change_set_until, events_in};
+use qiang_engine::codec::DecodeError;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::order::{CartRole, Order, OrderState};
+use qiang_engine::replica::Head;
+use qiang_engine::{ChangeSetId, Replica, Shard, UnixMs};
+
+use super::format::{BackupError, Cut, Header, Reader, damaged};
+use super::restore::{RestoreError, RestoreOptions, restore_state};
+use super::segment::{LogPosition, Segment, decided_at, last_event_at, unreadable};
+use super::{open, read_meta_state, undecodable};
+use crate::cluster::state::MetaState;
+use crate::flows::reader::cursors_of;
+use crate::runtime::random_u64;
+
+/// The last change that a restore includes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreTarget {
+    /// The last change that there is.
+    End,
+    /// The last change that was decided at or before this time.
+    Time(UnixMs),
+    /// The change with this cursor of the change feed.
+    Cursor(u64),
+}
+
+/// Where a backup lies in the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BaseSummary {
+    /// The origin and time of the backup.
+    pub header: Header,
+    /// The position that the first segment after it must include.
+    pub position: LogPosition,
+    /// The change set that the next change set must follow.
+    pub last_change_set: ChangeSetId,
+}
+
+impl BaseSummary {
+    /// Verifies the backup at `path`, without loading its shards.
+    ///
+    /// # Errors
+    /// See [`BackupError`]; they do not name the file.
+    pub fn read(path: &Path) -> Result<Self, BackupError> {
+        let (header, head, meta) = read_groups(path, |mut shards| Head::read(&mut shards))?;
+        Ok(BaseSummary {
+            position: LogPosition {
+                index: header.cuts[0].index,
+                config_version: meta.config_version(),
+            },
+            last_change_set: head.last_change_set,
+            header,
+        })
+    }
+}
+
+/// Reads a whole backup that has one sales log. `read_shards` reads that group's state.
+fn read_groups<T, E: std::fmt::Display>(
+    path: &Path,
+    read_shards: impl FnOnce(&mut dyn Read) -> Result<T, E>,
+) -> Result<(Header, T, MetaState), BackupError> {
+    let mut reader = Reader::begin(open(path)?)?;
+    if reader.header().cuts.len() != 2 {
+        return Err(damaged("it has several logs, so no segment can follow it"));
+    }
+    reader.next_group()?;
+    let shards = read_shards(&mut reader).map_err(|error| undecodable("sales", &error))?;
+    reader.next_group()?;
+    let meta = read_meta_state(&mut reader)?;
+    reader.next_group()?;
+    Ok((reader.header().clone(), shards, meta))
+}
+
+/// A state on its way from a backup to a target.
+#[derive(Debug)]
+pub struct RollForward {
+    target: RestoreTarget,
+    replica: Replica,
+    /// Holds every version of the configuration that was seen, also those after the target.
+    meta: MetaState,
+    /// The last entry that was applied, completely or in part.
+    cut: Cut,
+    meta_cut: Cut,
+    cursor: u64,
+    /// The time of the last applied decision, or else of the backup.
+    at: UnixMs,
+    /// The version of the configuration in the backup.
+    base_config_version: u64,
+    has_reached_target: bool,
+}
+
+/// The result of a point-in-time restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoredPoint {
+    /// The new cluster's id.
+    pub cluster_id: String,
+    /// The cursor of the old cluster's change feed that the state corresponds to.
+    pub cursor: u64,
+    /// The time of the last included decision, or else of the backup.
+    pub at: UnixMs,
+    /// The version of the configuration.
+    pub config_version: u64,
+    /// Whether the next version is missing, so that it may have been in effect at the target.
+    pub is_config_uncertain: bool,
+    /// The number of promotions.
+    pub promotions: usize,
+    /// The number of held orders.
+    pub held_orders: usize,
+    /// How many of the held orders are past their payment deadline.
+    pub overdue_orders: usize,
+}
+
+impl RollForward {
+    /// Loads the backup at `path`, which must not lie after `target`.
+    ///
+    /// # Errors
+    /// See [`BackupError`]; they do not name the file.
+    pub fn load(path: &Path, target: RestoreTarget) -> Result<Self, BackupError> {
+        let (header, replica, meta) = read_groups(path, |mut shards| {
+            Replica::load(&mut shards, random_u64(), &SingleThread)
+        })?;
+        let cursor = *cursors_of(header.cuts[0].index).end();
+        Ok(RollForward {
+            target,
+            replica,
+            base_config_version: meta.config_version(),
+            meta,
+            cut: header.cuts[0],
+            meta_cut: header.cuts[1],
+            cursor,
+            at: header.at,
+            has_reached_target: target == RestoreTarget::Cursor(cursor),
+        })
+    }
+
+    /// Whether the target is known to be reached, so that no further segment is needed.
+    pub fn has_reached_target(&self) -> bool {
+        self.has_reached_target
+    }
+
+    /// Applies the part of `segment` that lies after the current state and not after the target.
+    /// The caller ensures that no entry is missing before it.
+    ///
+    /// # Errors
+    /// The segment cannot be read, or does not continue the state.
+    pub fn apply(&mut self, segment: &Segment) -> Result<(), BackupError> {
+        segment.check_chain(self.cut.index, Some(self.replica.last_change_set))?;
+        let change_sets = self.take_change_sets(segment)?;
+        let applied = self.replica.apply_entries(&change_sets, &SingleThread);
+        applied.map_err(|error| damaged(format!("log {error}")))?;
+        self.replica.clear_dirty();
+        self.at = last_event_at(&change_sets)?.unwrap_or(self.at);
+
+        let known = self.meta.config_version();
+        let configs = segment.configs.iter();
+        let configs = configs.filter(|config| config.version > known).cloned();
+        Arc::make_mut(&mut self.meta.versions).extend(configs);
+        self.meta.protocol = self.meta.protocol.max(segment.protocol);
+        Ok(())
+    }
+
+    /// Advances the position through `segment`, and returns the change sets up to the target.
+    fn take_change_sets(&mut self, segment: &Segment) -> Result<Vec<(u64, Bytes)>, BackupError> {
+        let mut change_sets = Vec::new();
+        let first = segment.after.index.saturating_add(1);
+        for (index, entry) in (first..=u64::MAX).zip(&segment.entries) {
+            if index <= self.cut.index || self.has_reached_target {
+                continue;
+            }
+            let mut change_set = entry.change_set.clone();
+            let mut cursor = *cursors_of(index).end();
+            match (self.target, &entry.change_set) {
+                (RestoreTarget::Time(time), Some(bytes))
+                    if decided_at(index, bytes)? > Some(time) =>
+                {
+                    self.has_reached_target = true;
+                    break;
+                }
+                (RestoreTarget::Cursor(last), bytes) if last < cursor => {
+                    self.has_reached_target = true;
+                    let part = bytes.as_ref().map(|bytes| part_until(bytes, last));
+                    let part = part
+                        .transpose()
+                        .map_err(|error| unreadable(index, &error))?;
+                    let Some((part, reached)) = part.flatten() else {
+                        break;
+                    };
+                    (change_set, cursor) = (Some(part), reached);
+                }
+                (RestoreTarget::Cursor(last), _) => self.has_reached_target = last == cursor,
+                _ => {}
+            }
+            change_sets.extend(change_set.map(|change_set| (index, change_set)));
+            self.cursor = cursor;
+            (self.cut.index, self.cut.term, self.cut.leader) = (index, entry.term, entry.leader);
+        }
+        Ok(change_sets)
+    }
+
+    /// Creates the data directory of a new one-node cluster with this state. `now` only serves to
+    /// count the overdue orders.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn finish(
+        mut self,
+        options: &RestoreOptions,
+        now: UnixMs,
+    ) -> Result<RestoredPoint, RestoreError> {
+        let is_config_uncertain = self.drop_later_configs();
+        let (mut held_orders, mut overdue_orders) = (0, 0);
+        for order in self.replica.shards().flat_map(Shard::orders) {
+            if order.state == OrderState::Held && is_first_sub_order(&order) {
+                held_orders += 1;
+                overdue_orders += usize::from(order.pay_by <= now);
+            }
+        }
+        let cuts = [self.cut, self.meta_cut];
+        Ok(RestoredPoint {
+            cluster_id: restore_state(&mut self.replica, &self.meta, cuts, options)?,
+            cursor: self.cursor,
+            at: self.at,
+            config_version: self.meta.config_version(),
+            is_config_uncertain,
+            promotions: self.replica.shards().map(Shard::promotion_count).sum(),
+            held_orders,
+            overdue_orders,
+        })
+    }
+
+    /// Removes the versions of the configuration that were written after the target. The two Raft
+    /// groups have no common order, so the time decides. Returns whether the next version is
+    /// missing.
+    fn drop_later_configs(&mut self) -> bool {
+        let until = match self.target {
+            RestoreTarget::End => UnixMs(u64::MAX),
+            RestoreTarget::Time(time) => time,
+            RestoreTarget::Cursor(_) => self.at,
+        };
+        let versions = Arc::make_mut(&mut self.meta.versions);
+        let first_later = versions
+            .iter()
+            .position(|config| config.version > self.base_config_version && config.at > until);
+        let later = versions.split_off(first_later.unwrap_or(versions.len()));
+        self.meta.trim_versions();
+        let next = self.meta.config_version() + 1;
+        later.first().is_some_and(|config| config.version != next)
+    }
+}
+
+/// The part of a change set whose events have cursors up to `last`, and the cursor of its last
+/// event. `None` if there is no such event. `last` lies before the end of the change set's entry.
+fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, DecodeError> {
+    // The entry's last event has the cursor of the entry's end, so it is never included.
+    let Some(highest) = events_in(change_set)?.len().checked_sub(2) else {
+        return Ok(None);
+    };
+    let [low, high, ..] = last.to_le_bytes();
+    let wanted = u16::from_le_bytes([low, high]);
+    let position = u16::try_from(highest).map_or(wanted, |highest| wanted.min(highest));
+    let part = change_set_until(change_set, position)?.encode();
+    Ok(Some((part, last - u64::from(wanted - position))))
+}
+
+/// Whether this is the one sub-order that stands for the whole order.
+fn is_first_sub_order(order: &Order) -> bool {
+    let cart = order.cart.as_deref();
+    cart.is_none_or(|cart| matches!(cart.role, CartRole::First { .. }))
+}

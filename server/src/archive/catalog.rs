@@ -1,0 +1,314 @@
+//! The files of an archive: their names, their order, and how they are read.
+//!
+//! ```text
+//! NUMBER-HISTORY/                    one series
+//!     base/INDEX-CONFIG-TIME.backup  the state up to this log index and configuration version
+//!     log/INDEX-CONFIG.segment       the changes from the previous segment up to this position
+//! ```
+//!
+//! Invariant: a file whose content contradicts its name counts as damaged. Files with other names,
+//! such as the temporary files of a copy tool, are ignored.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use qiang_engine::UnixMs;
+use qiang_raft::backup::{BackupError, BaseSummary, LogPosition, Segment};
+
+use super::timestamp;
+use crate::program::Failure;
+
+const BASES: &str = "base";
+const SEGMENTS: &str = "log";
+
+/// The directory of a series: base backups of one history, and one gapless log that links them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SeriesDir {
+    /// Counts the archive's series, from 1.
+    pub(super) number: u64,
+    pub(super) history: String,
+    pub(super) path: PathBuf,
+}
+
+/// A series and its files, each list oldest first.
+#[derive(Debug, Clone)]
+pub(super) struct ArchiveSeries {
+    pub(super) dir: SeriesDir,
+    pub(super) bases: Vec<BaseFile>,
+    pub(super) segments: Vec<SegmentFile>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct BaseFile {
+    pub(super) position: LogPosition,
+    pub(super) at: UnixMs,
+    pub(super) path: PathBuf,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SegmentFile {
+    pub(super) end: LogPosition,
+    pub(super) path: PathBuf,
+}
+
+impl SeriesDir {
+    pub(super) fn new(archive: &Path, number: u64, history: &str) -> Self {
+        SeriesDir {
+            number,
+            history: history.to_owned(),
+            path: archive.join(format!("{number:04}-{history}")),
+        }
+    }
+
+    fn parse(name: &str, path: PathBuf) -> Option<Self> {
+        let (number, history) = name.split_once('-')?;
+        let is_series = number.len() >= 4 && is_history(history) && path.is_dir();
+        let dir = SeriesDir {
+            number: number.parse::<u32>().ok()?.into(),
+            history: history.to_owned(),
+            path,
+        };
+        is_series.then_some(dir)
+    }
+
+    pub(super) fn base_path(&self, position: LogPosition, at: UnixMs) -> PathBuf {
+        let time = timestamp(at).strftime("%Y%m%dT%H%M%S%.3fZ");
+        let name = format!("{}-{time}.backup", position_name(position));
+        self.path.join(BASES).join(name)
+    }
+
+    pub(super) fn segment_path(&self, end: LogPosition) -> PathBuf {
+        let name = format!("{}.segment", position_name(end));
+        self.path.join(SEGMENTS).join(name)
+    }
+
+    /// Whether the directory of the base backups is known to be gone.
+    pub(super) fn is_deleted(&self) -> bool {
+        matches!(self.path.join(BASES).try_exists(), Ok(false))
+    }
+
+    /// Removes the series' directories if they are empty.
+    pub(super) fn remove_if_empty(&self) {
+        let (bases, segments) = (self.path.join(BASES), self.path.join(SEGMENTS));
+        for dir in [&segments, &bases, &self.path] {
+            // A directory that stays is harmless, because a series without files is ignored.
+            let _ = fs::remove_dir(dir);
+        }
+    }
+
+    fn list(self) -> Result<ArchiveSeries, Failure> {
+        let bases = list(&self.path.join(BASES), BaseFile::parse)?;
+        // A listing may miss a file that is created meanwhile, and still include a later one. The
+        // second listing has every file up to the end of the first.
+        let dir = self.path.join(SEGMENTS);
+        let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
+        let mut segments = list(&dir, SegmentFile::parse)?;
+        segments.retain(|segment| Some(segment) <= newest.as_ref());
+        let mut series = ArchiveSeries {
+            dir: self,
+            bases,
+            segments,
+        };
+        series.bases.sort();
+        series.segments.sort();
+        Ok(series)
+    }
+}
+
+/// Whether `text` can be a history id, and is safe as part of a file name.
+pub(super) fn is_history(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+fn position_name(position: LogPosition) -> String {
+    format!("{:012}-{:06}", position.index, position.config_version)
+}
+
+fn parse_position(name: &str) -> Option<LogPosition> {
+    let (index, config_version) = name.split_once('-')?;
+    Some(LogPosition {
+        index: index.parse().ok()?,
+        config_version: config_version.parse().ok()?,
+    })
+}
+
+impl BaseFile {
+    fn parse(name: &str, path: PathBuf) -> Option<Self> {
+        let (position, time) = name.strip_suffix(".backup")?.rsplit_once('-')?;
+        let at = time.parse::<Timestamp>().ok()?.as_millisecond();
+        Some(BaseFile {
+            position: parse_position(position)?,
+            at: UnixMs(at.try_into().ok()?),
+            path,
+        })
+    }
+
+    /// Verifies the whole file.
+    pub(super) fn verify(&self) -> Result<BaseSummary, Failure> {
+        let summary =
+            BaseSummary::read(&self.path).map_err(|error| unusable(&self.path, &error))?;
+        if (summary.position, summary.header.at) == (self.position, self.at) {
+            Ok(summary)
+        } else {
+            Err(misnamed(&self.path))
+        }
+    }
+}
+
+impl SegmentFile {
+    fn parse(name: &str, path: PathBuf) -> Option<Self> {
+        let end = parse_position(name.strip_suffix(".segment")?)?;
+        Some(SegmentFile { end, path })
+    }
+}
+
+impl ArchiveSeries {
+    /// Reads and verifies one of the series' segments.
+    pub(super) fn read(&self, file: &SegmentFile) -> Result<Segment, Failure> {
+        let bytes = fs::read(&file.path).map_err(BackupError::Io);
+        let segment = bytes.and_then(|bytes| Segment::decode(&bytes));
+        let segment = segment.map_err(|error| unusable(&file.path, &error))?;
+        if segment.end() == file.end && segment.history == self.dir.history {
+            Ok(segment)
+        } else {
+            Err(misnamed(&file.path))
+        }
+    }
+
+    /// The segments with changes after `position`.
+    pub(super) fn segments_after(&self, position: LogPosition) -> &[SegmentFile] {
+        let is_before = |file: &SegmentFile| file.end.is_within(position);
+        &self.segments[self.segments.partition_point(is_before)..]
+    }
+
+    /// The last log index in any of the series' files.
+    pub(super) fn last_index(&self) -> u64 {
+        let of_bases = self.bases.last().map(|base| base.position.index);
+        let of_segments = self.segments.last().map(|segment| segment.end.index);
+        of_bases.max(of_segments).unwrap_or(0)
+    }
+
+    /// The failure for a series whose base backups are gone.
+    pub(super) fn no_base(&self) -> Failure {
+        let dir = self.dir.path.join(BASES);
+        Failure::Check(format!("{}: the base backup is missing", dir.display()))
+    }
+}
+
+/// The directories of all series, also the empty ones, oldest first.
+pub(super) fn series_dirs(archive: &Path) -> Result<Vec<SeriesDir>, Failure> {
+    let mut dirs = list(archive, SeriesDir::parse)?;
+    dirs.sort_by_key(|dir| dir.number);
+    Ok(dirs)
+}
+
+/// All series that have files, oldest first.
+pub(super) fn list_series(archive: &Path) -> Result<Vec<ArchiveSeries>, Failure> {
+    let all = series_dirs(archive)?.into_iter().map(SeriesDir::list);
+    let mut all = all.collect::<Result<Vec<_>, _>>()?;
+    all.retain(|series| !series.bases.is_empty() || !series.segments.is_empty());
+    Ok(all)
+}
+
+/// Like [`list_series`], but fails if there is none.
+pub(super) fn open_archive(archive: &Path) -> Result<Vec<ArchiveSeries>, Failure> {
+    let all = list_series(archive)?;
+    if all.is_empty() {
+        return Err(Failure::Usage(format!(
+            "{} is not an archive: it has no base backup. Name the directory that `qiang archive` writes",
+            archive.display()
+        )));
+    }
+    Ok(all)
+}
+
+/// The entries of `dir` whose names `parse` accepts. An absent directory is empty.
+fn list<T>(dir: &Path, parse: fn(&str, PathBuf) -> Option<T>) -> Result<Vec<T>, Failure> {
+    let failure = |error| Failure::Server(format!("cannot list {}: {error}", dir.display()));
+    let entries = match fs::read_dir(dir) {
+        Err(error) if is_absent(&error) => return Ok(Vec::new()),
+        entries => entries.map_err(failure)?,
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(failure)?;
+        let name = entry.file_name();
+        found.extend(name.to_str().and_then(|name| parse(name, entry.path())));
+    }
+    Ok(found)
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound};
+    matches!(error.kind(), NotFound | NotADirectory)
+}
+
+/// Fails if changes are missing between the file `previous`, which reaches `reached`, and the file
+/// `next`, which starts after `after`.
+pub(super) fn check_no_gap(
+    (previous, reached): (&Path, LogPosition),
+    (next, after): (&Path, LogPosition),
+) -> Result<(), Failure> {
+    let (what, known, last) = if after.index > reached.index {
+        ("log entries", reached.index, after.index)
+    } else if after.config_version > reached.config_version {
+        let known = reached.config_version;
+        ("configuration versions", known, after.config_version)
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Check(format!(
+        "gap: {what} {} to {last} are missing between {} and {}",
+        known + 1,
+        previous.display(),
+        next.display()
+    )))
+}
+
+/// Damage is a failed check (exit code 6). An I/O error is a local failure (exit code 5).
+pub(super) fn unusable(file: &Path, error: &BackupError) -> Failure {
+    let message = format!("{}: {error}", file.display());
+    match error {
+        // A backup's reader reports damage in a group's state as invalid data.
+        BackupError::Io(error) if error.kind() != io::ErrorKind::InvalidData => {
+            Failure::Server(message)
+        }
+        _ => Failure::Check(message),
+    }
+}
+
+fn misnamed(file: &Path) -> Failure {
+    let file = file.display();
+    Failure::Check(format!("{file}: its content belongs to another file name"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Archives outlive the binary that wrote them, so these names must never change.
+    #[test]
+    fn file_names_are_stable_and_parse_back() {
+        let series = SeriesDir::new(Path::new("a"), 2, "93f7");
+        let position = LogPosition {
+            index: 41,
+            config_version: 3,
+        };
+        let at = UnixMs(1_800_000_000_050);
+        let (base, segment) = (
+            series.base_path(position, at),
+            series.segment_path(position),
+        );
+        let name = "000000000041-000003-20270115T080000.050Z.backup";
+        assert_eq!(base, Path::new("a/0002-93f7/base").join(name));
+        let parsed = BaseFile::parse(name, base).unwrap();
+        assert_eq!((parsed.position, parsed.at), (position, at));
+        let name = "000000000041-000003.segment";
+        assert_eq!(segment, Path::new("a/0002-93f7/log").join(name));
+        assert_eq!(SegmentFile::parse(name, segment).unwrap().end, position);
+        let partial = "000000000041-000003.segment.partial";
+        assert_eq!(SegmentFile::parse(partial, PathBuf::new()), None);
+    }
+}

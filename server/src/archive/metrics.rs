@@ -1,0 +1,108 @@
+//! The archiver's Prometheus metrics.
+//!
+//! Invariant: the lag is computed when it is scraped, so it grows whatever stops the archiver: the
+//! cluster, the network or the disk.
+
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use qiang_engine::UnixMs;
+
+use super::now;
+
+/// Times are in milliseconds since the Unix epoch, and 0 if unknown.
+#[derive(Debug)]
+pub(super) struct ArchiveMetrics {
+    complete_until: AtomicU64,
+    log_index: AtomicU64,
+    base_at: AtomicU64,
+    gap_at: AtomicU64,
+    failures: AtomicU64,
+    base_interval: Duration,
+}
+
+impl ArchiveMetrics {
+    pub(super) fn new(base_interval: Duration) -> Self {
+        ArchiveMetrics {
+            complete_until: AtomicU64::new(now().0),
+            log_index: AtomicU64::new(0),
+            base_at: AtomicU64::new(0),
+            gap_at: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
+            base_interval,
+        }
+    }
+
+    /// The archive has everything that was committed up to `at`.
+    pub(super) fn on_complete_until(&self, at: UnixMs) {
+        self.complete_until.store(at.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_log_index(&self, index: u64) {
+        self.log_index.store(index, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_base(&self, at: UnixMs) {
+        self.base_at.store(at.0, Ordering::Relaxed);
+    }
+
+    /// A series other than the first has started at `at`.
+    pub(super) fn on_gap(&self, at: UnixMs) {
+        self.gap_at.store(at.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_failure(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The page in the `OpenMetrics` text format.
+    pub(super) fn page(&self) -> String {
+        let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
+        let seconds = |ms: u64| format!("{}.{:03}", ms / 1000, ms % 1000);
+        let gauges = [
+            (
+                "lag_seconds",
+                "Time since the archive last held everything that was committed.",
+                seconds(now().0.saturating_sub(read(&self.complete_until))),
+            ),
+            (
+                "log_index",
+                "Index of the last archived log entry.",
+                read(&self.log_index).to_string(),
+            ),
+            (
+                "base_timestamp_seconds",
+                "Time of the newest base backup; 0 if there is none.",
+                seconds(read(&self.base_at)),
+            ),
+            (
+                "base_interval_seconds",
+                "Configured time between base backups.",
+                self.base_interval.as_secs_f64().to_string(),
+            ),
+            (
+                "gap_timestamp_seconds",
+                "Time at which the archive last had to start a new series; 0 if it has only one.",
+                seconds(read(&self.gap_at)),
+            ),
+        ];
+        let mut page = String::new();
+        for (name, help, value) in gauges {
+            let name = format!("qiang_archive_{name}");
+            let _ = writeln!(
+                page,
+                "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}"
+            );
+        }
+        let failures = read(&self.failures);
+        let _ = writeln!(
+            page,
+            "# HELP qiang_archive_failures Failed requests and file operations, which are retried.\n\
+             # TYPE qiang_archive_failures counter\n\
+             qiang_archive_failures_total {failures}\n\
+             # EOF"
+        );
+        page
+    }
+}

@@ -1,0 +1,129 @@
+//! Deletes the files that no restore within the retention period needs.
+//!
+//! The *anchor* is the newest base backup from before that period. Everything before it is deleted.
+//!
+//! Invariants:
+//! - Nothing is deleted unless the anchor is intact, so the last restorable chain always stays.
+//! - After each single deletion, the remaining files are a valid archive.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::catalog::{ArchiveSeries, list_series};
+use super::directory::remove;
+use crate::program::Failure;
+
+/// Keeps what is needed to restore any point within `keep` before the newest base backup. Counting
+/// from that backup means that a stopped archiver or a wrong local clock deletes nothing. Returns
+/// the number of deleted files.
+pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
+    let all = list_series(archive)?;
+    let Some((series, base)) = anchor(&all, keep) else {
+        return Ok(0);
+    };
+    let files = obsolete_files(&all, series, base);
+    if !files.is_empty() {
+        all[series].bases[base].verify()?;
+    }
+    files.iter().try_for_each(|file| remove(file))?;
+    for older in &all[..series] {
+        older.dir.remove_if_empty();
+    }
+    Ok(files.len())
+}
+
+/// The anchor, as its series' position in `all` and its own position in that series.
+fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
+    let newest = all.last()?.bases.last()?;
+    let keep_ms = u64::try_from(keep.as_millis()).ok()?;
+    let cutoff = newest.at.0.checked_sub(keep_ms)?;
+    all.iter().enumerate().rev().find_map(|(number, series)| {
+        let base = series.bases.iter().rposition(|base| base.at.0 <= cutoff)?;
+        Some((number, base))
+    })
+}
+
+/// The files before the anchor, in the order of their deletion.
+fn obsolete_files(all: &[ArchiveSeries], series: usize, base: usize) -> Vec<&Path> {
+    let mut files: Vec<&Path> = Vec::new();
+    for older in &all[..series] {
+        let Some(newest) = older.bases.last() else {
+            files.extend(older.segments.iter().map(|file| file.path.as_path()));
+            continue;
+        };
+        files.extend(files_before(older, older.bases.len() - 1));
+        let rest = older.segments_after(newest.position).iter().rev();
+        files.extend(rest.map(|file| file.path.as_path()));
+        files.push(&newest.path);
+    }
+    files.extend(files_before(&all[series], base));
+    files
+}
+
+/// The files of a series that a restore from its base backup number `base` does not need.
+fn files_before(series: &ArchiveSeries, base: usize) -> impl Iterator<Item = &Path> {
+    let needed = series.segments_after(series.bases[base].position).len();
+    let segments = series.segments[..series.segments.len() - needed].iter();
+    let bases = series.bases[..base].iter().map(|file| file.path.as_path());
+    bases.chain(segments.map(|file| file.path.as_path()))
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_engine::UnixMs;
+    use qiang_raft::backup::LogPosition;
+
+    use super::*;
+    use crate::archive::catalog::{BaseFile, SegmentFile, SeriesDir};
+
+    /// A series in which log entry N was committed at second N.
+    fn series(bases: &[u64], segments: &[u64]) -> ArchiveSeries {
+        let position = |index| LogPosition {
+            index,
+            config_version: 0,
+        };
+        let base = |index: &u64| BaseFile {
+            position: position(*index),
+            at: UnixMs(index * 1000),
+            path: format!("b{index}").into(),
+        };
+        let segment = |index: &u64| SegmentFile {
+            end: position(*index),
+            path: format!("s{index}").into(),
+        };
+        ArchiveSeries {
+            dir: SeriesDir::new(Path::new(""), 1, "h"),
+            bases: bases.iter().map(base).collect(),
+            segments: segments.iter().map(segment).collect(),
+        }
+    }
+
+    fn deleted(all: &[ArchiveSeries], keep_s: u64) -> String {
+        let files = anchor(all, Duration::from_secs(keep_s))
+            .map_or_else(Vec::new, |(series, base)| obsolete_files(all, series, base));
+        let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
+        names.join(" ")
+    }
+
+    #[test]
+    fn the_whole_retention_period_stays_restorable() {
+        let all = [series(&[10, 20, 30], &[15, 19, 22, 30, 35])];
+        assert_eq!(deleted(&all, 11), "");
+        assert_eq!(deleted(&all, 10), "b10 s15 s19");
+        assert_eq!(deleted(&all, 1), "b10 s15 s19");
+        assert_eq!(deleted(&all, 0), "b10 b20 s15 s19 s22 s30");
+    }
+
+    #[test]
+    fn the_only_chain_is_never_deleted() {
+        assert_eq!(deleted(&[series(&[10], &[15, 900])], 0), "");
+        assert_eq!(deleted(&[series(&[10], &[15]), series(&[], &[99])], 0), "");
+    }
+
+    #[test]
+    fn an_earlier_series_stays_until_a_later_one_covers_the_retention_period() {
+        let all = [series(&[10, 20], &[20, 22, 25]), series(&[50, 60], &[60])];
+        assert_eq!(deleted(&all, 11), "b10 s20");
+        assert_eq!(deleted(&all, 10), "b10 s20 s25 s22 b20");
+    }
+}

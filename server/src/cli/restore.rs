@@ -1,0 +1,130 @@
+//! `qiang restore`: its arguments and its output.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use qiang_raft::backup::RestoreTarget;
+use serde_json::json;
+
+use super::output::Output;
+use super::progress::Progress;
+use super::raft::NewNodeArgs;
+use super::values::TimeArg;
+use crate::archive::{self, cursor_text, time_text};
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+
+/// The length of a cursor. Requiring it keeps a Unix time or a date from passing as a cursor.
+const CURSOR_DIGITS: usize = 20;
+
+/// Arguments of `qiang restore`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new\n  \
+    qiang restore archive --data-dir new --until 2027-11-11T20:04:59+08:00\n\n\
+    Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
+    will sell the same units. Held orders whose payment deadline has passed expire as soon as the node starts.\n\
+    A gap or a damaged file before the target gives exit code 6, and nothing is created."
+)]
+pub(crate) struct ArchiveRestoreArgs {
+    /// The directory that `qiang archive` writes, or a copy of it
+    #[arg(value_name = "ARCHIVE")]
+    archive: PathBuf,
+    #[command(flatten)]
+    node: NewNodeArgs,
+    /// Restore the changes up to and including this time (RFC 3339) or this cursor of
+    /// /v1/changes; defaults to the end of the archive
+    #[arg(long, value_name = "TIME|CURSOR", value_parser = target)]
+    until: Option<RestoreTarget>,
+    /// Use this series of the archive; `qiang archive verify` lists them
+    #[arg(long, value_name = "NUMBER")]
+    series: Option<u64>,
+}
+
+fn target(text: &str) -> Result<RestoreTarget, String> {
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(RestoreTarget::Time(text.parse::<TimeArg>()?.unix_ms()));
+    }
+    let cursor = text.parse().ok().filter(|_| text.len() == CURSOR_DIGITS);
+    cursor.map(RestoreTarget::Cursor).ok_or_else(|| {
+        format!("write a cursor with all its {CURSOR_DIGITS} digits, or a time such as 2027-11-11T20:00:00+08:00")
+    })
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &ArchiveRestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    let (target, options) = (
+        args.until.unwrap_or(RestoreTarget::End),
+        args.node.options()?,
+    );
+    let progress = Progress::new("replaying the log".to_owned(), "segments");
+    let on_segment = |done, total| progress.show_on_terminal(done, total);
+    let restored = archive::restore(&args.archive, target, args.series, &options, on_segment);
+    progress.end();
+    let restored = restored?;
+    let point = &restored.point;
+    if restored.series_count > 1 && args.series.is_none() {
+        print_stderr(format_args!(
+            "the archive has {} series, and series {} was used: `qiang archive verify` lists them",
+            restored.series_count, restored.series
+        ));
+    }
+    if point.is_config_uncertain {
+        print_stderr(format_args!(
+            "the archive lacks the configuration versions after {}, so a later one may have been in \
+             effect: check `qiang config get`",
+            point.config_version
+        ));
+    }
+    if out.is_json() {
+        let summary = json!({
+            "cluster_id": point.cluster_id,
+            "node_id": options.node_id,
+            "data_dir": options.data_dir.to_string_lossy(),
+            "series": restored.series,
+            "history": restored.history,
+            "base": restored.base.to_string_lossy(),
+            "cursor": cursor_text(point.cursor),
+            "at": time_text(point.at),
+            "config_version": point.config_version,
+            "promotions": point.promotions,
+            "held_orders": point.held_orders,
+            "overdue_orders": point.overdue_orders,
+        });
+        return out.json(&summary.to_string());
+    }
+    out.text(&format!(
+        "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
+         Promotions: {}. Held orders: {}, of which {} are overdue and expire when the node starts\n\
+         Stop the old cluster, then start it: {}",
+        options.data_dir.display(),
+        options.node_id,
+        point.cluster_id,
+        time_text(point.at),
+        cursor_text(point.cursor),
+        restored.history,
+        point.promotions,
+        point.held_orders,
+        point.overdue_orders,
+        args.node.serve_command(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_engine::UnixMs;
+
+    use super::*;
+
+    #[test]
+    fn a_target_is_a_full_cursor_or_a_time_with_an_offset() {
+        let cursor = RestoreTarget::Cursor(196_607);
+        assert_eq!(target("00000000000000196607"), Ok(cursor));
+        let time = RestoreTarget::Time(UnixMs(1_500));
+        assert_eq!(target("1970-01-01T08:00:01.5+08:00"), Ok(time));
+        let too_large = "99999999999999999999";
+        for wrong in ["", "1800000000", too_large, "2027-11-11 20:00", "-1"] {
+            assert!(target(wrong).is_err(), "{wrong:?} was accepted");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The metrics endpoint of a sink or of the archiver.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+
+use super::Failure;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Serves `GET /metrics` at `address` until the process exits. `page` renders the metrics.
+pub(crate) async fn serve_metrics(
+    address: SocketAddr,
+    page: impl Fn() -> String + Send + Sync + 'static,
+) -> Result<(), Failure> {
+    let page = Arc::new(page);
+    let listener = TcpListener::bind(address).await;
+    let listener = listener
+        .map_err(|error| Failure::Usage(format!("cannot serve metrics at {address}: {error}")))?;
+    tokio::spawn(async move {
+        loop {
+            let Ok((stream, _)) = listener.accept().await else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            let page = page.clone();
+            let respond = move |request: Request<Incoming>| {
+                let response = respond(request.uri().path(), &*page);
+                async { Ok::<_, Infallible>(response) }
+            };
+            let connection = hyper::server::conn::http1::Builder::new()
+                .serve_connection(TokioIo::new(stream), service_fn(respond));
+            tokio::spawn(connection);
+        }
+    });
+    Ok(())
+}
+
+fn respond(path: &str, page: &impl Fn() -> String) -> Response<Full<Bytes>> {
+    let is_known = path == "/metrics";
+    let body = if is_known { page() } else { String::new() };
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    if !is_known {
+        *response.status_mut() = StatusCode::NOT_FOUND;
+    }
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(OPEN_METRICS));
+    response
+}

@@ -1,0 +1,148 @@
+//! `qiang archive`: the lock, pruning, metrics, failover, and logs that cannot be continued.
+
+use super::{Archive, feed_end, has_order, sell, text};
+use qiang_tests::{Cluster, Node, run};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+#[test]
+fn a_second_archiver_on_the_same_directory_is_refused() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let mut second = archive.command(&["archive"]);
+    run(second.args(["--server", &node.http_address()])).fails_naming(2, &["another"]);
+    assert_eq!(archive.series().len(), 1);
+}
+
+#[test]
+fn old_files_are_pruned_and_the_rest_restores_everything() {
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    let mut archive = Archive::of(&node, &[]);
+    sell(&node, "o-1");
+    archive.wait_for(&node);
+    archive.kill();
+    let old = archive.files();
+    let is_read_only = |file: &Path| fs::metadata(file).expect("a file").permissions().readonly();
+    assert!(old.iter().all(|file| is_read_only(file)));
+
+    let flags = ["--base-interval", "100ms", "--keep", "1ms"];
+    archive.start(&node.http_address(), &flags);
+    archive.wait_for_bases(|_| old.iter().all(|file| !file.exists()));
+    sell(&node, "o-2");
+    archive.wait_for(&node);
+    archive.kill();
+    assert_eq!(archive.series().len(), 1);
+    let restored = archive.restored("new", &[]);
+    assert!(has_order(&restored, "o-1") && has_order(&restored, "o-2"));
+}
+
+#[test]
+fn the_lag_grows_while_the_node_is_down_and_the_alerts_use_real_metrics() {
+    let mut node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    node.kill();
+    archive.wait_for_metric("qiang_archive_lag_seconds", |lag| lag > 1.0);
+    node.restart();
+    archive.wait_for_metric("qiang_archive_lag_seconds", |lag| lag < 1.0);
+
+    let rules = include_str!("../../../../deploy/prometheus/alerts.yml");
+    let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let used: Vec<&str> = words
+        .filter(|word| word.starts_with("qiang_archive_"))
+        .collect();
+    assert!(used.contains(&"qiang_archive_lag_seconds"));
+    for metric in used {
+        archive.wait_for_metric(metric, f64::is_finite);
+    }
+}
+
+#[test]
+fn a_new_history_starts_a_new_series_and_both_stay_restorable() {
+    let mut node = Node::start();
+    node.promotion("A").quantity(100).create();
+    let mut archive = Archive::of(&node, &[]);
+    let start = archive.wait_for(&node);
+    for number in 0..20 {
+        sell(&node, &format!("old-{number}"));
+    }
+    archive.wait_for(&node);
+    node.kill();
+    archive.kill();
+
+    let successor = archive.restored("successor", &["--until", &start]);
+    archive.start(&successor.http_address(), &[]);
+    archive.wait_for(&successor);
+    sell(&successor, "new");
+    let cursor = archive.wait_for(&successor);
+    assert!(archive.log().contains("other_history"), "{}", archive.log());
+    archive.wait_for_metric("qiang_archive_gap_timestamp_seconds", |at| at > 0.0);
+    let series = archive.series();
+    assert_eq!(series.len(), 2);
+    let history = feed_end(&successor).0;
+    assert_eq!(text(&series[1]["history"]), history);
+
+    // Both clusters have used this cursor.
+    let ambiguous = archive.restore("ambiguous", &["--until", &cursor]);
+    ambiguous.fails_naming(2, &["--series", &history]);
+    let latest = archive.restored("latest", &[]);
+    assert!(has_order(&latest, "new") && !has_order(&latest, "old-0"));
+    let old = archive.restored("old", &["--series", "1"]);
+    assert!(has_order(&old, "old-19") && !has_order(&old, "new"));
+
+    // The successor never had the entries before its restore.
+    let deleted = format!("/v1/cluster/log?history={history}&after_index=0");
+    successor.get(&deleted).refused(410, "flows_forgotten");
+}
+
+#[test]
+fn a_node_that_returns_with_an_older_copy_of_its_data_starts_a_new_series() {
+    let mut node = Node::start();
+    node.promotion("A").quantity(100).create();
+    node.stop_gracefully();
+    let copy = node.scratch("copy");
+    run(Command::new("cp").arg("-a").arg(node.data_dir()).arg(&copy)).ok();
+    node.restart();
+    let mut archive = Archive::of(&node, &[]);
+    sell(&node, "lost");
+    archive.wait_for(&node);
+    archive.kill();
+    node.kill();
+
+    let mut older = Node::builder().data_dir(&copy).prepare();
+    older.restart();
+    for number in 0..20 {
+        sell(&older, &format!("o-{number}"));
+    }
+    archive.start(&older.http_address(), &[]);
+    archive.wait_for(&older);
+    assert_eq!(archive.series().len(), 2, "{}", archive.log());
+    let latest = archive.restored("latest", &[]);
+    assert!(has_order(&latest, "o-19") && !has_order(&latest, "lost"));
+}
+
+#[test]
+fn the_archive_continues_on_another_node_when_its_node_freezes() {
+    let cluster = Cluster::of_four();
+    let leader = cluster.node(cluster.leader_of(0));
+    leader.promotion("A").quantity(10).create();
+    let follower = cluster.running().find(|node| node.id() != leader.id());
+    let follower = follower.expect("four nodes");
+    let mut archive = Archive::of(follower, &[]);
+    archive.kill();
+    let servers = [follower, leader].map(Node::http_address).join(",");
+    archive.start(&servers, &[]);
+    sell(leader, "o-1");
+    archive.wait_for(leader);
+
+    follower.pause();
+    let grab = leader.grab("o-2", "bob").of("A", 1);
+    grab.granted_within(Duration::from_secs(30));
+    archive.wait_for(leader);
+    follower.resume();
+    assert_eq!(archive.series().len(), 1);
+    let restored = archive.restored("new", &[]);
+    assert!(has_order(&restored, "o-1") && has_order(&restored, "o-2"));
+}

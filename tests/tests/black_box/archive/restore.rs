@@ -1,0 +1,137 @@
+//! `qiang restore`: the state and the configuration at a time or a cursor.
+
+use super::{Archive, WITHIN, has_order, number, sell, text};
+use qiang_tests::{Node, id_on_shard, parse_rfc3339_ms, rfc3339, wait_until};
+use serde_json::{Value, json};
+
+fn concurrency(node: &Node) -> Value {
+    node.get("/v1/config").expect(200)["grab_concurrency"].clone()
+}
+
+/// Waits until the clock has passed `time`, so that the next change has a later time.
+fn wait_past(time: &str) {
+    wait_until(WITHIN, "the time has passed", || {
+        let now = rfc3339(-1);
+        let has_passed = parse_rfc3339_ms(&now) > parse_rfc3339_ms(time);
+        has_passed.then_some(()).ok_or(now)
+    });
+}
+
+#[test]
+fn a_mistaken_call_off_is_undone_by_time_or_by_cursor() {
+    let mut node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let promotion = node.promotion("A").quantity(10).per_pin(1);
+    let promotion = promotion.price(900, 100).create();
+    node.cli(&["config", "set", "grab_concurrency=777"]).ok();
+    sell(&node, "held");
+    sell(&node, "paid");
+    node.order("paid").confirm().expect(200);
+    let orders = |node: &Node| ["held", "paid"].map(|order| node.order(order).view());
+    let before = orders(&node);
+    let last = node.changes("").pop().expect("the confirmation");
+    wait_past(&text(&last["at"]));
+    node.cli(&["config", "set", "grab_concurrency=888"]).ok();
+    promotion.call_off(true).expect(200);
+    let closed = node.changes("").into_iter();
+    let mut closed = closed.filter(|change| change["type"] == "promotion.closed");
+    let closed = number(&text(&closed.next().expect("the call-off")["cursor"]));
+    archive.wait_for(&node);
+    node.kill();
+
+    let just_before = format!("{:020}", closed - 1);
+    for (name, until) in [("time", text(&last["at"])), ("cursor", just_before)] {
+        let restored = archive.restored(name, &["--until", &until]);
+        assert_eq!(orders(&restored), before, "{name}");
+        assert_eq!(concurrency(&restored), 777, "{name}");
+        let again = restored.grab("again", "paid").of("A", 1);
+        again.refused(409, "pin_limit");
+        sell(&restored, "new");
+        assert_eq!(restored.promotion_by_id("A").remaining(), 7, "{name}");
+    }
+    let latest = archive.restored("latest", &[]);
+    assert_eq!(latest.order("paid").state(), "returned");
+    assert_eq!(concurrency(&latest), 888);
+}
+
+#[test]
+fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let promotions = [id_on_shard("P", 11), id_on_shard("Q", 3)];
+    for id in &promotions {
+        node.promotion(id).quantity(100).create();
+    }
+    let cart = |number: u64| {
+        let grab = node.grab(&format!("o-{number}"), "alice");
+        grab.of(&promotions[0], 1).of(&promotions[1], 2).body()
+    };
+    let grabs: Vec<Value> = (0..40).map(cart).collect();
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+        .expect(200);
+    archive.wait_for(&node);
+    let mut granted = node.changes("");
+    granted.retain(|change| change["type"] == "order.granted");
+    let is_inside = |change: &Value| number(&text(&change["cursor"])) & 0xffff == 2;
+    let last = granted.iter().position(is_inside);
+    let last = last.expect("one entry holds several carts");
+
+    let cursor = text(&granted[last]["cursor"]);
+    let report = archive.restore("new", &["--until", &cursor]).json();
+    assert_eq!(report["cursor"], cursor);
+    assert_eq!(report["held_orders"], last + 1);
+    let restored = archive.node_on("new");
+    for (position, change) in granted.iter().enumerate() {
+        let order = text(&change["order_id"]);
+        assert_eq!(has_order(&restored, &order), position <= last, "{order}");
+    }
+    let held = promotions.map(|id| restored.promotion_by_id(&id).view()["held"].clone());
+    assert_eq!(held, [last + 1, 2 * (last + 1)]);
+}
+
+#[test]
+fn overdue_holds_are_counted_and_expire_when_the_node_starts() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    node.promotion("A").quantity(10).create();
+    sell(&node, "early");
+    sell(&node, "late");
+    let pay_by = rfc3339(2000);
+    let change = json!({"pay_by": pay_by});
+    node.order("early").change(&change).expect(200);
+    let mut changed = node.changes("");
+    changed.retain(|change| change["type"] == "order.changed");
+    archive.wait_for(&node);
+    wait_past(&pay_by);
+
+    let until = text(&changed[0]["cursor"]);
+    let report = archive.restore("new", &["--until", &until]).json();
+    assert_eq!([&report["held_orders"], &report["overdue_orders"]], [2, 1]);
+    let restored = archive.node_on("new");
+    wait_until(WITHIN, "the overdue order expires", || {
+        let state = restored.order("early").state();
+        (state == "returned").then_some(()).ok_or(state)
+    });
+    assert_eq!(restored.order("late").state(), "held");
+}
+
+#[test]
+fn a_target_outside_the_archive_is_refused() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    for (until, reason) in [
+        ("2020-01-01T00:00:00Z", "does not cover"),
+        ("00000000000000000001", "does not cover"),
+        ("00000009999999999999", "does not cover"),
+        ("2999-01-01T00:00:00Z", "ends at"),
+        ("1800000000", "20 digits"),
+    ] {
+        let refused = archive.restore("new", &["--until", until]);
+        refused.fails_naming(2, &[reason]);
+        assert!(!archive.home.path().join("new").exists());
+    }
+    let unknown = archive.restore("new", &["--series", "2"]);
+    unknown.fails_naming(2, &["no series 2"]);
+    let occupied = archive.restore("archive", &[]);
+    occupied.fails_naming(2, &["is not empty"]);
+}
