@@ -129,6 +129,11 @@ impl Client {
         self.try_call("POST", path, Some(body.to_string()))
     }
 
+    /// Sends a `PATCH` to a node that may die before it responds.
+    pub fn try_patch(&self, path: &str, body: &Value) -> Result<Response, ureq::Error> {
+        self.try_call("PATCH", path, Some(body.to_string()))
+    }
+
     fn try_call(
         &self,
         method: &str,

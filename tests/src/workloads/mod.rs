@@ -3,3 +3,4 @@
 pub(crate) mod buyers;
 pub(crate) mod load;
 pub(crate) mod recording_clients;
+pub(crate) mod shop;

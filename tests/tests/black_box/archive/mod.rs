@@ -2,6 +2,7 @@
 
 mod archiver;
 mod damage;
+mod random_sale;
 mod restore;
 
 use qiang_tests::{Node, Run, binary, free_port, run, wait_until};
