@@ -55,7 +55,8 @@ impl Node {
                 entries.push(entry.map_err(|error| storage(index, &error))?);
             }
         }
-        // A reset of the group clears its skipped change sets, and a recovery may replace its entries.
+        // A reset of the group clears its skipped change sets, and a recovery may replace its
+        // entries.
         if *shards.applied.borrow() < applied || self.history() != own {
             return Err(FlowError::Unavailable);
         }

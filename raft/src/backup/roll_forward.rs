@@ -1,7 +1,7 @@
 //! Point-in-time restore: loads a backup, and applies the segments after it up to a target.
 //!
-//! Invariant: the change sets go through the engine's own replay, and the state always lies between two
-//! decisions.
+//! Invariant: the change sets go through the engine's own replay, and the state always lies between
+//! two decisions.
 
 use std::io::Read;
 use std::path::Path;

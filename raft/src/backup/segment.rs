@@ -7,8 +7,8 @@
 //! ```
 //! Integers are little-endian. The checksum is the CRC-32C of everything before it.
 //!
-//! Invariant: a segment omits the change sets that replicas skip. So every change set in it follows the
-//! change set before it, and a change set that does not is from another log.
+//! Invariant: a segment omits the change sets that replicas skip. So every change set in it follows
+//! the change set before it, and a change set that does not is from another log.
 
 use bytes::Bytes;
 use qiang_engine::change::events_in;
@@ -89,8 +89,8 @@ impl Segment {
         later.filter_map(|(index, entry)| Some((index, entry.change_set.as_ref()?)))
     }
 
-    /// Checks that each change set after the log index `after` follows the change set before it, starting
-    /// with `previous` if that is known. Returns the id of the last change set.
+    /// Checks that each change set after the log index `after` follows the change set before it,
+    /// starting with `previous` if that is known. Returns the id of the last change set.
     ///
     /// # Errors
     /// A change set belongs to another log, or cannot be read.
@@ -172,7 +172,8 @@ impl Segment {
     }
 }
 
-/// The time of the decisions in the change set of entry `index`. `None` if the change set has no records.
+/// The time of the decisions in the change set of entry `index`. `None` if the change set has no
+/// records.
 pub(super) fn decided_at(index: u64, bytes: &[u8]) -> Result<Option<UnixMs>, BackupError> {
     let change_set = ChangeSet::decode(bytes).map_err(|error| unreadable(index, &error))?;
     Ok(change_set.records().map(|(_, record)| record.at()).max())

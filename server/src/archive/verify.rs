@@ -130,7 +130,8 @@ impl SeriesCheck<'_> {
         }
     }
 
-    /// Checks that the change sets after the log index `after` continue the log and the base backups.
+    /// Checks that the change sets after the log index `after` continue the log and the base
+    /// backups.
     fn check_segment(&mut self, segment: &Segment, after: u64, path: &Path) -> Result<(), Failure> {
         let damaged = |error| unusable(path, &error);
         let until = segment.complete_until().map_err(damaged)?;

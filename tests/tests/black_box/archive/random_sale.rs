@@ -1,4 +1,5 @@
-//! A random sale during which the node and the archiver are killed. `TEST_SEED` repeats the choices.
+//! A random sale during which the node and the archiver are killed. `TEST_SEED` repeats the
+//! choices.
 
 use super::{Archive, text};
 use qiang_tests::{Node, Random, SalesState, Shop, cursor_in};
