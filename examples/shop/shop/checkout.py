@@ -18,6 +18,9 @@ log = logging.getLogger("shop")
 
 async def buy(qiang: AsyncClient, db: Database, promotion_id: str, order_id: str, buyer: str, ip: str) -> str | None:
     """Reserves one unit and creates the shop's order. Returns the reason for a refusal, or None."""
+    if db.order(order_id):
+        # The browser has resent its request. If a second grab timed out, the client would cancel the order.
+        return None
     grab = await qiang.grab(order_id=order_id, pin=buyer, ip=ip, channel="web", items={promotion_id: 1})
     if not grab.granted:
         return grab.code
