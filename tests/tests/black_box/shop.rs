@@ -62,9 +62,14 @@ impl Shop {
         rest.split_whitespace().next().expect("a word").to_owned()
     }
 
+    fn url(&self) -> String {
+        let port = self.printed("shop:    http://127.0.0.1:");
+        format!("http://127.0.0.1:{port}")
+    }
+
     /// Sends a request of the buyer `buyer` to `/api/PATH`. Returns the response body.
     fn call(&self, buyer: &str, method: &str, path: &str) -> Value {
-        let url = format!("{}/api/{path}", self.printed("shop:"));
+        let url = format!("{}/api/{path}", self.url());
         let cookie = format!("buyer={buyer}");
         let arguments = ["-sS", "--noproxy", "*", "-X", method, "-b", &cookie, &url];
         let run = run(Command::new("curl").args(arguments));
@@ -118,7 +123,7 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let qiang = Client::new(&format!("127.0.0.1:{}", port + 3));
     let earbuds = qiang.promotion_by_id("earbuds");
 
-    page.visit(&shop.printed("shop:"))
+    page.visit(&shop.url())
         .sees("Wireless earbuds")
         .sees("¥199.00 ¥399.00")
         .sees("Starts in 00:5");
