@@ -20,6 +20,7 @@ use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
+use crate::discovery::{AcceptorState, Ballot, Founding};
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
 use crate::testing::log_id;
 
@@ -140,4 +141,21 @@ fn a_log_segment_matches_its_golden_file() {
     let bytes = segment.encode();
     golden("segment", &bytes);
     assert_eq!(crate::backup::Segment::decode(&bytes).unwrap(), segment);
+}
+
+#[test]
+fn the_state_of_a_founding_keeps_its_encoding() {
+    let founding = Founding {
+        cluster_id: "0123456789abcdef".to_owned(),
+        voters: BTreeMap::from([(made(), info(2))]),
+        protocol: 14,
+    };
+    let ballot = |round| Ballot { round, proposer: 9 };
+    let state = AcceptorState {
+        token: Some(7),
+        promised: ballot(3),
+        accepted: Some((ballot(2), founding.clone())),
+        chosen: Some(founding),
+    };
+    golden_value("founding", &state);
 }

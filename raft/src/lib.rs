@@ -13,6 +13,7 @@ mod clock;
 mod cluster;
 mod commands;
 mod control;
+mod discovery;
 mod flows;
 #[cfg(test)]
 mod golden_tests;
@@ -36,7 +37,7 @@ mod testing;
 pub use across_nodes::feed::FeedChunk;
 pub use across_nodes::timeline::LogChunk;
 pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
-pub use cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal};
+pub use cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal, NODES_MAX};
 pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
 pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
@@ -44,6 +45,7 @@ pub use commands::forwarding::CONTIGUOUS_COMMANDS_MAX;
 pub use commands::read_view::ReadView;
 pub use control::admin::StaleRead;
 pub use control::recover::{RecoverError, Recovered};
+pub use discovery::WaitingNode;
 pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::feed_entry::FeedEntry;
 pub use flows::reader::{Flow, FlowError, FlowQuery};
@@ -52,4 +54,6 @@ pub use group::status::GroupStatus;
 pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result, own_shard};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
-pub use options::{Environment, NodeOptions, Policy, StartError, StartMode, Timing};
+pub use options::{
+    DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,
+};

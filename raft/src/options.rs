@@ -1,6 +1,7 @@
 //! A node's start options, its environment, the policy from the cluster's configuration, and the
 //! errors at startup.
 
+use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam::atomic::AtomicCell;
 use qiang_engine::promotion::Rate;
-use qiang_storage::{OpenError, Store};
+use qiang_storage::{Identity, OpenError, Store};
 
 use crate::cluster::member::NodeInfo;
 use crate::peer::{Dial, Tcp, Tls};
@@ -26,6 +27,8 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// What to do if the data directory is empty or absent.
     pub start_mode: StartMode,
+    /// How the node finds its peers.
+    pub discovery: DiscoveryOptions,
     /// The number of log entries after which a group's next snapshot is built.
     pub snapshot_entries: u64,
     /// The number of entries that Raft keeps before a snapshot, for followers that lag slightly.
@@ -49,8 +52,32 @@ pub enum StartMode {
     Existing,
     /// Become the first node of a new cluster.
     Bootstrap,
-    /// Join the cluster of the node at this peer address, and wait to be added.
-    Join(String),
+    /// Join the cluster of a node at one of these peer addresses, and wait to be added.
+    Join(Vec<String>),
+    /// Take the identity that [`crate::WaitingNode::wait`] has returned.
+    Discovered(Identity),
+}
+
+/// How a node finds its peers.
+#[derive(Clone, Default)]
+pub struct DiscoveryOptions {
+    /// The addresses at which to look. A name may stand for several nodes, or for none yet.
+    pub peers: Vec<String>,
+    /// How many empty nodes must meet to found a cluster. With 0, the node founds none.
+    pub expect: usize,
+    /// The shared secrets. The first signs discovery messages, and any of them is accepted.
+    pub secrets: Vec<String>,
+    /// Whether the node adds the empty nodes that ask for it.
+    pub may_admit: bool,
+}
+
+impl fmt::Debug for DiscoveryOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiscoveryOptions")
+            .field("peers", &self.peers)
+            .field("expect", &self.expect)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The timeouts between nodes. All derive from the shortest election timeout.
@@ -179,9 +206,9 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The data directory is empty, and neither `--bootstrap` nor `--join` was given.
+    /// The data directory is empty, and no start mode was given.
     #[error(
-        "{} holds no node yet: to create a new single-node cluster, start once with --bootstrap; to join a cluster, start with --join and the peer address of one of its nodes",
+        "{} holds no node yet: to create a new single-node cluster, start once with --bootstrap; to join a cluster, start with --join and the peer address of one of its nodes; to let nodes form a cluster by themselves, start each with --peers and --expect",
         .dir.display()
     )]
     NotBootstrapped {
@@ -220,7 +247,7 @@ pub enum StartError {
     },
     /// The node founded a new cluster, although it is a member of another one.
     #[error(
-        "this node has founded a second cluster, which could sell the same stock again: {evidence}. It probably lost its data and was restarted with --bootstrap. Empty {}, and start the node with --join instead. If that other cluster is obsolete, stop its nodes and delete {}",
+        "this node has founded a second cluster, which could sell the same stock again: {evidence}. It probably lost its data and was restarted with --bootstrap, or with an --expect that is too low. Empty {}, and start the node with --join or --peers instead. If that other cluster is obsolete, stop its nodes and delete {}",
         .dir.display(), .marker.display()
     )]
     SecondCluster {

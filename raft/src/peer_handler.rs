@@ -80,7 +80,7 @@ impl Handler for PeerHandler {
             return to.close();
         };
         let allowed = match kind {
-            MessageKind::Introduce | MessageKind::Number => true,
+            MessageKind::Introduce | MessageKind::Number | MessageKind::Discover => true,
             MessageKind::Recover => from.is_member && from.class == TrafficClass::Recovery,
             _ => from.is_member && from.class != TrafficClass::Recovery,
         };
@@ -100,6 +100,9 @@ impl Handler for PeerHandler {
             MessageKind::Introduce => to.respond(&reply::<Introduction>(&Ok(node.introduction()))),
             MessageKind::Number => {
                 to.respond_with(async move { reply(&number(&node, &payload).await) });
+            }
+            MessageKind::Discover => {
+                to.respond_with(async move { node.handle_discovery(&payload).await });
             }
             MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
             MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),

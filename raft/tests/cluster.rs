@@ -97,7 +97,7 @@ impl Cluster {
         })
         .await;
         for id in 2..=count {
-            cluster.start(id, StartMode::Join(by.clone())).await;
+            cluster.start(id, StartMode::Join(vec![by.clone()])).await;
             cluster.add(1, id).await;
         }
         cluster.settle().await;
@@ -132,6 +132,7 @@ impl Cluster {
             },
             data_dir: self.dir.path().join(id.to_string()),
             start_mode,
+            discovery: qiang_raft::DiscoveryOptions::default(),
             snapshot_entries: 1_000,
             entries_kept: 100,
             shard_threads: 2,
@@ -418,7 +419,7 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     }
     // A node with an empty disk can join.
     let by = cluster.addresses[&3].clone();
-    cluster.start(5, StartMode::Join(by)).await;
+    cluster.start(5, StartMode::Join(vec![by])).await;
     cluster.add(3, 5).await;
     cluster.settle().await;
     cluster.agree("A", 68).await;
@@ -437,12 +438,12 @@ async fn a_node_that_lost_its_disk_does_not_vote_whichever_node_it_joins_through
     // Only node 1 has the grabs now. Node 2 returns without its data, and joins through a node that
     // knows no members.
     let by = cluster.addresses[&1].clone();
-    cluster.start(5, StartMode::Join(by)).await;
+    cluster.start(5, StartMode::Join(vec![by])).await;
     cluster.stop(2).await;
     let lost = cluster.dir.path().join("2");
     std::fs::remove_dir_all(lost).expect("its disk is lost");
     let by = cluster.addresses[&5].clone();
-    cluster.start(2, StartMode::Join(by)).await;
+    cluster.start(2, StartMode::Join(vec![by])).await;
     cluster.stop(1).await;
     cluster.start(3, StartMode::Existing).await;
     let asked = tokio::time::timeout(WAIT_TIMEOUT / 18, cluster.grab(3, "o-1", "A"));
@@ -511,7 +512,7 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
         "{refused}"
     );
     let by = cluster.addresses[&1].clone();
-    cluster.start(4, StartMode::Join(by)).await;
+    cluster.start(4, StartMode::Join(vec![by])).await;
     let added = cluster.nodes[&1].add_node(4, &cluster.addresses[&4], dc(4), false);
     let refused = format!("{:?}", added.await.expect_err("it is an older binary"));
     assert!(refused.contains("speaks protocol"), "{refused}");
@@ -564,7 +565,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     cluster.create(1, "A", 100).await;
     cluster.stop(3).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, StartMode::Join(by)).await;
+    cluster.start(7, StartMode::Join(vec![by])).await;
     cluster.add(1, 7).await;
     cluster.settle().await;
     for number in 0..30 {
@@ -607,7 +608,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
 async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation() {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, StartMode::Join(by)).await;
+    cluster.start(7, StartMode::Join(vec![by])).await;
     for id in [1, 2] {
         cluster.stop(id).await;
     }
@@ -683,7 +684,7 @@ async fn the_last_node_can_be_recovered_alone_with_force() {
 async fn a_node_that_waits_to_be_added_does_not_bootstrap_its_own_cluster() {
     let mut cluster = Cluster::of(1).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(2, StartMode::Join(by)).await;
+    cluster.start(2, StartMode::Join(vec![by])).await;
     cluster.stop(2).await;
     cluster.start(2, StartMode::Bootstrap).await;
     let leads = |group: &GroupStatus| group.leads;
@@ -731,7 +732,7 @@ async fn a_node_that_was_removed_while_offline_cannot_run_a_recovery() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(7, StartMode::Join(by)).await;
+    cluster.start(7, StartMode::Join(vec![by])).await;
     cluster.add(1, 7).await;
     cluster.settle().await;
     cluster.stop(3).await;
@@ -770,7 +771,7 @@ async fn a_node_that_was_removed_while_offline_cannot_run_a_recovery() {
 async fn grabs_that_b_lacks() -> Cluster {
     let mut cluster = Cluster::of(4).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(WITNESS, StartMode::Join(by)).await;
+    cluster.start(WITNESS, StartMode::Join(vec![by])).await;
     cluster.add(1, WITNESS).await;
     cluster.settle().await;
     cluster.create(1, "A", 100).await;
@@ -840,7 +841,7 @@ async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
     let begun = cluster.nodes[&3].history();
     assert_ne!(begun, history);
     let by = cluster.addresses[&3].clone();
-    cluster.start(5, StartMode::Join(by)).await;
+    cluster.start(5, StartMode::Join(vec![by])).await;
     cluster.has_history(&[4, 5], &begun);
 }
 
@@ -848,7 +849,7 @@ async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
 async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     let mut cluster = Cluster::of(2).await;
     let by = cluster.addresses[&1].clone();
-    cluster.start(3, StartMode::Join(by)).await;
+    cluster.start(3, StartMode::Join(vec![by])).await;
     let (listener, is_learner) = (&cluster.addresses[&3], true);
     let added = cluster.nodes[&1]
         .add_node(3, listener, dc(3), is_learner)
@@ -1049,7 +1050,7 @@ async fn flows_survive_the_replacement_of_every_node() {
     let was = was.expect("flows");
     let by = cluster.addresses[&1].clone();
     for id in 5..=8 {
-        cluster.start(id, StartMode::Join(by.clone())).await;
+        cluster.start(id, StartMode::Join(vec![by.clone()])).await;
         cluster.add(1, id).await;
     }
     for id in 1..=4 {

@@ -1,25 +1,29 @@
 //! Runs one node from start to stop. This file wires up the listeners, storage, Raft groups,
 //! service, HTTP, fast path and signal handlers.
 
+mod cluster_start;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_raft::peer::{PROTOCOLS, Tls, TlsError};
-use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing};
+use qiang_raft::peer::{Tls, TlsError};
+use qiang_raft::{Node, StartError, StartMode};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use self::cluster_start::NodeStart;
 use crate::api::access_log::AccessLog;
 use crate::api::{ServerContext, ServerLimits, Workers};
 use crate::auth::{Auth, AuthError};
 use crate::fast_path::FastPath;
 use crate::http;
 use crate::redis;
-use crate::service::{Service, initial_policy};
+use crate::service::Service;
 use crate::settings::node_config::NodeConfig;
+use crate::settings::tokens::TokenError;
 use crate::timeline::Timeline;
 
 /// How long a stopping node keeps serving while it reports not ready, so that load balancers can
@@ -28,10 +32,6 @@ const DRAIN_NOTICE: Duration = Duration::from_millis(300);
 
 /// The listen backlog. The system caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
-
-/// Log entries that Raft keeps before a snapshot for slightly lagging followers: a few seconds at
-/// full load.
-const ENTRIES_KEPT: u64 = 8192;
 
 /// Why a node failed to start or to keep running.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +68,9 @@ pub enum ServeError {
     /// The certificate for peers cannot be used.
     #[error("no TLS between nodes: {0}")]
     Tls(#[from] TlsError),
+    /// The shared secret of the nodes cannot be used.
+    #[error("peer.secret: {0}")]
+    Secret(TokenError),
     /// The node cannot start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -90,6 +93,7 @@ impl ServeError {
                 | ServeError::Auth(_)
                 | ServeError::AccessLog { .. }
                 | ServeError::Tls(_)
+                | ServeError::Secret(_)
                 | ServeError::Start(
                     StartError::NotBootstrapped { .. }
                         | StartError::SameNode { .. }
@@ -122,7 +126,7 @@ pub async fn run(
         source,
     })?;
     // Install the signal handlers before starting anything that needs a graceful shutdown.
-    let stop_requested = stop_signal()?;
+    let mut stop_requested = Box::pin(stop_signal()?);
     let hang_up = watch(SignalKind::hangup())?;
     tokio::spawn(reload(
         auth.clone(),
@@ -130,23 +134,21 @@ pub async fn run(
         config.clone(),
         hang_up,
     ));
+    let mut start = NodeStart::new(&config, start_mode, is_numbered)?;
+    tokio::select! {
+        discovered = start.discover(&mut config, &auth) => discovered?,
+        () = &mut stop_requested => return Ok(()),
+    }
     // Bind now, but listen only when the node can serve. Until then, clients are refused and try
     // another node.
     let callers = bind(&mut config.http.listen)?;
     let redis = config.redis.listen.0.as_mut().map(bind).transpose()?;
     let peers = bind(&mut config.peer.listen)?;
-    let tls = config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    let environment = Environment::with_tls(tls);
-    if !is_numbered {
-        config.node.id =
-            Node::find_number(&node_options(&config, start_mode.clone()), &environment).await?;
-    }
-    let node = Node::start(
-        node_options(&config, start_mode),
-        initial_policy(),
-        environment,
-    )
-    .await?;
+    let waits_to_join = start.waits_to_join(&config)?;
+    let node = tokio::select! {
+        started = start.start(&mut config) => started?,
+        () = &mut stop_requested, if waits_to_join => return Ok(()),
+    };
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
     let mut service = Service::new(
@@ -267,6 +269,7 @@ fn open_peer_port(config: &NodeConfig) -> Option<String> {
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
+    config.peer.secret.load().map_err(ServeError::Secret)?;
     Ok(warnings(config, &auth))
 }
 
@@ -293,29 +296,6 @@ fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
 fn listen(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener, ServeError> {
     let listener = socket.listen(BACKLOG);
     listener.map_err(|source| ServeError::Listen { address, source })
-}
-
-fn node_options(config: &NodeConfig, start_mode: StartMode) -> NodeOptions {
-    NodeOptions {
-        node_id: config.node.id,
-        info: NodeInfo {
-            peer_address: config.peer_address(),
-            http_address: config.http_address(),
-            dc: config.node.dc.clone(),
-            name: config.node_name(),
-        },
-        data_dir: config.node.data_dir.clone(),
-        start_mode,
-        snapshot_entries: config.storage.snapshot_entries,
-        entries_kept: ENTRIES_KEPT,
-        shard_threads: config.shard_threads(),
-        timing: Timing {
-            election_ms_min: config.peer.election_timeout_ms,
-        },
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        protocols: PROTOCOLS,
-        storage: config.storage_options(),
-    }
 }
 
 /// Reloads the tokens and the certificate on every SIGHUP, and reopens the access log. Revoked

@@ -171,6 +171,35 @@ pub enum ClusterRefusal {
 }
 
 impl Cluster {
+    /// The first revision of a cluster that these nodes found together. The data centre of the
+    /// lowest number is preferred.
+    pub(crate) fn founded_by(nodes: &BTreeMap<u64, NodeInfo>) -> Self {
+        let first = nodes.values().find(|info| info.dc != WITNESS_DC);
+        let mut cluster = Cluster {
+            revision: 1,
+            preferred_dc: first.map(|info| info.dc.clone()).unwrap_or_default(),
+            ..Cluster::default()
+        };
+        for (node_id, info) in nodes {
+            cluster.join(*node_id, info, Duty::Serves);
+        }
+        cluster.replan();
+        cluster
+    }
+
+    /// Whether `change` adds a node that is a member already, with the requested role.
+    pub(crate) fn has_added(&self, change: &ClusterChange) -> bool {
+        let ClusterChange::Add {
+            node_id, learner, ..
+        } = change
+        else {
+            return false;
+        };
+        self.nodes.get(node_id).is_some_and(|member| {
+            member.duty != Duty::Leaving && (member.duty == Duty::Spare) == *learner
+        })
+    }
+
     /// Validates a change and returns the next revision. `alive` lists the nodes that are currently
     /// reachable.
     ///
@@ -286,6 +315,7 @@ impl Cluster {
             }
         }
         next.replan();
+        next.avoid_unreachable_leader(change, self.placement.leader, alive);
         let unchanged = Cluster {
             revision: next.revision,
             ..self.clone()
@@ -317,14 +347,38 @@ impl Cluster {
         &self.placement.voters
     }
 
-    /// What a rebalance would move.
-    pub fn planned_move(&self) -> Option<Move> {
-        let next = self.decide(&ClusterChange::Rebalance, &BTreeSet::new());
+    /// What a rebalance would move while the nodes in `alive` are reachable.
+    pub fn planned_move(&self, alive: &BTreeSet<u64>) -> Option<Move> {
+        let next = self.decide(&ClusterChange::Rebalance, alive);
         self.placement.move_to(&next.ok()?.placement)
     }
 
     fn replan(&mut self) {
         self.placement = plan(&self.nodes, &self.placement, &self.preferred_dc);
+    }
+
+    /// If the plan moves the leadership from `before` to an unreachable node, chooses the best
+    /// reachable voter instead. A change of the preferred data centre stays within that data
+    /// centre.
+    fn avoid_unreachable_leader(
+        &mut self,
+        change: &ClusterChange,
+        before: Option<u64>,
+        alive: &BTreeSet<u64>,
+    ) {
+        let planned = self.placement.leader;
+        // A node that is being added is not among the reachable members yet.
+        let is_add = matches!(change, ClusterChange::Add { .. });
+        if is_add || planned == before || planned.is_some_and(|planned| alive.contains(&planned)) {
+            return;
+        }
+        let is_away = |id: &u64| self.nodes[id].info.dc != self.preferred_dc;
+        let may_be_away = !matches!(change, ClusterChange::PreferDc { .. });
+        let reachable = self.voters().iter().copied().filter(|id| {
+            alive.contains(id) && self.nodes[id].leads() && (may_be_away || !is_away(id))
+        });
+        let best = reachable.min_by_key(|id| (is_away(id), before != Some(*id), *id));
+        self.placement.leader = best.or(planned);
     }
 
     fn member(&mut self, node_id: u64) -> Result<&mut Member, ClusterRefusal> {

@@ -281,3 +281,24 @@ fn the_leader_does_not_change_when_another_voter_is_replaced() {
     let next = cluster.decide(&replace, &BTreeSet::from([1, 2, 3, 5]));
     assert_eq!(next.expect("node 5 is there").placement.leader, Some(3));
 }
+
+#[test]
+fn the_leadership_is_not_planned_for_an_unreachable_node_if_another_can_take_it() {
+    let leader_after = |first: u64, change: ClusterChange, alive: &[u64]| {
+        let lead = ClusterChange::Lead { node_id: first };
+        let cluster = four().decide(&lead, &BTreeSet::new()).expect("a voter");
+        let next = cluster.decide(&change, &alive.iter().copied().collect());
+        next.unwrap_or(cluster).placement.leader.expect("a leader")
+    };
+    assert_eq!(leader_after(3, ClusterChange::Rebalance, &[1, 2, 3, 4]), 1);
+    assert_eq!(leader_after(3, ClusterChange::Rebalance, &[2, 3, 4]), 2);
+    assert_eq!(leader_after(4, ClusterChange::Rebalance, &[3, 4]), 4);
+    let to_b = || ClusterChange::PreferDc { dc: "b".to_owned() };
+    assert_eq!(leader_after(1, to_b(), &[1, 2, 4]), 4);
+    assert_eq!(leader_after(1, to_b(), &[1, 2]), 3, "the operator wants b");
+    let drain = ClusterChange::Drain {
+        node_id: 1,
+        drain: true,
+    };
+    assert_eq!(leader_after(1, drain, &[1, 3, 4]), 3);
+}

@@ -26,6 +26,13 @@ pub struct NodeInfo {
     pub name: String,
 }
 
+impl NodeInfo {
+    /// The display name of a node that has none configured.
+    pub fn default_name(number: u64) -> String {
+        format!("node-{number}")
+    }
+}
+
 impl fmt::Display for NodeInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}, dc {})", self.name, self.peer_address, self.dc)

@@ -22,10 +22,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::desired_state::{ClusterChange, ClusterRefusal};
 use crate::cluster::member::NodeInfo;
+use crate::cluster::placement::Move;
 use crate::cluster::state::{ConfigRefusal, ConfigVersion, EntryOutcome, MetaCommand};
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::log::types::Payload;
 use crate::node::Node;
 use crate::node::messages::{Introduction, MetaRequest, MetaResponse, NodeReport, ShardRequest};
@@ -103,7 +104,7 @@ impl Node {
     }
 
     /// Adds the node at `address`, after verifying its identity. If an unreachable member has the
-    /// same `number`, the new node replaces it.
+    /// same `number`, the new node replaces it. Repeating a request succeeds and changes nothing.
     pub async fn add_node(
         &self,
         number: u64,
@@ -129,6 +130,7 @@ impl Node {
         };
         if known.revision > 0
             && let Err(refusal) = known.decide(&change, &alive)
+            && !self.is_repeated_add(&change).await
         {
             return refused(refusal.to_string());
         }
@@ -201,7 +203,16 @@ impl Node {
         self.change_cluster_in(who.incarnation, change).await
     }
 
-    /// Whether a node that is not a member yet responds at `address`.
+    /// Whether `change` adds a member that has the requested role and responds at the given
+    /// address.
+    async fn is_repeated_add(&self, change: &ClusterChange) -> bool {
+        let ClusterChange::Add { node_id, info, .. } = change else {
+            return false;
+        };
+        self.cluster().has_added(change) && self.is_reachable_at(*node_id, &info.peer_address).await
+    }
+
+    /// Whether a node that may not be a member yet responds at `address`.
     async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
         let peers = &self.groups().peers;
         let response =
@@ -234,6 +245,12 @@ impl Node {
             (id, (info, report))
         });
         join_all(response).await.into_iter().collect()
+    }
+
+    /// The revision of the desired state, and what a rebalance would move in it.
+    pub async fn planned_move(&self) -> (u64, Option<Move>) {
+        let (alive, cluster) = (self.alive().await, self.cluster());
+        (cluster.revision, cluster.planned_move(&alive))
     }
 
     /// The nodes that can commit. A response is not enough: a node with a full disk responds too.
@@ -361,14 +378,18 @@ impl Node {
                 let alive = match &change {
                     ClusterChange::Add { .. }
                     | ClusterChange::Remove { .. }
-                    | ClusterChange::Replace { .. } => self.alive().await,
+                    | ClusterChange::Replace { .. }
+                    | ClusterChange::Drain { .. }
+                    | ClusterChange::PreferDc { .. }
+                    | ClusterChange::Rebalance => self.alive().await,
                     _ => BTreeSet::new(),
                 };
                 loop {
                     if let Some(elsewhere) = self.meta_redirect() {
                         return elsewhere;
                     }
-                    let next = match self.cluster().decide(&change, &alive) {
+                    let cluster = self.cluster();
+                    let next = match cluster.decide(&change, &alive) {
                         Ok(next) => next,
                         Err(ClusterRefusal::NotFounded) => {
                             return MetaResponse::NotLeader { leader: None };
@@ -376,6 +397,9 @@ impl Node {
                         // A deposed leader may lack newer changes, so its rejection may be wrong.
                         Err(_) if !self.is_confirmed_meta_leader() => {
                             return MetaResponse::NotLeader { leader: None };
+                        }
+                        Err(_) if cluster.has_added(&change) => {
+                            return MetaResponse::Done(cluster.revision);
                         }
                         Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
                     };
@@ -402,7 +426,7 @@ impl Node {
     }
 
     /// Whether this node leads the meta group and a quorum has recently acknowledged it.
-    pub(super) fn is_confirmed_meta_leader(&self) -> bool {
+    pub(crate) fn is_confirmed_meta_leader(&self) -> bool {
         let lease = self.timing().lease();
         let leads = |raft: &GroupRaft| {
             raft.with_metrics(|metrics| Leadership(metrics).has_recent_quorum(lease))
@@ -411,7 +435,7 @@ impl Node {
     }
 
     /// A redirect to the meta leader. `None` if this node is the leader and has caught up.
-    fn meta_redirect(&self) -> Option<MetaResponse> {
+    pub(super) fn meta_redirect(&self) -> Option<MetaResponse> {
         let Some(raft) = self.groups().raft(META_GROUP) else {
             return Some(MetaResponse::NotLeader { leader: None });
         };
@@ -444,36 +468,6 @@ impl Node {
                 },
                 None => MetaResponse::Unknown,
             },
-        }
-    }
-
-    /// On the first node of a new cluster: starts all groups and writes the first revision.
-    pub(crate) async fn bootstrap_if_alone(&self) {
-        let own = self.node_id();
-        if !self.groups().is_sole_voter(META_GROUP)
-            || self.meta_redirect().is_some()
-            || self.cluster().revision > 0
-        {
-            return;
-        }
-        for group in GROUPS {
-            let begun = match self.groups().start(group).await {
-                Ok(_) => self.groups().lead_as_sole_voter(group, true).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = begun {
-                tracing::error!(%error, "cannot start a group of the new cluster");
-                return;
-            }
-        }
-        // A new cluster has no older nodes, so it can use the newest protocol at once.
-        self.agree_on_protocol(&self.cluster()).await;
-        let info = self.groups().info.clone();
-        if let Err(answer) = self
-            .change_cluster(ClusterChange::Found { node_id: own, info })
-            .await
-        {
-            tracing::debug!(?answer, "the cluster's first revision is not written yet");
         }
     }
 

@@ -2,6 +2,7 @@
 //! desired state.
 
 pub mod admin;
+mod first_revision;
 pub mod heartbeats;
 pub mod leader_transfer;
 mod membership;

@@ -43,7 +43,7 @@ impl Node {
     }
 
     /// Assigns a number from this node's own view of the cluster.
-    pub(super) fn assign_number_locally(&self, address: &str) -> u64 {
+    pub(crate) fn assign_number_locally(&self, address: &str) -> u64 {
         let cluster = self.cluster();
         let number_reservations = self.inner.number_reservations.lock();
         let mut number_reservations = number_reservations.unwrap_or_else(PoisonError::into_inner);

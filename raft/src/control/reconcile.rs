@@ -125,7 +125,7 @@ pub async fn run_reconciler(node: Node) {
         node.apply_meta_state(&known);
         let cluster = known.cluster;
         if cluster.revision == 0 {
-            node.bootstrap_if_alone().await;
+            node.write_first_revision().await;
             continue;
         }
         node.reconcile(&cluster, &mut reconciler).await;

@@ -117,7 +117,8 @@ impl LogStore {
         }
     }
 
-    async fn write_durably(
+    /// Submits a write and waits until it is durable.
+    pub async fn write_durably(
         &self,
         write: impl FnOnce(qiang_storage::WriteCallback),
     ) -> io::Result<()> {

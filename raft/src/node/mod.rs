@@ -20,6 +20,7 @@ use crate::cluster::number_reservations::NumberReservations;
 use crate::cluster::state::MetaState;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
+use crate::discovery::MemberDiscovery;
 use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
@@ -43,6 +44,7 @@ pub(crate) struct NodeState {
     pub options: NodeOptions,
     pub clock: AgreedTime,
     pub tls: Option<Tls>,
+    pub discovery: MemberDiscovery,
     pub groups: Arc<Groups>,
     pub router: Arc<Router>,
     pub flows: Vec<FlowReader>,

@@ -14,11 +14,15 @@
 //! - An unknown client causes at most one log line, whatever it sends.
 //! - After a protocol upgrade, a node sends nothing more on connections of the older protocol.
 
+mod address_book;
+mod any_name;
 mod dialler;
 mod frame;
 mod handshake;
 mod link;
+mod listener;
 mod peers;
+mod probe;
 mod resolver;
 pub mod rpc;
 mod serve;
@@ -35,8 +39,9 @@ pub(crate) use frame::{FRAME_BYTES_MAX, fits};
 pub use handshake::{Credentials, Exclusion, ForeignCall, PROTOCOLS, PeerIdentity};
 pub(crate) use handshake::{protocol_of, removal_message};
 pub(crate) use link::transfer_time;
+pub(crate) use listener::accept_peers;
 pub use peers::{Call, CallError, Peers};
-pub(crate) use serve::log_dropped;
+pub(crate) use probe::{ProbeConnection, within};
 pub use serve::{Handler, Incoming, Responder, serve};
 pub use tcp::Tcp;
 pub use tls::{Tls, TlsError, TlsFiles, authorities, certificates, private_key};
@@ -69,4 +74,14 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub trait Dial: Send + Sync + 'static {
     /// Opens a connection to `address`, `host:port`, for `class`.
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>>;
+
+    /// Like [`Dial::dial`], but the peer's certificate need not be valid for the host in `address`.
+    fn dial_unnamed(&self, address: &str) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+        self.dial(address, TrafficClass::Control)
+    }
+
+    /// All addresses that `address` stands for. There is at least one.
+    fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
+        Box::pin(std::future::ready(Ok(vec![address.to_owned()])))
+    }
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::address_book::AddressBook;
 use super::dialler::Dialler;
-use super::frame::{FRAME_BYTES_MAX, FrameWriter, read_frame};
 use super::handshake::{Credentials, PeerIdentity, send_handshake};
 use super::link::Link;
+use super::probe::{ProbeConnection, within};
 use super::{Dial, Stream, TrafficClass};
 use crate::runtime::{NodeRuntime, spawn};
 
@@ -67,7 +67,7 @@ struct PeersState {
     credentials: Credentials,
     dial: Arc<dyn Dial>,
     node_runtime: NodeRuntime,
-    addresses: RwLock<BTreeMap<u64, String>>,
+    addresses: AddressBook,
     links: Mutex<BTreeMap<(u64, TrafficClass), Arc<Link>>>,
 }
 
@@ -94,7 +94,7 @@ impl Peers {
             credentials,
             dial,
             node_runtime: NodeRuntime::current(),
-            addresses: RwLock::default(),
+            addresses: AddressBook::default(),
             links: Mutex::default(),
         }))
     }
@@ -136,23 +136,12 @@ impl Peers {
 
     /// Sets a node's address for future connections.
     pub fn set_address(&self, node: u64, address: &str) {
-        let mut addresses = self
-            .0
-            .addresses
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
-        if addresses.get(&node).map(String::as_str) != Some(address) {
-            addresses.insert(node, address.to_owned());
-        }
+        self.0.addresses.register(node, address);
     }
 
-    fn address(&self, node: u64) -> Option<String> {
-        let addresses = self
-            .0
-            .addresses
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
-        addresses.get(&node).cloned()
+    /// The addresses at which the other nodes are dialled.
+    pub(crate) fn addresses(&self) -> &AddressBook {
+        &self.0.addresses
     }
 
     /// Sends a request. It is queued before this returns, so requests on one traffic class are sent
@@ -192,27 +181,11 @@ impl Peers {
             TrafficClass::Control
         };
         let response = async {
-            let mut stream = self.0.dial.dial(address, class).await?;
-            let (identity, _) =
-                send_handshake(stream.as_mut(), &self.0.credentials, None, class).await?;
-            let mut frame = FrameWriter::default();
-            frame.push(1, kind, payload);
-            stream.write_all(&frame.finish()).await?;
-            stream.flush().await?;
-            let mut answer = None;
-            read_frame(&mut stream, FRAME_BYTES_MAX, |message| {
-                answer = Some(message.payload);
-            })
-            .await?;
-            let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
-            Ok((identity, answer))
+            let stream = self.0.dial.dial(address, class).await?;
+            let probe = ProbeConnection::open(stream, &self.0.credentials, class).await?;
+            Ok((probe.identity.clone(), probe.call(kind, payload).await?))
         };
-        timeout(time_limit, response).await.unwrap_or_else(|_| {
-            Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "timed out waiting for the response",
-            ))
-        })
+        within(time_limit, response).await
     }
 
     /// Closes every link. Requests in flight fail with `Broken`.
@@ -240,6 +213,7 @@ impl WeakPeers {
         let inner = self.0.upgrade();
         let peers = Peers(inner.ok_or(io::ErrorKind::ConnectionAborted)?);
         let address = peers
+            .addresses()
             .address(node)
             .ok_or_else(|| io::Error::other("its address is not known"))?;
         let connected = async {
@@ -258,6 +232,8 @@ impl WeakPeers {
         timeout(CONNECT_TIMEOUT, connected)
             .await
             .unwrap_or_else(|_| Err(late()))
+            .inspect(|_| peers.addresses().record_success(node))
+            .inspect_err(|_| peers.addresses().record_failure(node, &address))
     }
 }
 

@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use qiang_engine::protocol;
 use qiang_storage::{FIRST_START_FORMAT, FORMAT_VERSION};
-use tokio::io::{AsyncReadExt, copy, duplex, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, duplex, split};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, advance, sleep};
 
 use super::*;
 use crate::peer::dialler::BACKOFF_MIN;
+use crate::peer::frame::{FRAME_BYTES_MAX, FrameWriter};
 use crate::peer::handshake::receive_handshake;
 use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, transfer_time};
 use crate::peer::{BoxFuture, Handler, Incoming, Responder, serve};

@@ -42,6 +42,8 @@ pub enum MessageKind {
     Clock = 14,
     /// Requests a number for the node at a peer address. Non-members may send it.
     Number = 15,
+    /// A signed `DiscoveryRequest`. Non-members may send it, and members since protocol 14.
+    Discover = 16,
 }
 
 impl MessageKind {
@@ -63,6 +65,7 @@ impl MessageKind {
             MessageKind::NodeHeartbeat,
             MessageKind::Clock,
             MessageKind::Number,
+            MessageKind::Discover,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)

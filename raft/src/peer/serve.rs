@@ -164,7 +164,7 @@ pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: A
 }
 
 /// Logs why a connection was dropped.
-pub(crate) fn log_dropped(error: &io::Error) {
+pub(super) fn log_dropped(error: &io::Error) {
     match error.kind() {
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::ConnectionReset

@@ -33,6 +33,14 @@ impl Dial for Tcp {
             Ok(Box::new(stream) as Box<dyn Stream>)
         })
     }
+
+    fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
+        let (resolver, address) = (self.resolver.clone(), address.to_owned());
+        Box::pin(async move {
+            let addresses = resolver.resolve(&address).await?;
+            Ok(addresses.iter().map(ToString::to_string).collect())
+        })
+    }
 }
 
 /// Tries the addresses in order, with overlapping attempts, and returns the first connection.

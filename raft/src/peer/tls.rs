@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -18,6 +19,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::any_name::AnyNameVerifier;
 use super::{BoxFuture, Dial, Stream, Tcp, TrafficClass};
 
 /// Timeout of an incoming TLS handshake.
@@ -61,6 +63,8 @@ pub enum TlsError {
 pub struct Tls {
     tcp: Tcp,
     connector: TlsConnector,
+    /// The connector for discovery, which does not check host names.
+    unnamed_connector: TlsConnector,
     acceptor: TlsAcceptor,
 }
 
@@ -81,9 +85,15 @@ impl Tls {
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
-            .with_root_certificates(roots)
+            .with_root_certificates(roots.clone())
             .with_client_auth_cert(certificates.clone(), key.clone_key())
             .map_err(|error| to_error(&error))?;
+        let mut unnamed = client.clone();
+        // A session without a name check must not be resumed by a connection that needs one.
+        unnamed.resumption = Resumption::disabled();
+        let algorithms = provider.signature_verification_algorithms;
+        let any_name = Arc::new(AnyNameVerifier { roots, algorithms });
+        unnamed.dangerous().set_certificate_verifier(any_name);
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
@@ -93,6 +103,7 @@ impl Tls {
         Ok(Tls {
             tcp: Tcp::default(),
             connector: Arc::new(client).into(),
+            unnamed_connector: Arc::new(unnamed).into(),
             acceptor: Arc::new(server).into(),
         })
     }
@@ -108,11 +119,14 @@ impl Tls {
         };
         Ok(Box::new(accepting.await.map_err(late)??))
     }
-}
 
-impl Dial for Tls {
-    fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (connector, address) = (self.connector.clone(), address.to_owned());
+    fn connect(
+        &self,
+        connector: &TlsConnector,
+        address: &str,
+        class: TrafficClass,
+    ) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+        let (connector, address) = (connector.clone(), address.to_owned());
         let connecting = self.tcp.dial(&address, class);
         Box::pin(async move {
             let stream = connecting.await?;
@@ -122,6 +136,20 @@ impl Dial for Tls {
             let secured = connector.connect(name, stream).await?;
             Ok(Box::new(secured) as Box<dyn Stream>)
         })
+    }
+}
+
+impl Dial for Tls {
+    fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+        self.connect(&self.connector, address, class)
+    }
+
+    fn dial_unnamed(&self, address: &str) -> BoxFuture<io::Result<Box<dyn Stream>>> {
+        self.connect(&self.unnamed_connector, address, TrafficClass::Control)
+    }
+
+    fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
+        self.tcp.resolve(address)
     }
 }
 

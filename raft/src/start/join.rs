@@ -1,22 +1,36 @@
-//! The requests of a node without data to the cluster that it joins: for the cluster's identity,
-//! and for its own number.
+//! The requests of a node that is started with `--join` and has no data: for the cluster's
+//! identity, and for its own number.
+//!
+//! Invariant: the node waits while any of its addresses may still get a member. It fails once all
+//! of them have refused it.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use qiang_engine::codec;
 use qiang_storage::{Identity, new_node_id, node_number};
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use crate::node::Node;
 use crate::node::messages::Introduction;
 use crate::options::{Environment, NodeOptions, StartError, StartMode};
 use crate::peer::rpc::{self, MessageKind};
-use crate::peer::{Credentials, PeerIdentity, Peers};
+use crate::peer::{Credentials, PeerIdentity, ProbeConnection, TrafficClass, within};
 use crate::runtime::random_u64;
 
-/// Timeout of a joining node's request.
+/// Timeout of a joining node's connection, and of its request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause before an address is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// After this many connections in a row that are closed before the handshake, the address counts as
+/// refusing. A proxy closes them while its node is starting. A node closes them for ever if only
+/// one side has TLS.
+const CLOSED_CONNECTIONS_MAX: u32 = 12;
 
 impl Node {
     /// The number for a node that has none configured. It comes from the data directory if there is
@@ -27,26 +41,24 @@ impl Node {
     ) -> Result<u64, StartError> {
         match (Identity::read(&options.data_dir)?, &options.start_mode) {
             (Some(known), _) => Ok(node_number(known.node_id)),
-            (None, StartMode::Join(address)) => {
+            (None, StartMode::Discovered(identity)) => Ok(node_number(identity.node_id)),
+            (None, StartMode::Join(addresses)) => {
                 let request = codec::encode(&options.info.peer_address);
-                let response = call_before_joining(
-                    options,
-                    environment,
-                    address,
-                    MessageKind::Number,
-                    &request,
-                );
-                match response.await {
+                let joiner = Joiner::new(options, environment);
+                match joiner
+                    .call_any(addresses, MessageKind::Number, &request)
+                    .await
+                {
                     // An older binary closes the connection on a request that it does not know.
                     Err(StartError::Join { address, source })
-                        if source.kind() == io::ErrorKind::UnexpectedEof =>
+                        if source.kind() == ErrorKind::UnexpectedEof =>
                     {
                         let source = io::Error::other(
                             "its version may be too old to assign node numbers: give --node-id",
                         );
                         Err(StartError::Join { address, source })
                     }
-                    answered => Ok(answered?.1),
+                    answered => Ok(answered?.2),
                 }
             }
             (None, StartMode::Bootstrap | StartMode::Existing) => Ok(options.node_id),
@@ -54,19 +66,21 @@ impl Node {
     }
 }
 
-/// Fetches the cluster's identity from the node at `address`, and builds this node's identity.
+/// Fetches the cluster's identity from a node at one of `addresses`, and builds this node's
+/// identity.
 pub(super) async fn join(
     options: &NodeOptions,
     environment: &Environment,
-    address: &str,
+    addresses: &[String],
 ) -> Result<Identity, StartError> {
     let node_id = new_node_id(options.node_id, random_u64());
     let node_id = node_id.ok_or(StartError::NumberTooGreat(options.node_id))?;
-    let response = call_before_joining(options, environment, address, MessageKind::Introduce, &[]);
-    let (who, introduction): (_, Introduction) = response.await?;
+    let joiner = Joiner::new(options, environment);
+    let response = joiner.call_any(addresses, MessageKind::Introduce, &[]);
+    let (address, who, introduction): (_, _, Introduction) = response.await?;
     if node_number(introduction.node_id) == options.node_id {
         return Err(StartError::SameNode {
-            address: address.to_owned(),
+            address,
             node_id: options.node_id,
         });
     }
@@ -89,26 +103,94 @@ pub(super) async fn join(
     })
 }
 
-/// Sends a request to the node at `address` as a non-member.
-async fn call_before_joining<T: DeserializeOwned>(
-    options: &NodeOptions,
-    environment: &Environment,
-    address: &str,
-    kind: MessageKind,
-    request: &[u8],
-) -> Result<(PeerIdentity, T), StartError> {
-    // Use a random id, because the id of a removed node would be rejected.
-    let unknown = new_node_id(0, random_u64()).expect("0 is a small number");
-    let credentials = Credentials::new("", 0, unknown);
-    credentials.set_protocols(options.protocols.clone());
-    let stranger = Peers::new(credentials, environment.dial.clone());
-    let to_error = |source: io::Error| StartError::Join {
-        address: address.to_owned(),
-        source,
-    };
-    let response = stranger.call_address(address, kind as u8, request, JOIN_TIMEOUT);
-    let (who, answer) = response.await.map_err(to_error)?;
-    let answer =
-        rpc::decode_response(Ok(answer)).map_err(|error| to_error(io::Error::other(error)))?;
-    Ok((who, answer))
+/// Sends requests as a non-member.
+struct Joiner<'a> {
+    credentials: Credentials,
+    environment: &'a Environment,
+}
+
+impl<'a> Joiner<'a> {
+    fn new(options: &NodeOptions, environment: &'a Environment) -> Self {
+        Joiner {
+            credentials: Credentials::of_non_member(options.protocols.clone()),
+            environment,
+        }
+    }
+
+    /// Sends a request to all `addresses`. Returns the first response, with its sender's address
+    /// and identity.
+    async fn call_any<T: DeserializeOwned>(
+        &self,
+        addresses: &[String],
+        kind: MessageKind,
+        request: &[u8],
+    ) -> Result<(String, PeerIdentity, T), StartError> {
+        let calls = addresses.iter().cloned().map(|address| async move {
+            let response = self.call(&address, kind, request).await;
+            (address, response)
+        });
+        let mut calls: FuturesUnordered<_> = calls.collect();
+        let mut refusal = (String::new(), io::Error::other("no address is given"));
+        while let Some((address, response)) = calls.next().await {
+            match response {
+                Ok((who, response)) => return Ok((address, who, response)),
+                Err(error) if calls.is_empty() => refusal = (address, error),
+                Err(error) => tracing::warn!(address, %error, "cannot join through this node"),
+            }
+        }
+        let (address, source) = refusal;
+        Err(StartError::Join { address, source })
+    }
+
+    /// Sends a request to `address`, as soon as a node with data responds there.
+    async fn call<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        kind: MessageKind,
+        request: &[u8],
+    ) -> io::Result<(PeerIdentity, T)> {
+        let (mut closed, mut last_logged) = (0, String::new());
+        loop {
+            let error = match within(JOIN_TIMEOUT, self.connect(address)).await {
+                Ok(probe) if probe.identity.cluster_id.is_empty() => {
+                    io::Error::other("it has no cluster yet")
+                }
+                Ok(probe) => {
+                    let who = probe.identity.clone();
+                    match within(JOIN_TIMEOUT, probe.call(kind as u8, request)).await {
+                        Ok(response) => {
+                            let response = rpc::decode_response(Ok(response));
+                            return Ok((who, response.map_err(io::Error::other)?));
+                        }
+                        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                            return Err(error);
+                        }
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            closed = match error.kind() {
+                ErrorKind::PermissionDenied | ErrorKind::InvalidData => return Err(error),
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => closed + 1,
+                _ => 0,
+            };
+            if closed == CLOSED_CONNECTIONS_MAX {
+                return Err(io::Error::other(
+                    "it closes every connection: check that both nodes have peer TLS, or neither",
+                ));
+            }
+            if last_logged != error.to_string() {
+                last_logged = error.to_string();
+                tracing::warn!(address, %error, "cannot reach the node to join; waiting for it");
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<ProbeConnection> {
+        let class = TrafficClass::Control;
+        let stream = self.environment.dial.dial(address, class).await?;
+        ProbeConnection::open(stream, &self.credentials, class).await
+    }
 }

@@ -3,8 +3,9 @@
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
-//! mistake.
+//! mistake, and `first_entry` starts the logs of a cluster that discovery has founded.
 
+mod first_entry;
 mod join;
 mod listener;
 mod second_cluster;
@@ -19,8 +20,9 @@ use qiang_engine::ShardId;
 use qiang_engine::routing::SHARDS;
 use tokio::task::JoinHandle;
 
+use self::first_entry::write_first_entries;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
-use self::store::{known_state, migrate_old_logs, open_store};
+use self::store::{known_founding, known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
@@ -34,6 +36,7 @@ use crate::commands::sequencer_task::{
 use crate::control::heartbeats::{CLOCKS_PROTOCOL, run_heartbeats};
 use crate::control::reconcile::run_reconciler;
 use crate::control::recover::split_brain::run_split_brain_detector;
+use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
 use crate::group::deleted_flows::DeletedFlows;
@@ -63,7 +66,10 @@ impl Node {
         let store = open_store(&options, &environment).await?;
         migrate_old_logs(&store).await?;
         let known = known_state(&store, &options).await?;
+        let founding = known_founding(&store).await?;
         let is_new = !store.identity().has_history;
+        let is_founder = founding.is_some()
+            || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
         let policy = PolicyCell::new(policy);
         let read_view = ReadView::default();
         let lease = Lease::of(options.timing);
@@ -99,7 +105,7 @@ impl Node {
         let begun = async {
             // A directory that was not created by joining was created by bootstrapping.
             let is_told = options.start_mode == StartMode::Bootstrap || environment.store.is_none();
-            start_groups(&groups, is_told).await?;
+            start_groups(&groups, is_told, founding.as_ref()).await?;
             let readers = (0..SHARDS).map(|shard| reader(&groups, ShardId(shard)));
             readers.collect::<Result<Vec<_>, _>>()
         };
@@ -129,6 +135,7 @@ impl Node {
             router: Arc::new(Router::new(groups.clone(), early)),
             started_at: clock.now(),
             clock,
+            discovery: MemberDiscovery::new(&options, environment.dial, founding),
             tls: environment.tls,
             options,
             groups,
@@ -150,17 +157,21 @@ impl Node {
         let node = Node {
             inner: Arc::new(inner),
         };
-        node.apply_meta_state(&node.meta_state().borrow());
-        node.add_task(spawn(run_reconciler(node.clone())));
-        node.add_task(spawn(run_heartbeats(node.clone())));
-        node.add_task(spawn(run_backfill(node.clone())));
-        node.add_task(spawn(run_split_brain_detector(node.clone())));
-        let may_have_founded =
-            node.options().start_mode == StartMode::Bootstrap && !store.identity().joined;
-        if may_have_founded && has_one_node(&known.cluster) {
+        node.spawn_tasks();
+        if is_founder && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
         Ok(node)
+    }
+
+    /// Spawns the periodic tasks of every node.
+    fn spawn_tasks(&self) {
+        self.apply_meta_state(&self.meta_state().borrow());
+        self.add_task(spawn(run_reconciler(self.clone())));
+        self.add_task(spawn(run_heartbeats(self.clone())));
+        self.add_task(spawn(run_backfill(self.clone())));
+        self.add_task(spawn(run_split_brain_detector(self.clone())));
+        self.add_task(spawn(run_address_finder(self.clone())));
     }
 
     /// Stops the groups and the sequencer, then closes the store. All waiting callers get a
@@ -193,32 +204,42 @@ impl Node {
     }
 }
 
-/// Starts the groups that have local data. If this node bootstraps the cluster and is not
-/// initialized yet, it creates all groups. It serves no request until that is recorded, so an
-/// interrupted bootstrap resumes at the next start.
-async fn start_groups(groups: &Arc<Groups>, may_found: bool) -> Result<(), StartError> {
+/// Starts the groups that have local data. If this node bootstraps the cluster or is one of its
+/// founders, and is not initialized yet, it creates all groups. It serves no request until that is
+/// recorded, so an interrupted creation resumes at the next start.
+async fn start_groups(
+    groups: &Arc<Groups>,
+    may_bootstrap: bool,
+    founding: Option<&Founding>,
+) -> Result<(), StartError> {
     groups.check_data_present()?;
     let identity = groups.store.identity();
-    let founds = may_found && !identity.joined && !identity.has_history;
+    let bootstraps = may_bootstrap && !identity.joined && !identity.has_history;
+    let founding = founding.filter(|_| !identity.has_history);
+    let is_new_cluster = bootstraps || founding.is_some();
     let mut present = groups.stored_groups()?;
-    if founds && present.is_empty() {
+    if is_new_cluster && present.is_empty() {
         // A new cluster has no older nodes. Record the newest format now, so that no upgrade is
         // needed while it serves.
         let credentials = groups.peers.credentials();
-        let active = credentials
-            .upgrade_protocol(credentials.newest_protocol())
-            .await;
+        let protocol = founding.map_or(credentials.newest_protocol(), |it| it.protocol);
+        let active = credentials.upgrade_protocol(protocol).await;
         let doing = "record the format of the data directory";
         active.map_err(|source| StartError::System { doing, source })?;
     }
-    if founds {
+    if let Some(founding) = founding {
+        let written = write_first_entries(&groups.store, founding).await;
+        let doing = "write the first log entries";
+        written.map_err(|source| StartError::System { doing, source })?;
+    }
+    if is_new_cluster {
         present = GROUPS.into();
     }
     for group in &present {
         groups.start(*group).await?;
     }
     for group in &present {
-        groups.lead_as_sole_voter(*group, founds).await?;
+        groups.lead_as_sole_voter(*group, bootstraps).await?;
     }
     if !present.is_empty() {
         groups.mark_initialized().await?;

@@ -7,6 +7,7 @@ use qiang_storage::{Identity, Store, node_number};
 use super::join::join;
 use super::second_cluster::check_not_marked;
 use crate::cluster::state::MetaState;
+use crate::discovery::{Founding, take_founding};
 use crate::group::groups::group_error;
 use crate::legacy::old_logs;
 use crate::log::group_id::{META_GROUP, name};
@@ -44,7 +45,8 @@ pub(super) async fn open_store(
             let cluster_id = format!("{:016x}", random_u64());
             Identity::new(cluster_id, options.node_id, 1)
         }
-        (None, StartMode::Join(address)) => join(options, environment, address).await?,
+        (None, StartMode::Join(addresses)) => join(options, environment, addresses).await?,
+        (None, StartMode::Discovered(identity)) => identity.clone(),
         (None, StartMode::Existing) => {
             return Err(StartError::NotBootstrapped {
                 dir: options.data_dir.clone(),
@@ -85,6 +87,14 @@ fn check_id(store: &Store) -> Result<(), StartError> {
         return Err(StartError::OldAndEmpty { dir, node_id });
     }
     Ok(())
+}
+
+/// The founding of the node's cluster, if the node was one of its first voters.
+pub(super) async fn known_founding(store: &Store) -> Result<Option<Founding>, StartError> {
+    let store = store.clone();
+    let founding = blocking(move || take_founding(&store)).await;
+    let doing = "read the data directory";
+    Ok(founding.map_err(|source| StartError::System { doing, source })??)
 }
 
 /// Merges the legacy logs, or prepares to backfill them from other nodes.

@@ -22,6 +22,7 @@ fn options(dir: &Path) -> NodeOptions {
         info: NodeInfo::default(),
         data_dir: dir.to_owned(),
         start_mode: StartMode::Bootstrap,
+        discovery: qiang_raft::DiscoveryOptions::default(),
         snapshot_entries: 1_000,
         entries_kept: 100,
         shard_threads: 2,

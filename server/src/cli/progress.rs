@@ -78,6 +78,14 @@ impl Progress {
         }
     }
 
+    /// Prints a message without disturbing the progress bar.
+    pub(super) fn warn(&self, message: &str) {
+        match &self.bar {
+            Some(bar) => bar.suspend(|| print_stderr(message)),
+            None => print_stderr(message),
+        }
+    }
+
     /// The line for a stage, or `None` if it equals the previous line.
     fn line(&mut self, stage: &Stage) -> Option<String> {
         let text = self.text(stage);

@@ -85,6 +85,10 @@ pub(crate) struct PromotionArg {
     promotion: PromotionId,
 }
 
+/// The advice for an update whose outcome is unknown.
+const UPDATE_ADVICE: &str = "but check `added` with `promo get` before a second \
+    `promo update --add-quantity`, which counts twice";
+
 /// Runs the command.
 pub(crate) async fn run(
     command: PromoCommand,
@@ -97,7 +101,9 @@ pub(crate) async fn run(
         PromoCommand::Get(arg) => client.get(&arg.path("")).await?,
         PromoCommand::List(args) => return list::run(&args, client, out).await,
         PromoCommand::Import(args) => return import::run(&args, prompt, client, out).await,
-        PromoCommand::Update(args) => update(&args, prompt, client).await?,
+        PromoCommand::Update(args) => update(&args, prompt, client)
+            .await
+            .map_err(|failure| failure.with_outcome_advice(UPDATE_ADVICE))?,
         PromoCommand::Stop(arg) => client.post(&arg.path("/stop"), None).await?,
         PromoCommand::Resume(arg) => client.post(&arg.path("/resume"), None).await?,
         PromoCommand::CallOff(args) => call_off::run(&args, prompt, client).await?,

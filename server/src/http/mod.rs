@@ -8,6 +8,7 @@
 //! - `routes` has the handlers, one module per group of routes.
 //! - `socket` buffers writes and detects disconnected clients.
 //! - `async_stream` adapts a stream from the fast path, with or without TLS, to tokio.
+//! - `waiting` responds to health checks while the node has no cluster yet.
 //!
 //! Invariant: whatever a client sends, the response has a documented status, and the request uses
 //! bounded resources.
@@ -18,8 +19,10 @@ mod respond;
 mod router;
 mod routes;
 mod socket;
+mod waiting;
 
 pub(crate) use listener::{serve, serve_by_hyper};
 pub(crate) use routes::promotions::import::{
     BYTES_MAX as IMPORT_BYTES_MAX, LINES_MAX as IMPORT_LINES_MAX,
 };
+pub(crate) use waiting::serve_waiting;

@@ -11,8 +11,7 @@ pub(crate) const USAGE: u8 = 2;
 pub(crate) const SERVER: u8 = 5;
 
 /// Advice for a request whose outcome is unknown.
-const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to find out, but check `added` with \
-    `promo get` before a second `promo update --add-quantity`, which counts twice";
+const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to find out";
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +59,16 @@ impl Failure {
             Failure::Server(reason) => Failure::Server(format!(
                 "{reason}; it may have been done{UNKNOWN_OUTCOME_ADVICE}"
             )),
+            failure => failure,
+        }
+    }
+
+    /// Continues the advice for an unknown outcome with what applies to one command.
+    pub(crate) fn with_outcome_advice(self, advice: &str) -> Self {
+        match self {
+            Failure::Server(reason) if reason.ends_with(UNKNOWN_OUTCOME_ADVICE) => {
+                Failure::Server(format!("{reason}, {advice}"))
+            }
             failure => failure,
         }
     }
@@ -150,6 +159,15 @@ mod tests {
         assert_eq!(code_of(500, "internal"), 5);
         assert_eq!(code_of(404, "not_found"), 5);
         assert_eq!(Failure::from_problem(404, b"<html>").exit_code(), 5);
+    }
+
+    #[test]
+    fn only_an_unknown_outcome_gets_the_advice_of_its_command() {
+        let unknown = || Failure::from_problem(504, br#"{"code":"outcome_unknown"}"#);
+        assert!(!unknown().to_string().contains("promo"));
+        let advised = |failure: Failure| failure.with_outcome_advice("or ask").to_string();
+        assert!(advised(unknown()).ends_with("to find out, or ask"));
+        assert!(!advised(Failure::from_problem(503, b"")).contains("or ask"));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! identity.json       format version, cluster, node and incarnation; marks the directory complete
 //! identity.json.new   the identity during creation; nothing has been acknowledged yet
 //! identity.json.next  an updated identity, until it is renamed over the old one
+//! founding            the votes on founding a cluster; it may exist before the identity
 //! synced              the sync watermark: the last change known to be durable
 //! db/                 RocksDB, and the file OWNER, which names the node
 //! snapshots/<group>/<index>.snapshot
@@ -15,6 +16,7 @@
 //! - The incarnation and the format version never decrease.
 
 pub(crate) mod chown;
+pub(crate) mod founding;
 pub(crate) mod owner;
 pub(crate) mod watermark;
 
@@ -29,6 +31,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::directory::chown::chown_to_directory_owner;
+use crate::directory::founding::{FOUNDING, FOUNDING_NEXT};
 use crate::directory::owner::Owner;
 use crate::directory::watermark::SyncWatermark;
 use crate::identity::{self, FIRST_START_FORMAT, IDENTITY, INTEGRITY_MARKS_FORMAT};
@@ -345,15 +348,7 @@ impl DataDirectory {
     }
 
     fn finish_creation(&self, identity: &Path) -> io::Result<()> {
-        // Make the directory's own entry durable too. Skip a parent that this user may not read.
-        let parent = self
-            .root
-            .parent()
-            .filter(|parent| !parent.as_os_str().is_empty());
-        match parent.map_or(Ok(()), sync_directory) {
-            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
-            _ => {}
-        }
+        sync_parent(&self.root)?;
         sync_directory(&self.root)?;
         fs::rename(self.root.join(IDENTITY_NEW), identity)?;
         sync_directory(&self.root)
@@ -404,6 +399,15 @@ pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Makes a directory's own entry durable. Skips a parent that this user may not read.
+fn sync_parent(dir: &Path) -> io::Result<()> {
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    match parent.map_or(Ok(()), sync_directory) {
+        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+        _ => Ok(()),
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
 enum DirectoryState {
     Empty,
@@ -423,7 +427,7 @@ fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
         match entry.file_name().to_str() {
             Some(IDENTITY) => return Ok(DirectoryState::Complete),
             Some(IDENTITY_NEW) => half_created = true,
-            Some(LOCK | "lost+found") => {}
+            Some(LOCK | FOUNDING | FOUNDING_NEXT | "lost+found") => {}
             _ => foreign_entry = Some(entry.file_name()),
         }
     }

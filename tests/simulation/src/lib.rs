@@ -13,12 +13,14 @@
 //! | `workloads` | clients that use the cluster and check each response |
 //! | `checks` | invariants, checked after every fault and at the end |
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
+//! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //!
 //! Invariant: the same seed gives the same trace.
 
 mod checks;
 mod environment;
 mod faults;
+mod founding;
 mod scenario;
 mod schedule;
 #[cfg(test)]
@@ -58,7 +60,18 @@ impl Default for RunConfig {
 /// # Errors
 /// The trace of a run that violated an invariant.
 pub fn run(seed: u64, config: RunConfig) -> Result<Trace, Trace> {
-    let trace = simulated(seed, scenario::play(seed, config));
+    verdict(simulated(seed, scenario::play(seed, config)))
+}
+
+/// Runs one seed of automatic founding.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_founding(seed: u64) -> Result<Trace, Trace> {
+    verdict(simulated(seed, founding::play(seed)))
+}
+
+fn verdict(trace: Trace) -> Result<Trace, Trace> {
     if trace.violation().is_some() {
         Err(trace)
     } else {

@@ -5,12 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{RunConfig, run};
+use qiang_simulation::{RunConfig, run, run_founding};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 struct Arguments {
+    /// Simulate the automatic founding of a cluster instead of a sale
+    #[arg(long)]
+    founding: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -53,6 +57,13 @@ fn main() -> ExitCode {
         faults_last: Duration::from_secs(arguments.seconds),
         ..RunConfig::default()
     };
+    let play = |seed| {
+        if arguments.founding {
+            run_founding(seed)
+        } else {
+            run(seed, config)
+        }
+    };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
     let began = Instant::now();
@@ -64,7 +75,7 @@ fn main() -> ExitCode {
                     if seed >= arguments.from + arguments.seeds {
                         return;
                     }
-                    let played = run(seed, config);
+                    let played = play(seed);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
                     events.fetch_add(trace.events() as u64, Ordering::Relaxed);
@@ -76,7 +87,7 @@ fn main() -> ExitCode {
                         println!("{trace}");
                     }
                     if arguments.twice {
-                        let (Ok(again) | Err(again)) = run(seed, config);
+                        let (Ok(again) | Err(again)) = play(seed);
                         if again.hash() != trace.hash() {
                             failed.store(true, Ordering::Relaxed);
                             println!(

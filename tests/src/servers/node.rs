@@ -400,6 +400,16 @@ impl Node {
         self.wait_ready();
     }
 
+    /// Replaces the extra flags of `qiang serve`, from the next start on.
+    pub fn set_flags(&mut self, flags: &[&str]) {
+        self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    }
+
+    /// Uses another peer port from the next start on.
+    pub fn change_peer_port(&mut self) {
+        self.peer = free_port();
+    }
+
     /// Uses another binary from the next start on.
     pub fn use_binary(&mut self, program: &Path) {
         program.clone_into(&mut self.program);

@@ -9,11 +9,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::protocol;
-use qiang_storage::{Store, node_number};
+use qiang_storage::{Store, new_node_id, node_number};
 
 use super::{Exclusion, ForeignCall, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
 use crate::peer::TrafficClass;
-use crate::runtime::{blocking, watch};
+use crate::runtime::{blocking, random_u64, watch};
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
 #[derive(Clone)]
@@ -49,6 +49,15 @@ impl Credentials {
     /// Credentials that persist nothing.
     pub fn new(cluster_id: &str, incarnation: u64, node_id: u64) -> Self {
         Self::with_persistence(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
+    }
+
+    /// Credentials that name no cluster. The id is random, because that of a removed node would be
+    /// rejected.
+    pub(crate) fn of_non_member(protocols: RangeInclusive<u16>) -> Self {
+        let node_id = new_node_id(0, random_u64()).expect("0 is a small number");
+        let credentials = Self::new("", 0, node_id);
+        credentials.set_protocols(protocols);
+        credentials
     }
 
     /// The credentials of the node that owns `store`. They persist a superseding incarnation and
@@ -270,6 +279,9 @@ impl Credentials {
                     None,
                 );
             }
+            if own.cluster_id.is_empty() && !request.identity.cluster_id.is_empty() {
+                return no("the node at this address has no data, and waits for its cluster".to_owned(), None);
+            }
             if let Some(to) = request.to.filter(|to| *to != own.node_id) {
                 return no(
                     if node_number(to) == number {
@@ -345,8 +357,6 @@ pub(crate) fn protocol_of(store: &Store) -> u16 {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
-
-    use qiang_storage::new_node_id;
 
     use super::super::MAGIC;
     use super::*;

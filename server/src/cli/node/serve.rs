@@ -15,11 +15,13 @@ use crate::cli::output::Output;
 use crate::program::Failure;
 use crate::serve;
 use crate::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
+use crate::settings::peer_list::PeerList;
 
 /// Arguments of `qiang serve`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  qiang serve --config node.toml\n  \
+    after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap    # the first start of a single node\n  \
+    qiang serve --config node.toml --dc a --peers qiang.internal:7500 --expect 4\n  \
     QIANG_HTTP__LISTEN=127.0.0.1:7401 qiang serve --config node.toml --print-config\n\n\
     Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults."
 )]
@@ -28,7 +30,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// This node's id in its cluster, from 1; defaults to the id in the data directory, or with
-    /// --join to a free id
+    /// --peers or --join to a free id
     #[arg(long, value_name = "NUMBER")]
     node_id: Option<u64>,
     /// This node's data centre
@@ -46,14 +48,24 @@ pub(crate) struct ServeArgs {
     /// Address for the other nodes of the cluster
     #[arg(long, value_name = "ADDRESS")]
     peer_listen: Option<String>,
-    /// Create a new one-node cluster if the data directory is empty; has no effect if the directory
-    /// already belongs to this node
+    /// Address at which the other nodes reach this one, if it differs from --peer-listen
+    #[arg(long, value_name = "HOST:PORT")]
+    peer_advertise: Option<String>,
+    /// Peer addresses of the cluster's nodes, separated by commas; a name may stand for several
+    /// nodes. A node with an empty data directory joins the cluster that it finds there
+    #[arg(long, value_name = "HOST:PORT,...")]
+    peers: Vec<String>,
+    /// With --peers: found a new cluster once this many nodes have met and all are empty
+    #[arg(long, value_name = "NODES")]
+    expect: Option<usize>,
+    /// Create a new one-node cluster if the data directory is empty. Use it for the first start
+    /// only: after the loss of the directory, it would create a second cluster
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
-    /// Join the cluster of the node at this peer address, if the data directory is empty; then
-    /// add it with `qiang raft add-node`
-    #[arg(long, value_name = "PEER_ADDRESS")]
-    join: Option<String>,
+    /// Wait for a node at one of these peer addresses and join its cluster, if the data directory
+    /// is empty; then add this node with `qiang raft add-node`
+    #[arg(long, value_name = "PEER_ADDRESS,...")]
+    join: Vec<PeerList>,
     /// Print the effective settings and their sources, then exit
     #[arg(long)]
     print_config: bool,
@@ -81,6 +93,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     }
     let is_numbered = effective.is_set("node.id");
     let mut config = effective.config;
+    let start_mode = args.start_mode(&config)?;
     init_logging(&config);
     raise_file_limit(&mut config);
     disable_huge_pages();
@@ -91,7 +104,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     let alone = connections.is_empty().then_some(&log);
     let runtimes = connections.iter().chain(alone);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
-    log.block_on(serve::run(config, args.begin(), is_numbered, workers))
+    log.block_on(serve::run(config, start_mode, is_numbered, workers))
         .map_err(|error| {
             if error.is_usage() {
                 Failure::Usage(error.to_string())
@@ -112,12 +125,23 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, Failure> {
 
 impl ServeArgs {
     /// How to initialise an empty data directory.
-    fn begin(&self) -> StartMode {
-        match &self.join {
-            Some(address) => StartMode::Join(address.clone()),
-            None if self.bootstrap => StartMode::Bootstrap,
-            None => StartMode::Existing,
+    fn start_mode(&self, config: &NodeConfig) -> Result<StartMode, Failure> {
+        if self.bootstrap && !config.discovery.peers.0.is_empty() {
+            return Err(Failure::Usage(
+                "--bootstrap cannot be used with discovery.peers (--peers), because it ignores an existing cluster: use --expect instead".to_owned(),
+            ));
         }
+        if self.bootstrap {
+            return Ok(StartMode::Bootstrap);
+        }
+        if self.join.is_empty() {
+            return Ok(StartMode::Existing);
+        }
+        let addresses: Vec<String> = self.join.iter().flat_map(|list| list.0.clone()).collect();
+        if addresses.is_empty() {
+            return Err(Failure::Usage("--join needs a peer address".to_owned()));
+        }
+        Ok(StartMode::Join(addresses))
     }
 
     /// The flags that override settings.
@@ -142,6 +166,21 @@ impl ServeArgs {
             ("--listen", "http.listen", self.listen.clone()),
             ("--redis-listen", "redis.listen", self.redis_listen.clone()),
             ("--peer-listen", "peer.listen", self.peer_listen.clone()),
+            (
+                "--peer-advertise",
+                "peer.advertise",
+                self.peer_advertise.clone(),
+            ),
+            (
+                "--peers",
+                "discovery.peers",
+                (!self.peers.is_empty()).then(|| self.peers.join(",")),
+            ),
+            (
+                "--expect",
+                "discovery.expect",
+                self.expect.map(|count| count.to_string()),
+            ),
         ];
         Ok(given
             .into_iter()

@@ -107,7 +107,7 @@ pub(crate) async fn run(
     client: &Client,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    match command {
+    let result = match command {
         RaftCommand::Status(args) => status::run(args, client, out).await,
         RaftCommand::AddNode(args) => nodes::add(&args, client, out).await,
         RaftCommand::RemoveNode(args) => nodes::remove(&args, prompt, client, out).await,
@@ -117,7 +117,8 @@ pub(crate) async fn run(
         RaftCommand::Rebalance(args) => leaders::rebalance(args, client, out).await,
         RaftCommand::Recover(args) => recovery::run(&args, prompt, client, out).await,
         RaftCommand::Snapshot(command) => snapshot::run(command, prompt, client, out).await,
-    }
+    };
+    result.map_err(|failure| failure.with_outcome_advice("or check `qiang raft status`"))
 }
 
 /// The revision of the desired state that contains the change.

@@ -40,7 +40,12 @@ pub(super) async fn wait(
             }
             Ok(_) => {}
             // The node may be busy or restarting; the change continues regardless.
-            Err(failure @ (Failure::Server(_) | Failure::Connect(_))) => trouble = Some(failure),
+            Err(failure @ (Failure::Server(_) | Failure::Connect(_))) => {
+                if trouble.is_none() {
+                    progress.warn(&lost_contact(&failure));
+                }
+                trouble = Some(failure);
+            }
             Err(failure) => return Err(failure),
         }
         if detector.is_over(Instant::now()) {
@@ -50,6 +55,14 @@ pub(super) async fn wait(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn lost_contact(failure: &Failure) -> String {
+    format!(
+        "cannot follow the change: {failure}. It is committed and the cluster continues it. Retrying for up to {} s; \
+         `qiang raft status --server` with another node shows its progress",
+        STALL_TIMEOUT.as_secs()
+    )
 }
 
 fn stuck(reached: Option<String>, trouble: Option<Failure>) -> String {

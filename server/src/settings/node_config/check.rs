@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use qiang_engine::routing::{LogLayout, SHARDS};
+use qiang_raft::NODES_MAX;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
 use super::effective::{EffectiveConfig, NodeConfigError};
@@ -31,6 +32,7 @@ impl EffectiveConfig {
             http,
             redis,
             peer,
+            discovery: _,
             storage,
             runtime,
             log,
@@ -91,6 +93,7 @@ impl EffectiveConfig {
             ],
             "TLS between nodes needs a certificate, its key and a certificate authority: set all three files, or none",
         )?;
+        self.check_discovery()?;
         if storage.logs != 0 && LogLayout::over(storage.logs).is_none() {
             let detail = "must be 0, 1, 2, 4, 8 or 16; it has no effect";
             return Err(wrong("storage.logs", &storage.logs, detail));
@@ -161,6 +164,34 @@ impl EffectiveConfig {
             ],
             "TLS for clients needs a certificate and its key: set both files, or none",
         )
+    }
+
+    /// Validates the settings for discovery. The secret's file is not read until the node starts.
+    fn check_discovery(&self) -> Result<(), NodeConfigError> {
+        let NodeConfig {
+            peer, discovery, ..
+        } = &self.config;
+        peer.secret
+            .check()
+            .map_err(|error| NodeConfigError::Tokens {
+                key: "peer.secret",
+                origin: self.source("peer.secret"),
+                error,
+            })?;
+        let (has_peers, expect) = (!discovery.peers.0.is_empty(), discovery.expect);
+        if expect > NODES_MAX {
+            let detail = format!("a cluster has at most {NODES_MAX} nodes");
+            return Err(self.wrong("discovery.expect", &expect, &detail));
+        }
+        if expect > 0 && !has_peers {
+            let detail = "the nodes need addresses to meet at: set discovery.peers (--peers)";
+            return Err(self.wrong("discovery.expect", &expect, detail));
+        }
+        if has_peers && !self.config.allows_admission() {
+            let detail = "others can reach it, so discovery.peers (--peers) needs peer.secret or TLS between nodes";
+            return Err(self.wrong("peer.listen", &peer.listen, detail));
+        }
+        Ok(())
     }
 
     /// Checks that either all of these related files are set, or none.

@@ -18,6 +18,7 @@ use qiang_raft::peer::TlsFiles;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::origins::Origins;
+use crate::settings::peer_list::PeerList;
 use crate::settings::tokens::TokenList;
 
 pub use effective::{EffectiveConfig, FlagSetting, NodeConfigError, SettingSource};
@@ -148,6 +149,23 @@ section! {
         tls_key: PathBuf = PathBuf::new(),
         /// A PEM file with the certificate authorities (CAs) that sign the nodes' certificates.
         tls_authority: PathBuf = PathBuf::new(),
+        /// A secret that all nodes share, of 32 to 128 characters, or "@" and the path of a file
+        /// that holds it. Without TLS, nodes on a network need it to found a cluster and to be
+        /// added automatically. It does not protect other traffic between nodes.
+        secret: TokenList = TokenList::default(),
+    }
+}
+
+section! {
+    /// How nodes find each other, and form a cluster without an operator.
+    DiscoverySection {
+        /// The peer addresses of the cluster's nodes, as host:port. Give one address or a list. A
+        /// name may resolve to several nodes, or to none yet. A node with an empty data directory
+        /// joins the cluster that it finds there, and is added automatically.
+        peers: PeerList = PeerList::default(),
+        /// How many nodes must meet, all with empty data directories, to found a new cluster. Set
+        /// it to the number of all nodes. With 0, this node never founds a cluster.
+        expect: usize = 0,
     }
 }
 
@@ -258,6 +276,8 @@ pub struct NodeConfig {
     pub redis: RedisSection,
     /// The interface for other nodes.
     pub peer: PeerSection,
+    /// How nodes find each other.
+    pub discovery: DiscoverySection,
     /// The log on disk.
     pub storage: StorageSection,
     /// Threads.
@@ -267,11 +287,12 @@ pub struct NodeConfig {
 }
 
 /// Every section in the order of the printed file.
-const SECTIONS: [(&str, Docs); 7] = [
+const SECTIONS: [(&str, Docs); 8] = [
     ("node", NodeSection::DOCS),
     ("http", HttpSection::DOCS),
     ("redis", RedisSection::DOCS),
     ("peer", PeerSection::DOCS),
+    ("discovery", DiscoverySection::DOCS),
     ("storage", StorageSection::DOCS),
     ("runtime", RuntimeSection::DOCS),
     ("log", LogSection::DOCS),
@@ -294,7 +315,7 @@ impl NodeConfig {
     /// The node's display name.
     pub fn node_name(&self) -> String {
         if self.node.name.is_empty() {
-            format!("node-{}", self.node.id)
+            qiang_raft::NodeInfo::default_name(self.node.id)
         } else {
             self.node.name.clone()
         }
@@ -344,6 +365,13 @@ impl NodeConfig {
             key: peer.tls_key.clone(),
             authority: peer.tls_authority.clone(),
         })
+    }
+
+    /// Whether nodes may be added without an operator: only authenticated nodes, or only nodes on
+    /// this machine, can ask for that.
+    pub fn allows_admission(&self) -> bool {
+        let peer = &self.peer;
+        peer.listen.ip().is_loopback() || self.peer_tls().is_some() || !peer.secret.is_empty()
     }
 
     /// How many threads serve requests.

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use qiang_raft::backup::{RestoreOptions, fill};
 use qiang_raft::runtime::{Clock, Random, SimProcess};
-use qiang_raft::{Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing};
+use qiang_raft::{
+    DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
+};
 use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
@@ -23,7 +25,7 @@ use crate::environment::retention::Retention;
 const BEGAN_AT: qiang_engine::UnixMs = qiang_engine::UnixMs(1_781_740_800_000);
 
 /// A node's request timeout.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Small values, so that snapshots, log purges and snapshot transfers happen constantly.
 const SNAPSHOT_ENTRIES: u64 = 60;
@@ -217,6 +219,7 @@ impl Machine {
             } else {
                 StartMode::Existing
             },
+            discovery: DiscoveryOptions::default(),
             snapshot_entries: SNAPSHOT_ENTRIES,
             entries_kept: ENTRIES_KEPT,
             shard_threads: 2,
@@ -296,7 +299,7 @@ pub fn true_clock(began: Instant) -> Clock {
 }
 
 /// The storage options of every machine.
-fn storage() -> Options {
+pub fn storage() -> Options {
     Options {
         wal_warm_bytes: 0,
         ..Options::default()
@@ -309,7 +312,7 @@ pub fn any_speed() -> u64 {
 }
 
 /// Performs the store's pending writes and syncs, with simulated disk latency.
-async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
+pub async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
     let work = Arc::new(Notify::new());
     let observed = work.clone();
     store.on_simulated_work(Box::new(move || observed.notify_one()));

@@ -10,9 +10,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use qiang_raft::Node;
 use qiang_raft::peer::{BoxFuture, Dial, Stream, TrafficClass};
 use qiang_raft::runtime::{Random, SimProcess};
+use qiang_raft::{Node, WaitingNode};
 use qiang_storage::node_number;
 use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split};
@@ -27,6 +27,12 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 /// How often a closed connection checks whether its cut link has healed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The name that resolves to every published node.
+pub const ALL_HOSTS: &str = "hosts:7500";
+
+/// The peer port of a node whose address has never changed.
+const FIRST_PORT: u16 = 7500;
 
 /// The delay and error rates of the network.
 #[derive(Debug, Clone, Copy)]
@@ -77,8 +83,19 @@ struct State {
     cuts: BTreeSet<(u64, u64)>,
     /// The extra delay per (sender, receiver) pair.
     extra_delay: BTreeMap<(u64, u64), Duration>,
-    listening: BTreeMap<u64, (SimProcess, Node)>,
+    listening: BTreeMap<u64, (SimProcess, Listener)>,
+    /// The ports of the nodes whose addresses have changed.
+    ports: BTreeMap<u64, u16>,
+    /// The nodes that DNS knows.
+    published: BTreeSet<u64>,
     trace: Trace,
+}
+
+/// What serves a peer port.
+#[derive(Clone)]
+enum Listener {
+    Member(Node),
+    Waiting(WaitingNode),
 }
 
 impl Net {
@@ -88,6 +105,8 @@ impl Net {
             cuts: BTreeSet::new(),
             extra_delay: BTreeMap::new(),
             listening: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            published: BTreeSet::new(),
             trace,
         })))
     }
@@ -98,7 +117,28 @@ impl Net {
 
     /// A node's peer address. A replacement node with the same number has the same address.
     pub fn address(node: u64) -> String {
-        format!("node-{}:7500", node_number(node))
+        format!("node-{}:{FIRST_PORT}", node_number(node))
+    }
+
+    /// Like [`Net::address`], but follows [`Net::change_address`].
+    pub fn current_address(&self, number: u64) -> String {
+        let port = self.lock().ports.get(&number).copied();
+        format!("node-{number}:{}", port.unwrap_or(FIRST_PORT))
+    }
+
+    /// Gives a node a new address. Connections to its earlier ones are refused.
+    pub fn change_address(&self, number: u64) {
+        *self.lock().ports.entry(number).or_insert(FIRST_PORT) += 1;
+    }
+
+    /// A name that resolves to the node's current address, once the node is published.
+    pub fn name(number: u64) -> String {
+        format!("host-{number}:{FIRST_PORT}")
+    }
+
+    /// Adds a node to DNS.
+    pub fn publish(&self, number: u64) {
+        self.lock().published.insert(number);
     }
 
     pub fn set_quality(&self, quality: Quality) {
@@ -136,7 +176,13 @@ impl Net {
     }
 
     pub fn listen(&self, id: u64, life: SimProcess, node: Node) {
-        self.lock().listening.insert(node_number(id), (life, node));
+        let listener = (life, Listener::Member(node));
+        self.lock().listening.insert(node_number(id), listener);
+    }
+
+    pub fn listen_waiting(&self, number: u64, life: SimProcess, node: WaitingNode) {
+        let listener = (life, Listener::Waiting(node));
+        self.lock().listening.insert(number, listener);
     }
 
     pub fn stop_listening(&self, id: u64) {
@@ -165,12 +211,25 @@ struct Dialer {
 }
 
 impl Dial for Dialer {
+    fn resolve(&self, name: &str) -> BoxFuture<io::Result<Vec<String>>> {
+        let mut numbers = self.net.lock().published.clone();
+        numbers.retain(|number| name == ALL_HOSTS || name == Net::name(*number));
+        let addresses = numbers
+            .iter()
+            .map(|number| self.net.current_address(*number));
+        let addresses = Some(addresses.collect()).filter(|_| !numbers.is_empty());
+        Box::pin(std::future::ready(
+            addresses.ok_or_else(|| io::Error::other("no such name")),
+        ))
+    }
+
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let (net, from, is_older) = (self.net.clone(), self.from, self.is_older);
         let number = address
             .strip_prefix("node-")
             .and_then(|rest| rest.split(':').next());
         let to: Option<u64> = number.and_then(|number| number.parse().ok());
+        let address = address.to_owned();
         Box::pin(async move {
             let to = to.ok_or_else(|| io::Error::other("no such address"))?;
             sleep(net.quality().delay() * 2).await;
@@ -178,7 +237,8 @@ impl Dial for Dialer {
                 return std::future::pending().await;
             }
             let listening = net.lock().listening.get(&to).cloned();
-            let Some((life, node)) = listening.filter(|(life, _)| life.is_alive()) else {
+            let listening = listening.filter(|_| address == net.current_address(to));
+            let Some((life, listener)) = listening.filter(|(life, _)| life.is_alive()) else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
             let (client, near) = duplex(BUFFER_BYTES);
@@ -191,7 +251,7 @@ impl Dial for Dialer {
                 from,
                 to,
                 may_duplicate,
-                is_to_older: node.options().protocols == OLDER,
+                is_to_older: matches!(&listener, Listener::Member(node) if node.options().protocols == OLDER),
             };
             let responses = Direction {
                 from: to,
@@ -201,8 +261,11 @@ impl Dial for Dialer {
             };
             tokio::spawn(carry(net.clone(), requests, near_read, far_write));
             tokio::spawn(carry(net, responses, far_read, near_write));
-            let responses = node.peer_handler();
-            life.spawn(node.serve_peer(Box::new(server), responses));
+            let server = Box::new(server);
+            match listener {
+                Listener::Member(node) => life.spawn(node.serve_peer(server, node.peer_handler())),
+                Listener::Waiting(node) => life.spawn(node.serve_peer(server)),
+            };
             Ok(Box::new(client) as Box<dyn Stream>)
         })
     }

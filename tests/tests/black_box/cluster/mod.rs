@@ -7,6 +7,7 @@
 mod batches;
 mod changes;
 mod clocks;
+mod discovery;
 mod failover;
 mod founder;
 mod full_disk;

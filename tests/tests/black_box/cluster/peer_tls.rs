@@ -6,7 +6,7 @@ use std::time::Duration;
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// Configures a node with a peer certificate from this CA.
-fn with_certificate(authority: &TestCa, node: NodeBuilder) -> NodeBuilder {
+pub(super) fn with_certificate(authority: &TestCa, node: NodeBuilder) -> NodeBuilder {
     node.env("QIANG_PEER__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_PEER__TLS_KEY", &authority.file("node.key"))
         .env(

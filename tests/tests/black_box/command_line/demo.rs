@@ -527,7 +527,9 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
     );
     client.get("/readyz");
     client.grab("o-1", "alice").of("open", 1).granted();
-    add(&["--dc", "b"]).fails_naming(1, &["already a member"]);
+    let repeated = add(&["--dc", "b"]);
+    assert!(repeated.ok().contains("node 5 serves"), "{repeated}");
+    add(&["--dc", "b", "--learner"]).fails_naming(1, &["already a member"]);
 
     demo.raft(1, &["remove-node", "4"])
         .fails_naming(2, &["--yes"]);

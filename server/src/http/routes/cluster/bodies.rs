@@ -4,12 +4,10 @@ use serde::Deserialize;
 
 use crate::api::Problem;
 use crate::api::request::json::BoundedUint;
+use crate::settings::peer_list::is_peer_address;
 
 /// A node's number.
 pub(super) type NodeNumber = BoundedUint<1, { u64::MAX }>;
-
-/// The longest host name in bytes (RFC 1035), plus brackets and a port.
-const ADDRESS_BYTES_MAX: usize = 255 + 8;
 
 /// The node to add.
 #[derive(Debug, Deserialize)]
@@ -57,14 +55,7 @@ pub(super) struct LeaderBody {
 /// # Errors
 /// 400, naming the field.
 pub(super) fn check_address(address: &str) -> Result<(), Problem> {
-    let parts = address.rsplit_once(':');
-    let well_formed = parts.is_some_and(|(host, port)| {
-        let host_fits =
-            !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || c.is_control());
-        let bracketed = !host.contains(':') || (host.starts_with('[') && host.ends_with(']'));
-        host_fits && bracketed && port.parse::<u16>().is_ok_and(|port| port != 0)
-    });
-    if well_formed && address.len() <= ADDRESS_BYTES_MAX {
+    if is_peer_address(address) {
         return Ok(());
     }
     let what = format!("{address:?} is not the host:port where the node listens for its peers");

@@ -75,7 +75,7 @@ pub(crate) async fn dispatch(
         ClusterRoute::NodeDrain(id) => drain_node(context, id, query, body).await,
         ClusterRoute::PreferredDc => prefer_dc(context, query, body).await,
         ClusterRoute::ShardLeader(shard) => lead_shard(context, shard, query, body).await,
-        ClusterRoute::Moves => moves(context, query),
+        ClusterRoute::Moves => moves(context, query).await,
         ClusterRoute::Rebalance => rebalance(context, query, body).await,
         ClusterRoute::Recover => recover(context, query, body).await,
         ClusterRoute::Log => log::read(context, query).await,
@@ -177,12 +177,11 @@ async fn lead_shard(
     of_node(context, node_id, ClusterChange::Lead { node_id }).await
 }
 
-fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
+async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let cluster = context.service.node().cluster();
-    let planned = cluster.planned_move();
+    let (revision, planned) = context.service.node().planned_move().await;
     let to_json = MovesJson {
-        revision: cluster.revision,
+        revision,
         moves: planned.map_or(Vec::new(), |planned| by_group(&planned)),
     };
     Ok(Reply::json(200, &to_json))

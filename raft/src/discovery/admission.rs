@@ -1,0 +1,133 @@
+//! Admission: the meta leader adds a node without data, in place of its former self if it has one.
+//!
+//! Invariant: a node is admitted before it creates its data directory. So it never stores a number
+//! that the cluster has given to another node.
+
+use qiang_storage::{new_node_id, node_number};
+
+use super::founding::has_token;
+use super::messages::{Admission, DiscoveryRequest, Greeting, NodeCandidate, Standing};
+use super::transport::CALL_TIMEOUT;
+use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::member::{Duty, NodeInfo};
+use crate::node::Node;
+use crate::node::messages::{MetaRequest, MetaResponse};
+use crate::runtime::random_u64;
+
+impl Node {
+    /// Adds `candidate` to the desired state, unless an earlier request has done so.
+    pub(super) async fn admit(&self, candidate: NodeCandidate) -> Result<Admission, String> {
+        if !self.options().discovery.may_admit {
+            return Err(
+                "automatic admission over a network needs peer TLS or peer.secret on the members"
+                    .to_owned(),
+            );
+        }
+        let identity = self.store().identity();
+        self.check_reachable(&candidate).await?;
+        // Concurrent admissions could choose the same free number.
+        let _one_at_a_time = self.inner.discovery.admission.lock().await;
+        if !self.is_confirmed_meta_leader() {
+            return Err("it is no longer the leader".to_owned());
+        }
+        let cluster = self.cluster();
+        let mut members = cluster.nodes.keys().copied();
+        let node_id = match members.find(|id| has_token(*id, candidate.token)) {
+            Some(admitted) => admitted,
+            None => self.add_candidate(&cluster, &candidate).await?,
+        };
+        if self.store().identity().incarnation != identity.incarnation {
+            return Err("the cluster is being recovered".to_owned());
+        }
+        Ok(Admission {
+            cluster_id: identity.cluster_id,
+            node_id,
+            incarnation: identity.incarnation,
+            history: identity.history,
+            old_logs: identity.old_logs,
+        })
+    }
+
+    /// Checks that the candidate is waiting at its advertised address. This also defeats a replayed
+    /// request.
+    async fn check_reachable(&self, candidate: &NodeCandidate) -> Result<(), String> {
+        let (transport, address) = (
+            &self.inner.discovery.transport,
+            &candidate.info.peer_address,
+        );
+        let from = transport.address.clone();
+        let hello = DiscoveryRequest::Hello { from };
+        let why = match transport.call(address, &hello, CALL_TIMEOUT).await {
+            Ok(Greeting {
+                standing:
+                    Standing::Waiting {
+                        candidate: found, ..
+                    },
+                ..
+            }) if found == *candidate => return Ok(()),
+            Ok(_) => "another node responds there".to_owned(),
+            Err(why) => why,
+        };
+        Err(format!(
+            "cannot reach the node at its advertised address {address}: {why}"
+        ))
+    }
+
+    async fn add_candidate(
+        &self,
+        cluster: &Cluster,
+        candidate: &NodeCandidate,
+    ) -> Result<u64, String> {
+        let number = match candidate.number {
+            Some(number) => number,
+            None => self.number_of_candidate(cluster, &candidate.info).await?,
+        };
+        // The token's id is used up if the node was admitted earlier, and removed before it
+        // started.
+        let node_id = new_node_id(number, candidate.token)
+            .filter(|id| !cluster.removed.contains(id))
+            .or_else(|| new_node_id(number, random_u64()))
+            .ok_or_else(|| format!("the node id {number} is too large"))?;
+        let former = cluster.find(number).ok().map(|id| &cluster.nodes[&id]);
+        let change = ClusterChange::Add {
+            node_id,
+            info: candidate.info_as(number),
+            learner: former.is_some_and(|former| former.duty == Duty::Spare),
+        };
+        match self.handle_meta(MetaRequest::Change(change)).await {
+            MetaResponse::Done(_) => {
+                let (address, replaces) = (&candidate.info.peer_address, former.is_some());
+                tracing::info!(node = number, address, replaces, "admitted a node");
+                Ok(node_id)
+            }
+            MetaResponse::Refused(why) => Err(why),
+            _ => Err("the change is not committed yet".to_owned()),
+        }
+    }
+
+    /// The number of the unreachable member with the same name, otherwise of the member with the
+    /// same address, otherwise a free number.
+    async fn number_of_candidate(&self, cluster: &Cluster, info: &NodeInfo) -> Result<u64, String> {
+        let members = || cluster.nodes.iter();
+        let namesakes = members().filter(|(_, member)| member.info.name == info.name);
+        if let [(id, _)] = namesakes.collect::<Vec<_>>()[..]
+            && *id != self.node_id()
+            && self.fetch_report(*id).await.is_none()
+        {
+            return Ok(node_number(*id));
+        }
+        // An address may pass to an unrelated node while its last owner is only restarting.
+        let owner = members().find(|(_, member)| member.info.peer_address == info.peer_address);
+        if let Some((id, member)) = owner {
+            let (number, name) = (node_number(*id), &member.info.name);
+            let is_named = *name != NodeInfo::default_name(number);
+            if is_named && !info.name.is_empty() && *name != info.name {
+                return Err(format!(
+                    "node {number} ({name}) still has the address {}. To replace that node, start this one with --node-id {number}",
+                    info.peer_address
+                ));
+            }
+        }
+        Ok(self.assign_number_locally(&info.peer_address))
+    }
+}

@@ -1,0 +1,119 @@
+//! Discovery on a running node: it responds to greetings, and looks for members that it cannot
+//! reach at their registered addresses.
+//!
+//! Invariant: finding a member changes only where this node dials it. The member registers its new
+//! address itself, once the meta group has a leader again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use qiang_storage::{FIRST_INCARNATION, node_number};
+use tokio::time::sleep;
+
+use super::founding::Founding;
+use super::messages::{DiscoveryRequest, Greeting, Standing};
+use super::survey::Survey;
+use super::transport::{DiscoveryTransport, response_body};
+use crate::node::Node;
+use crate::options::{NodeOptions, StartMode};
+use crate::peer::Dial;
+
+/// The first protocol in which members send discovery requests.
+const DISCOVERY_PROTOCOL: u16 = 14;
+
+/// The pause between two checks for failed connections. It is longer than a dialler's backoff, so a
+/// member that stays unreachable causes a survey after every pause.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The discovery state of a running node.
+pub struct MemberDiscovery {
+    pub(super) transport: DiscoveryTransport,
+    /// The cluster's founding, if this node was one of its first voters.
+    founding: Option<Founding>,
+    /// Held while a node is admitted.
+    pub(super) admission: tokio::sync::Mutex<()>,
+}
+
+impl MemberDiscovery {
+    pub fn new(options: &NodeOptions, dial: Arc<dyn Dial>, founding: Option<Founding>) -> Self {
+        MemberDiscovery {
+            transport: DiscoveryTransport::new(options, dial),
+            founding,
+            admission: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl Node {
+    /// Responds to a discovery request.
+    pub(crate) async fn handle_discovery(&self, payload: &[u8]) -> Bytes {
+        let execute = |request| async {
+            match request {
+                DiscoveryRequest::Hello { .. } => response_body(&Ok(self.greeting())),
+                DiscoveryRequest::Admit(candidate) => response_body(&self.admit(candidate).await),
+                DiscoveryRequest::Prepare { .. } | DiscoveryRequest::Accept { .. } => {
+                    response_body::<()>(&Err("it has a cluster now".to_owned()))
+                }
+            }
+        };
+        let transport = &self.inner.discovery.transport;
+        transport.respond(payload, execute).await
+    }
+
+    fn greeting(&self) -> Greeting {
+        let discovery = &self.inner.discovery;
+        let book = self.groups().peers.addresses();
+        let members = self
+            .other_nodes()
+            .into_iter()
+            .filter_map(|id| book.address(id));
+        // After a recovery, a founder that has never started must join as a new node.
+        let is_recovered = self.store().identity().incarnation > FIRST_INCARNATION;
+        Greeting {
+            address: discovery.transport.address.clone(),
+            standing: Standing::Member {
+                leads: self.is_confirmed_meta_leader(),
+            },
+            chosen: discovery.founding.clone().filter(|_| !is_recovered),
+            addresses: members.chain(discovery.transport.callers()).collect(),
+        }
+    }
+}
+
+/// Surveys the peers while connections to members fail, and records where the members are. Runs
+/// until the task is dropped.
+pub async fn run_address_finder(node: Node) {
+    let mut peers = node.options().discovery.peers.clone();
+    if let StartMode::Join(addresses) = &node.options().start_mode {
+        peers.extend_from_slice(addresses);
+    }
+    let (transport, book) = (
+        &node.inner.discovery.transport,
+        node.groups().peers.addresses(),
+    );
+    let cluster_id = node.store().identity().cluster_id;
+    loop {
+        sleep(SEARCH_PAUSE).await;
+        if !book.take_failure() {
+            continue;
+        }
+        let greets = node.protocol_version() >= DISCOVERY_PROTOCOL;
+        for (address, contact) in Survey::take(transport, &peers, greets).await.contacts {
+            let Some(identity) = contact.identity.filter(|it| it.cluster_id == cluster_id) else {
+                continue;
+            };
+            let address = contact
+                .greeting
+                .map_or(address, |greeting| greeting.address);
+            let id = identity.node_id;
+            if id != node.node_id() && book.record_discovered(id, &address) {
+                tracing::info!(
+                    node = node_number(id),
+                    address,
+                    "found a member at a new address"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Discovery: how nodes that know only a list of addresses found a cluster, join one, and find each
+//! other after their addresses have changed. Decision 48 explains the design.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `waiting` | a node without data, until it has a cluster; start reading here |
+//! | `survey` | greets every known address, and decides which sets of nodes are a quorum |
+//! | `founding`, `acceptor` | the two sides of single-decree Paxos, which chooses one founding |
+//! | `admission_request`, `admission` | a waiting node asks to be added, and the meta leader adds it |
+//! | `member` | a running node responds to greetings, and looks for members that have moved |
+//! | `messages`, `transport` | the requests, and their authentication |
+//!
+//! Invariant: a cluster is founded only by a quorum of nodes that are all empty, and that have all
+//! recorded the founding on disk before the cluster exists.
+
+mod acceptor;
+mod admission;
+mod admission_request;
+mod founding;
+mod member;
+mod messages;
+mod survey;
+mod transport;
+mod waiting;
+
+pub(crate) use acceptor::take_founding;
+#[cfg(test)]
+pub(crate) use acceptor::{AcceptorState, Ballot};
+pub(crate) use founding::Founding;
+pub(crate) use member::{MemberDiscovery, run_address_finder};
+pub use waiting::WaitingNode;

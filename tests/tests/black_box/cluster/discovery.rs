@@ -1,0 +1,200 @@
+//! Nodes that all run the same command, with `--peers` and `--expect`, and `--join` with several
+//! addresses. The simulation covers the founding under faults.
+//!
+//! Invariant: the nodes form exactly one cluster, and repair it without an operator.
+
+use qiang_tests::{ClusterPermit, Node, NodeBuilder, TestCa, binary, free_port, run, wait_until};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::Duration;
+
+/// Long enough for a replacement, which takes 10 s, on a busy machine.
+const WITHIN: Duration = Duration::from_secs(90);
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+
+/// Prepares one node without an id for each data centre in `dcs`. They list each other as
+/// `localhost`, and advertise 127.0.0.1.
+fn prepare(
+    dcs: &[&str],
+    expect: usize,
+    settings: impl Fn(NodeBuilder) -> NodeBuilder,
+) -> Vec<Node> {
+    let node = |dc: &&str| settings(Node::builder().node_id(1, dc).without_node_id()).prepare();
+    let mut nodes: Vec<Node> = dcs.iter().map(node).collect();
+    let peers = peers_of(&nodes);
+    for node in &mut nodes {
+        node.set_flags(&["--peers", &peers, "--expect", &expect.to_string()]);
+    }
+    nodes
+}
+
+fn peers_of(nodes: &[Node]) -> String {
+    let addresses: Vec<String> = nodes.iter().map(Node::peer_address).collect();
+    addresses.join(",").replace("127.0.0.1", "localhost")
+}
+
+/// Waits until the node responds to `/readyz` with a text that contains `reason`.
+#[track_caller]
+fn wait_for_reason(node: &Node, reason: &str) {
+    wait_until(WITHIN, reason, || {
+        let response = node.try_get("/readyz").map_err(|error| error.to_string())?;
+        let found = response.status == 503 && response.text.contains(reason);
+        found.then_some(()).ok_or_else(|| response.to_string())
+    });
+}
+
+/// Waits until exactly these nodes are the ready voters of one cluster, at their current addresses.
+/// Returns their ids.
+#[track_caller]
+fn wait_for_cluster(nodes: &[Node]) -> Vec<Value> {
+    wait_until(WITHIN, "the nodes are one cluster", || {
+        let response = nodes[0].try_get("/v1/cluster");
+        let response = response.map_err(|error| error.to_string())?;
+        let shown = response.json();
+        let members = shown["nodes"]
+            .as_array()
+            .ok_or_else(|| response.to_string())?;
+        let id_of = |node: &Node| {
+            let mut ready = members.iter().filter(|member| member["state"] == "ready");
+            let member = ready.find(|member| member["peer_address"] == node.peer_address())?;
+            Some(member["id"].clone())
+        };
+        let ids: Vec<Value> = nodes.iter().filter_map(id_of).collect();
+        let voters = shown["shards"][0]["voters"].as_array().map(Vec::len);
+        let is_complete = [Some(ids.len()), Some(members.len()), voters] == [Some(nodes.len()); 3];
+        is_complete
+            .then_some(ids)
+            .ok_or_else(|| shown["nodes"].to_string())
+    })
+}
+
+#[test]
+fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
+    let _permit = ClusterPermit::acquire();
+    let mut nodes = prepare(&["b", "a", "a"], 3, |node| {
+        node.env("QIANG_PEER__SECRET", SECRET)
+    });
+    nodes[..2].iter_mut().for_each(|node| node.launch(false));
+    wait_for_reason(&nodes[0], "2 of the 3 expected nodes have met");
+    assert_eq!(nodes[0].get("/livez").status, 200);
+    assert_eq!(nodes[0].get("/v1/promotions").json()["code"], "unavailable");
+    assert!(nodes[1].stop_gracefully().success());
+
+    nodes[1..].iter_mut().for_each(|node| node.launch(false));
+    let ids = wait_for_cluster(&nodes);
+    assert_eq!(ids[0], 3, "the nodes of data centre a come first");
+    nodes[0].promotion("A").quantity(2).create();
+    nodes[1]
+        .grab("o-1", "alice")
+        .of("A", 1)
+        .granted_within(WITHIN);
+
+    for node in &mut nodes {
+        node.kill();
+        node.change_peer_port();
+    }
+    // One common address is enough, because nodes pass on the addresses that they know.
+    let peers = peers_of(&nodes[..1]);
+    for node in &mut nodes {
+        node.set_flags(&["--peers", &peers, "--expect", "3"]);
+        node.launch(false);
+    }
+    assert_eq!(wait_for_cluster(&nodes), ids);
+    nodes[2]
+        .grab("o-2", "bob")
+        .of("A", 1)
+        .granted_within(WITHIN);
+    assert_eq!(nodes[0].promotion_by_id("A").remaining(), 0);
+}
+
+#[test]
+fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
+    let _permit = ClusterPermit::acquire();
+    let ca = TestCa::new();
+    let mut nodes = prepare(&["a", "a", "b"], 2, |node| {
+        super::peer_tls::with_certificate(&ca, node)
+    });
+    nodes[..2].iter_mut().for_each(|node| node.launch(false));
+    wait_for_cluster(&nodes[..2]);
+    nodes[0].promotion("A").quantity(1).create();
+    nodes[2].launch(false);
+    let ids = wait_for_cluster(&nodes);
+
+    nodes[0].kill();
+    std::fs::remove_dir_all(nodes[0].data_dir()).expect("deleted");
+    nodes[0].launch(false);
+    wait_for_reason(&nodes[0], "may come back");
+    assert_eq!(wait_for_cluster(&nodes), ids);
+    nodes[0]
+        .grab("o-1", "alice")
+        .of("A", 1)
+        .granted_within(WITHIN);
+}
+
+#[test]
+fn a_node_with_another_secret_neither_joins_nor_founds() {
+    let member = Node::builder().env("QIANG_PEER__SECRET", SECRET).start();
+    for secret in ["", &SECRET.replace('0', "x")] {
+        let mut node = Node::builder()
+            .without_node_id()
+            .env("QIANG_PEER__SECRET", secret)
+            .prepare();
+        let peers = format!("{},{}", node.peer_address(), member.peer_address());
+        node.set_flags(&["--peers", &peers, "--expect", "1"]);
+        node.launch(false);
+        wait_for_reason(&node, "requires another peer.secret");
+        wait_for_reason(&node, "exists, but no leader");
+    }
+    wait_for_cluster(&[member]);
+}
+
+#[test]
+fn unusable_discovery_settings_are_named() {
+    let node = Node::builder().prepare();
+    let open = "--peers a:1 --peer-listen 0.0.0.0:0 --peer-advertise a:1";
+    for (flags, named) in [
+        (open, "peer.secret"),
+        ("--expect 4", "--peers"),
+        ("--peers a:1 --expect 65", "at most 64"),
+        ("--peers a:1,b", "\"b\" is not a peer address"),
+        ("--join a", "\"a\" is not a peer address"),
+        ("--peers a:1 --bootstrap", "use --expect"),
+    ] {
+        let mut command = Command::new(binary());
+        command.args(["serve", "--data-dir"]).arg(node.data_dir());
+        run(command.args(flags.split(' '))).fails_naming(2, &[named]);
+    }
+    assert!(!node.data_dir().exists(), "nothing was created");
+}
+
+#[test]
+fn join_waits_for_any_of_its_addresses_and_add_node_can_be_repeated() {
+    let mut first = Node::builder().prepare();
+    let addresses = format!("127.0.0.1:{},{}", free_port(), first.peer_address());
+    let mut second = Node::builder().node_id(2, "a").join(&addresses).prepare();
+    let wait_for_log = |node: &Node, count: usize| {
+        wait_until(WITHIN, "the node waits", || {
+            let log = node.log();
+            (log.matches("waiting for it").count() >= count)
+                .then_some(())
+                .ok_or(log)
+        });
+    };
+    second.launch(false);
+    wait_for_log(&second, 2);
+    assert!(second.stop_gracefully().success());
+    second.launch(false);
+    wait_for_log(&second, 4);
+    first.launch(true);
+    first.wait_ready();
+    wait_for_reason(&second, "add-node 2");
+
+    let body = json!({"node_id": 2, "address": second.peer_address(), "dc": "a"});
+    let added = first.post("/v1/cluster/nodes", &body).expect(200);
+    let nodes = [first, second];
+    wait_for_cluster(&nodes);
+    for node in &nodes {
+        assert_eq!(node.post("/v1/cluster/nodes", &body).expect(200), added);
+    }
+}
