@@ -4,8 +4,9 @@
 //!
 //! Invariant: an open source stays readable, even if snapshots are created and deleted meanwhile.
 
-use std::io::{self, Write};
+use std::io;
 
+use qiang_engine::Replica;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
@@ -40,8 +41,8 @@ impl ShardSource {
         })
     }
 
-    /// Writes the shards' state at the cut.
-    pub(super) fn write(self, out: &mut impl Write) -> io::Result<()> {
+    /// Computes the shards' state at the cut.
+    pub(super) fn replay(self) -> io::Result<Replica> {
         let mut state = ReplayState::new(usize::from(SHARDS));
         if let Some(mut reader) = self.snapshot {
             state.replica = snapshot::load(&mut reader, &SingleThread)?;
@@ -55,7 +56,7 @@ impl ShardSource {
                 &SingleThread,
             )?;
         }
-        state.replica.save(out, &SingleThread)
+        Ok(state.replica)
     }
 }
 

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use qiang_engine::Replica;
+use qiang_engine::executor::SingleThread;
 use qiang_storage::{GroupId, SnapshotReader, node_number};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
@@ -270,6 +272,16 @@ impl Backup {
         &self.history
     }
 
+    /// Calls `read` with the state of the shards and the index of its last log entry, instead of
+    /// writing a backup. Blocks on the disk.
+    ///
+    /// # Errors
+    /// If a log or snapshot cannot be read, or if `read` fails.
+    pub fn read_shards(self, read: impl FnOnce(&Replica, u64) -> io::Result<()>) -> io::Result<()> {
+        let index = self.shards.cut.index;
+        read(&self.shards.replay()?, index)
+    }
+
     /// Writes the whole backup. Blocks on the disk and on `out`.
     ///
     /// # Errors
@@ -277,7 +289,7 @@ impl Backup {
     /// a valid backup.
     pub fn write(mut self, out: impl Write) -> io::Result<()> {
         let mut writer = Writer::begin(out, &self.header)?;
-        self.shards.write(&mut writer)?;
+        self.shards.replay()?.save(&mut writer, &SingleThread)?;
         writer.end_group()?;
         io::copy(&mut self.meta, &mut writer)?;
         writer.end_group()?;

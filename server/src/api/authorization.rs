@@ -34,7 +34,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         | Route::PromotionResume(_)
         | Route::SheetPreview => Permission::ChangePromotions,
         Route::Timeline => Permission::ReadTimeline,
-        Route::Changes | Route::Flows => Permission::ReadFeed,
+        Route::Changes | Route::ChangesSnapshot | Route::Flows => Permission::ReadFeed,
         Route::Metrics => Permission::ReadMetrics,
         Route::Token => Permission::ReadToken,
         Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log) => Permission::Backup,

@@ -7,8 +7,8 @@ use hyper::Method;
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    availability, batches, changes, cluster, config, console, downloads, events, flows, health,
-    openapi, orders, sale, timeline, token,
+    availability, batches, changes, cluster, config, console, downloads, events, feed_snapshot,
+    flows, health, openapi, orders, sale, timeline, token,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
@@ -64,6 +64,7 @@ pub(super) async fn dispatch(
         Route::Availability if method == Method::OPTIONS => Ok(availability::preflight()),
         Route::Availability => availability::get(context, request).await,
         Route::Changes => changes::read(context, query).await,
+        Route::ChangesSnapshot => feed_snapshot::read(context, query).await,
         Route::Flows => flows::read(context, query).await,
         Route::Events => events::listen(context, request),
         Route::Timeline => timeline::read(context, query).await,

@@ -7,5 +7,6 @@ pub(crate) mod problem;
 pub(crate) mod promotion_view;
 mod refusals;
 pub(crate) mod response;
+pub(crate) mod snapshot_lines;
 pub(crate) mod streamed;
 pub(crate) mod time;

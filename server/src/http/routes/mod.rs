@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod downloads;
 pub(crate) mod events;
+pub(crate) mod feed_snapshot;
 pub(crate) mod flows;
 pub(crate) mod health;
 pub(crate) mod openapi;

@@ -19,7 +19,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 19] = [
+const FOR_CLIENTS: [(&str, &str); 20] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
     ("POST", "/v1/batch"),
@@ -29,6 +29,7 @@ const FOR_CLIENTS: [(&str, &str); 19] = [
     ("GET", "/v1/promotions"),
     ("GET", "/v1/promotions/A"),
     ("GET", "/v1/changes"),
+    ("GET", "/v1/changes/snapshot"),
     ("GET", "/v1/flows?shard=0"),
     ("GET", "/v1/events?wrong"),
     ("GET", "/v1/timeline"),

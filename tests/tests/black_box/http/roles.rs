@@ -61,6 +61,7 @@ const TABLE: &[(&str, &str)] = &[
     ("DELETE /v1/promotions/{}", ""),
     ("GET /v1/timeline", "monitor merchandiser client"),
     ("GET /v1/changes", "feed client"),
+    ("GET /v1/changes/snapshot", "feed client"),
     ("GET /v1/flows", "feed client"),
     ("GET /v1/config", "monitor feed client"),
     ("GET /v1/config/history", "monitor feed client"),

@@ -32,6 +32,7 @@ pub(crate) enum Route<'a> {
     PromotionCallOff(&'a str),
     Availability,
     Changes,
+    ChangesSnapshot,
     Flows,
     Events,
     Timeline,
@@ -62,6 +63,7 @@ impl<'a> Route<'a> {
             "/v1/promotions" => Route::Promotions,
             "/v1/availability" => Route::Availability,
             "/v1/changes" => Route::Changes,
+            "/v1/changes/snapshot" => Route::ChangesSnapshot,
             "/v1/flows" => Route::Flows,
             "/v1/events" => Route::Events,
             "/v1/timeline" => Route::Timeline,
@@ -127,6 +129,7 @@ impl<'a> Route<'a> {
             Route::PromotionCallOff(_) => "promotion_call_off",
             Route::Availability => "availability",
             Route::Changes => "changes",
+            Route::ChangesSnapshot => "changes_snapshot",
             Route::Flows => "flows",
             Route::Events => "events",
             Route::Timeline => "timeline",
@@ -168,6 +171,7 @@ impl<'a> Route<'a> {
             | Route::OrdersCsv
             | Route::PromotionsCsv
             | Route::Changes
+            | Route::ChangesSnapshot
             | Route::Flows
             | Route::Events
             | Route::Timeline
