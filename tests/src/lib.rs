@@ -59,7 +59,7 @@ pub use qiang_testkit::{skip, skip_missing};
 pub use random::Random;
 pub use servers::ca::TestCa;
 pub use servers::cluster::Cluster;
-pub use servers::database::{Database, DatabaseKind, PASSWORD as DATABASE_PASSWORD};
+pub use servers::database::{Database, DatabaseKind, PASSWORD as DATABASE_PASSWORD, Pooler};
 pub use servers::node::{Node, NodeBuilder, binary, free_port, free_port_range};
 pub use servers::permit::ClusterPermit;
 pub use sharding::{SHARDS, id_on_another_shard, id_on_shard, shard_of};

@@ -5,6 +5,7 @@
 use crate::{SmallDisk, TestCa, binary, free_port, run, skip_missing, wait_until};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use std::fs::{self, Permissions};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,24 @@ pub struct Database {
     data: PathBuf,
     authority: TestCa,
     port: u16,
+    /// Further arguments of the server.
+    flags: Vec<String>,
     child: Option<Child>,
+}
+
+/// A running connection pooler.
+#[derive(Debug)]
+pub struct Pooler {
+    /// The address at which it accepts connections.
+    pub address: SocketAddr,
+    child: Child,
+}
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        self.child.kill().expect("the signal is delivered");
+        self.child.wait().expect("a killed process ends");
+    }
 }
 
 /// Finds a program in `PATH` or `FOLDERS`.
@@ -91,9 +109,15 @@ impl Database {
     /// Starts a server. If it is not installed, marks the test as skipped and returns `None`.
     #[track_caller]
     pub fn start(kind: DatabaseKind) -> Option<Self> {
+        Self::start_with(kind, &[])
+    }
+
+    /// Like [`Self::start`], with further arguments for the server.
+    #[track_caller]
+    pub fn start_with(kind: DatabaseKind, flags: &[&str]) -> Option<Self> {
         let home = TempDir::with_prefix("qiang-database-").expect("a temporary directory");
         let data = home.path().join("data");
-        Self::start_in(kind, home, data)
+        Self::start_in(kind, home, data, flags)
     }
 
     /// Like [`Self::start`], with the data directory on `disk`.
@@ -101,11 +125,11 @@ impl Database {
     pub fn start_on(kind: DatabaseKind, disk: &SmallDisk) -> Option<Self> {
         let home = TempDir::with_prefix("qiang-database-").expect("a temporary directory");
         chown_to_server(disk.path());
-        Self::start_in(kind, home, disk.path().join("data"))
+        Self::start_in(kind, home, disk.path().join("data"), &[])
     }
 
     #[track_caller]
-    fn start_in(kind: DatabaseKind, home: TempDir, data: PathBuf) -> Option<Self> {
+    fn start_in(kind: DatabaseKind, home: TempDir, data: PathBuf, flags: &[&str]) -> Option<Self> {
         let (server, package) = match kind {
             DatabaseKind::MariaDb => (find("mariadbd"), "mariadb-server"),
             DatabaseKind::MySql => (find_mysql("mysqld"), "mysql-server"),
@@ -130,6 +154,7 @@ impl Database {
             data,
             authority,
             port: free_port(),
+            flags: flags.iter().map(ToString::to_string).collect(),
             child: None,
         };
         database.install();
@@ -246,6 +271,7 @@ impl Database {
             }
         };
         server
+            .args(&self.flags)
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log);
         // Use a new process group, so that `kill` also reaches the server's children.
@@ -293,6 +319,42 @@ impl Database {
             DatabaseKind::Postgres => "postgres",
         };
         format!("{scheme}://shop@127.0.0.1:{}/shop", self.port)
+    }
+
+    /// The server's address.
+    pub fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port).into()
+    }
+
+    /// Starts pgbouncer in transaction mode, in front of this PostgreSQL server. If it is not
+    /// installed, marks the test as skipped and returns `None`.
+    pub fn start_pooler(&self) -> Option<Pooler> {
+        let Some(program) = find("pgbouncer") else {
+            skip_missing("pgbouncer");
+            return None;
+        };
+        let (users, settings) = (self.home.path().join("users"), self.home.path().join("ini"));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        // Consecutive transactions get different sessions, and every session is reset.
+        let text = format!(
+            "[databases]\nshop = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {}\nunix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {}\n\
+             pool_mode = transaction\nserver_round_robin = 1\nserver_reset_query_always = 1\n",
+            self.port,
+            address.port(),
+            users.display()
+        );
+        fs::write(&settings, text).expect("the test's own folder is writable");
+        fs::write(&users, format!("\"shop\" \"{PASSWORD}\"\n")).expect("it is writable");
+        let child = unprivileged(&program).arg("--quiet").arg(settings).spawn();
+        let pooler = Pooler {
+            address,
+            child: child.expect("pgbouncer starts"),
+        };
+        wait_until(START_WITHIN, "pgbouncer accepts connections", || {
+            TcpStream::connect(address).map_err(|error| error.to_string())
+        });
+        Some(pooler)
     }
 
     /// The path of the CA certificate that signed the server's certificate.
@@ -376,7 +438,8 @@ impl Database {
         Self::sink_to(&url, server, arguments)
     }
 
-    fn sink_to(url: &str, server: &str, arguments: &[&str]) -> Command {
+    /// Like [`Self::sink`], for any URL.
+    pub fn sink_to(url: &str, server: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary());
         command.args(["sink", url]).args(arguments);
         command.env("QIANG_SERVER", server).env("NO_COLOR", "1");

@@ -1,5 +1,6 @@
-//! A random workload with every kind of change: carts, confirms, cancels, refunds, changes of orders
-//! and promotions, and call-offs. It is the input of the tests that recover a cluster's state.
+//! A random workload with every kind of change: carts, confirms, cancels, refunds, changes of
+//! orders and promotions, and call-offs. It is the input of the tests that recover a cluster's
+//! state.
 //!
 //! Invariant: nothing changes with time alone after [`Shop::open`]. A cluster that is recovered
 //! later must therefore show exactly the state at the cursor from which it was recovered.
