@@ -24,6 +24,7 @@ mod take;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use qiang_engine::codec::DecodeError;
 use qiang_engine::executor::SingleThread;
@@ -31,7 +32,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
 
-use crate::cluster::state::MetaState;
+use crate::cluster::state::{ConfigVersion, MetaState};
 use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::runtime::random_u64;
 
@@ -100,13 +101,14 @@ pub struct GroupContents {
     pub promotions: usize,
 }
 
-/// Writes a backup that contains only the given shard state. It is used to start a new cluster from
-/// what was salvaged of a lost one. The new log continues after `index`.
+/// Writes a backup that contains only the given shard state and configuration. It is used to start
+/// a new cluster from what was salvaged of a lost one. The new log continues after `index`.
 ///
 /// # Errors
 /// If writing to `out` fails.
 pub fn write_state(
     state: &mut Replica,
+    config: Option<ConfigVersion>,
     index: u64,
     at: UnixMs,
     version: &str,
@@ -129,7 +131,9 @@ pub fn write_state(
     let mut writer = Writer::begin(out, &header)?;
     state.save(&mut writer, &SingleThread)?;
     writer.end_group()?;
-    writer.write_all(&MetaState::default().encode())?;
+    let mut meta = MetaState::default();
+    Arc::make_mut(&mut meta.versions).extend(config);
+    writer.write_all(&meta.encode())?;
     writer.end_group()?;
     writer.finish().map(drop)
 }

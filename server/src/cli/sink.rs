@@ -12,8 +12,8 @@ use super::output::Output;
 use crate::client::Client;
 use crate::program::Failure;
 use crate::sink::{
-    self, DatabaseOptions, DatabaseUrl, Destination, Feed, FlowOptions, KafkaOptions,
-    StartPosition, WebhookOptions,
+    self, DATABASE_TIMEOUT_S, DatabaseLogin, DatabaseOptions, DatabaseUrl, Destination, Feed,
+    FlowOptions, KafkaOptions, StartPosition, WebhookOptions,
 };
 
 const EXAMPLE: &str = "Example:\n  export QIANG_DATABASE_PASSWORD=…\n  \
@@ -61,6 +61,10 @@ struct DatabaseArgs {
     /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Reconnect if the database does not respond to a statement within this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = DATABASE_TIMEOUT_S,
+        value_parser = clap::value_parser!(u32).range(1..))]
+    database_timeout: u32,
     #[command(flatten)]
     flows: FlowArgs,
 }
@@ -168,7 +172,7 @@ async fn run_database(
         address,
         create_tables: args.create_tables,
         reconcile: args.reconcile,
-        password_file: args.password_file,
+        login: DatabaseLogin::new(args.password_file.as_ref(), args.database_timeout)?,
         flows: args.flows.into_options(Feed::Flows)?,
     };
     sink::write(options, client).await

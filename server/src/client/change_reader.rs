@@ -40,7 +40,6 @@ pub(crate) struct ChangeReader {
 
 /// One response of the change feed.
 #[derive(Debug)]
-#[expect(dead_code, reason = "the database sink reads `after` and the flows")]
 pub(crate) struct ChangePage {
     /// The cursor after which the page starts.
     pub(crate) after: u64,
@@ -73,7 +72,6 @@ impl ChangePage {
     }
 
     /// The JSON of each flow, if the filter asked for flows.
-    #[expect(dead_code, reason = "the database sink reads the flows")]
     pub(crate) fn flows(&self) -> impl ExactSizeIterator<Item = &str> {
         self.flows.iter().map(|at| &self.body[at.clone()])
     }

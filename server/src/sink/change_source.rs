@@ -89,11 +89,11 @@ impl SinkSource {
             SinkSource::Changes(source) => return source.next().await,
             SinkSource::Flows(source) => source,
         };
-        let mut flows = source.next().await?.flows;
+        let mut flows = source.next().await?;
         while flows.len() < flows_min
             && let Some(page) = source.try_next()
         {
-            flows.extend(page?.flows);
+            flows.extend(page?);
         }
         let cursors = flows.iter().map(|flow| (flow.shard, flow.cursor)).collect();
         Ok(SinkPage { flows, cursors })
@@ -154,6 +154,7 @@ impl ChangeSource {
         for cursor in self.cursors.values_mut() {
             *cursor = page.next.max(*cursor);
         }
+        self.progress.on_read(&flows);
         self.has_caught_up = page.is_last();
         let cursors = self.cursors.clone();
         Ok(SinkPage { flows, cursors })

@@ -24,6 +24,10 @@ pub(super) struct SinkFlow {
     pub(super) channel: Option<String>,
     #[serde(default)]
     pub(super) items: Vec<FlowItem>,
+    pub(super) cart: Option<FlowCart>,
+    /// The purged orders of a `forgotten` flow.
+    #[serde(default)]
+    pub(super) order_ids: Vec<String>,
     pub(super) pay_within_ms: Option<i64>,
     pub(super) pay_by: Option<String>,
     pub(super) quantity: Option<i64>,
@@ -34,6 +38,14 @@ pub(super) struct SinkFlow {
     /// The original line, without the newline.
     #[serde(skip)]
     pub(super) line: String,
+}
+
+/// One shard's part of an order that spans several shards.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct FlowCart {
+    /// All items of the order. Only the first shard lists them.
+    #[serde(default)]
+    pub(super) order_items: Vec<FlowItem>,
 }
 
 /// Units of a promotion.
@@ -54,7 +66,7 @@ impl SinkFlow {
     }
 }
 
-fn number_in_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+pub(super) fn number_in_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let text = String::deserialize(deserializer)?;
     text.parse().map_err(de::Error::custom)
 }

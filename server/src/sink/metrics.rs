@@ -21,7 +21,7 @@ fn page(progress: &SinkProgress) -> String {
          # HELP qiang_sink_lag_flows Flows that are not delivered yet, estimated.\n\
          # TYPE qiang_sink_lag_flows gauge\n\
          qiang_sink_lag_flows {left}\n\
-         # HELP qiang_sink_lag_seconds Age of the last delivered flow, if more flows are waiting.\n\
+         # HELP qiang_sink_lag_seconds Age of the oldest flow that is not delivered yet.\n\
          # TYPE qiang_sink_lag_seconds gauge\n\
          qiang_sink_lag_seconds {seconds:.3}\n\
          # EOF\n"

@@ -33,11 +33,10 @@ use qiang_engine::routing::shard_of;
 use qiang_engine::{PromotionId, UnixMs};
 use qiang_raft::backup;
 use tempfile::NamedTempFile;
-use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{interval, timeout};
 
-pub(crate) use self::sql::DatabaseUrl;
+pub(crate) use self::sql::{DATABASE_TIMEOUT_S, DatabaseLogin, DatabaseUrl};
 
 pub(crate) use self::feed::Feed;
 pub(crate) use self::kafka::KafkaOptions;
@@ -63,12 +62,11 @@ pub(crate) enum Destination {
 }
 
 /// Options of the database sink. `qiang sink --help` describes each.
-#[derive(Debug)]
 pub(crate) struct DatabaseOptions {
     pub(crate) address: DatabaseUrl,
     pub(crate) create_tables: bool,
     pub(crate) reconcile: Option<PathBuf>,
-    pub(crate) password_file: Option<PathBuf>,
+    pub(crate) login: DatabaseLogin,
     pub(crate) flows: FlowOptions,
 }
 
@@ -148,7 +146,8 @@ pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Fail
         Destination::Webhook(options) => &options.flows,
         Destination::Kafka(options) => &options.flows,
     };
-    let progress = start_progress(flows, client).await?;
+    let progress = start_progress(flows).await?;
+    tokio::spawn(poll_log_end(client.clone(), progress.clone()));
     let (client, of_sent) = (client.clone(), progress.clone());
     let sent = async {
         match to {
@@ -167,24 +166,18 @@ pub(crate) async fn deliver(to: Destination, client: &Client) -> Result<(), Fail
 /// Runs the database sink.
 pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
-    let progress = start_progress(&options.flows, client).await?;
+    let progress = start_progress(&options.flows).await?;
     let (stop, stopped) = watch::channel(false);
     let promotion = options.flows.promotion();
-    let writer = SqlWriter {
-        password: sql::password(options.password_file.as_ref())?,
-        address: options.address,
-        client: client.clone(),
-        options: sql::WriterOptions {
-            begin: options.flows.from,
-            create_tables: options.create_tables,
-            reconcile: options.reconcile,
-            types: options.flows.types,
-            promotion,
-        },
-        progress: progress.clone(),
-        runtime: Handle::current(),
-        stop: stopped,
+    let writer_options = sql::WriterOptions {
+        begin: options.flows.from,
+        create_tables: options.create_tables,
+        reconcile: options.reconcile,
+        types: options.flows.types,
+        promotion,
     };
+    let (address, login) = (options.address, options.login);
+    let writer = SqlWriter::new(address, login, client, writer_options, &progress, stopped);
     let (done, mut ended) = oneshot::channel();
     // The database drivers block, so the writer needs its own thread.
     std::thread::spawn(move || done.send(writer.run()));
@@ -214,14 +207,14 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
 /// Rebuilds the cluster's state from the database's tables and writes it as a backup file.
 pub(crate) fn backup_of(
     address: &DatabaseUrl,
-    password_file: Option<&PathBuf>,
+    login: &DatabaseLogin,
 ) -> Result<NamedTempFile, Failure> {
     let now = UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default());
-    let password = sql::password(password_file)?;
-    let mut found = sql::read(address, password.as_deref(), rand::random(), now)?;
+    let mut found = sql::read(address, login, rand::random(), now)?;
     let file = NamedTempFile::new()?;
     backup::write_state(
         &mut found.state,
+        found.config,
         found.index,
         now,
         env!("CARGO_PKG_VERSION"),
@@ -231,19 +224,18 @@ pub(crate) fn backup_of(
         "{} promotions and {} orders were read from the database",
         found.promotions, found.orders
     ));
+    for warning in found.warnings {
+        print_stderr(format_args!("warning: {warning}"));
+    }
     Ok(file)
 }
 
 /// Creates the progress tracker, and starts the metrics server if it is enabled.
-async fn start_progress(
-    options: &FlowOptions,
-    client: &Client,
-) -> Result<Arc<SinkProgress>, Failure> {
+async fn start_progress(options: &FlowOptions) -> Result<Arc<SinkProgress>, Failure> {
     let progress = Arc::new(SinkProgress::new());
     if let Some(address) = options.metrics {
         metrics::serve(address, progress.clone()).await?;
     }
-    tokio::spawn(poll_log_end(client.clone(), progress.clone()));
     Ok(progress)
 }
 

@@ -1,8 +1,8 @@
 //! Tracks a sink's progress and provides it to the metrics. On a terminal it shows a progress bar.
 //! Otherwise it logs one line per minute.
 //!
-//! Invariant: if the last poll of a shard returned no flows, that shard's lag is zero, however old
-//! its last flow is.
+//! Invariant: the lag is zero only if no flow is waiting, whether or not the destination is up. If
+//! none is waiting, it is zero however old the last flow is.
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,11 +27,32 @@ struct ShardProgress {
     at: Option<Timestamp>,
     flows: u64,
     is_behind: bool,
+    /// The flows that were read but not delivered.
+    queued: WaitingFlows,
+}
+
+/// Flows that are known to be undelivered.
+#[derive(Debug, Clone, Default)]
+struct WaitingFlows {
+    flows: u64,
+    /// About the time of the oldest.
+    since: Option<Timestamp>,
+}
+
+impl WaitingFlows {
+    /// Removes the oldest flows, of which the last has the time `at`.
+    fn remove(&mut self, flows: u64, at: Option<Timestamp>) {
+        self.flows = self.flows.saturating_sub(flows);
+        self.since = at.or(self.since).filter(|_| self.flows > 0);
+    }
 }
 
 #[derive(Debug)]
 struct ProgressState {
     shards: Vec<ShardProgress>,
+    /// The flows that the database sink has written, and those after them.
+    written: u64,
+    backlog: WaitingFlows,
     /// The last known log index.
     log_ends_at: u64,
     line_at: Instant,
@@ -50,7 +71,7 @@ pub(super) struct SinkProgress {
 pub(super) struct Lag {
     /// Undelivered flows, estimated from the average number of flows per log entry so far.
     pub(super) flows: u64,
-    /// The age of the last delivered flow, if more flows are waiting.
+    /// About the age of the oldest undelivered flow.
     pub(super) seconds: f64,
 }
 
@@ -60,6 +81,8 @@ impl SinkProgress {
         SinkProgress {
             state: Mutex::new(ProgressState {
                 shards: vec![ShardProgress::default(); usize::from(SHARDS)],
+                written: 0,
+                backlog: WaitingFlows::default(),
                 log_ends_at: 0,
                 line_at: Instant::now(),
                 flows_at_line: 0,
@@ -76,6 +99,32 @@ impl SinkProgress {
     pub(super) fn on_all_read(&self, shard: u16) {
         self.state().shards[usize::from(shard)].is_behind = false;
         self.show();
+    }
+
+    /// Records that flows were read.
+    pub(super) fn on_read(&self, flows: &[SinkFlow]) {
+        let mut state = self.state();
+        for flow in flows {
+            let queued = &mut state.shards[usize::from(flow.shard)].queued;
+            queued.flows += 1;
+            queued.since = queued.since.or_else(|| flow.at.parse().ok());
+        }
+    }
+
+    /// Records how many flows the database lacks, and the time of the oldest.
+    pub(super) fn on_backlog(&self, flows: u64, oldest_at: Option<&str>) {
+        let since = oldest_at.and_then(|at| at.parse().ok());
+        self.state().backlog = WaitingFlows { flows, since };
+        self.show();
+    }
+
+    /// Records that flows were written to the database, and the time of the last.
+    pub(super) fn on_written(&self, flows: u64, last_at: Option<&str>) {
+        let mut state = self.state();
+        state.written += flows;
+        state
+            .backlog
+            .remove(flows, last_at.and_then(|at| at.parse().ok()));
     }
 
     /// Records the last index of the log.
@@ -95,28 +144,33 @@ impl SinkProgress {
         shard.at = last.at.parse().ok();
         shard.flows += flows;
         shard.is_behind = true;
+        shard.queued.remove(flows, shard.at);
     }
 
     /// Flows that were delivered by this process.
     pub(super) fn flows(&self) -> u64 {
-        self.state().shards.iter().map(|shard| shard.flows).sum()
+        let state = self.state();
+        state.written + state.shards.iter().map(|shard| shard.flows).sum::<u64>()
     }
 
     pub(super) fn lag(&self) -> Lag {
         let state = self.state();
         let now = Timestamp::now();
+        let age = |at: Option<Timestamp>| at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
         let mut lag = Lag {
-            flows: 0,
-            seconds: 0.0,
+            flows: state.backlog.flows,
+            seconds: age(state.backlog.since).max(0.0),
         };
-        for shard in state.shards.iter().filter(|shard| shard.is_behind) {
-            let entries = shard.index - shard.began_at.unwrap_or(shard.index) + 1;
-            let left = state.log_ends_at.saturating_sub(shard.index);
-            lag.flows += left * shard.flows / entries;
-            let age = shard
-                .at
-                .map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-            lag.seconds = lag.seconds.max(age);
+        for shard in &state.shards {
+            let (mut flows, mut since) = (shard.queued.flows, shard.queued.since);
+            if shard.is_behind {
+                let entries = shard.index - shard.began_at.unwrap_or(shard.index) + 1;
+                let left = state.log_ends_at.saturating_sub(shard.index);
+                flows = flows.max(left * shard.flows / entries);
+                since = since.or(shard.at);
+            }
+            lag.flows += flows;
+            lag.seconds = lag.seconds.max(age(since));
         }
         lag
     }
@@ -191,6 +245,19 @@ mod tests {
                 seconds: 0.0
             }
         );
+    }
+
+    #[test]
+    fn flows_that_were_read_count_as_lag_until_they_are_delivered() {
+        let progress = SinkProgress::new();
+        progress.on_read(&[flow(3, 1), flow(3, 2)]);
+        progress.on_all_read(3);
+        assert_eq!(progress.lag().flows, 2);
+        assert!(progress.lag().seconds > 0.0);
+        progress.on_delivered(1, &flow(3, 2), 2);
+        progress.on_all_read(3);
+        assert_eq!(progress.lag().flows, 0);
+        assert!(progress.lag().seconds <= 0.0);
     }
 
     #[test]

@@ -30,13 +30,7 @@ const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Consecutive flows of one shard.
-#[derive(Debug)]
-pub(super) struct ShardPage {
-    pub(super) shard: u16,
-    /// The cursor just before the first flow.
-    pub(super) after: u64,
-    pub(super) flows: Vec<SinkFlow>,
-}
+type ShardPage = Vec<SinkFlow>;
 
 /// Which flows to read.
 #[derive(Debug, Clone, Default)]
@@ -111,8 +105,9 @@ impl ShardReader {
         let mut is_silent = false;
         loop {
             match self.next().await {
-                Ok(page) if page.flows.is_empty() => progress.on_all_read(self.shard),
+                Ok(page) if page.is_empty() => progress.on_all_read(self.shard),
                 Ok(page) => {
+                    progress.on_read(&page);
                     if to.send(Ok(page)).await.is_err() {
                         return;
                     }
@@ -154,14 +149,9 @@ impl ShardReader {
                 "{server} sent a flow of shard {shard} that cannot be read: {error}"
             ))
         })?;
-        let after = self.after;
         if let Some(last) = flows.last() {
             self.after = last.cursor;
         }
-        Ok(ShardPage {
-            shard,
-            after,
-            flows,
-        })
+        Ok(flows)
     }
 }

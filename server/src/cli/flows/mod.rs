@@ -120,6 +120,10 @@ pub(crate) struct RebuildArgs {
     /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE", requires = "from_sql")]
     password_file: Option<PathBuf>,
+    /// Fail if the database does not respond to a query within this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
+        value_parser = clap::value_parser!(u32).range(1..), requires = "from_sql")]
+    database_timeout: u32,
     /// Do not read snapshots; the rebuilt counters are then not compared with anything
     #[arg(long)]
     ignore_snapshots: bool,
@@ -144,9 +148,10 @@ pub(crate) async fn run(
         FlowsCommand::Rebuild(args) => match &args.from_sql {
             Some(address) => {
                 // The database drivers start their own runtimes, so they need a separate thread.
-                let password_file = args.password_file.clone();
+                let login =
+                    sink::DatabaseLogin::new(args.password_file.as_ref(), args.database_timeout)?;
                 let address = address.clone();
-                let read = move || sink::backup_of(&address, password_file.as_ref());
+                let read = move || sink::backup_of(&address, &login);
                 let file = std::thread::spawn(read).join();
                 let file = file
                     .map_err(|_| Failure::Server("reading the tables was aborted".to_owned()))??;

@@ -1,108 +1,135 @@
-//! The contents of one transaction. A batch is built while the previous one is being written.
+//! The rows of some consecutive log entries. A batch is built while the previous one is written.
 //!
-//! Invariant: a batch advances each shard's cursor over exactly the flows that it contains.
+//! Invariant: a batch advances the cursors over exactly the flows that it contains.
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
-use super::changes::{Changes, CountedCursors, FetchPromotion};
-use super::database::{RowParams, given};
+use super::changes::{Changes, Stocks};
+use super::database::{Database, RowParams};
 use super::dialect::{Statement, Statements};
-use super::rows::time;
+use super::position::TablePosition;
+use super::rows::{CursorMove, KeyRow, OrderRow, params, time};
 use super::writer::SessionEnd;
 use crate::sink::flow::SinkFlow;
-use crate::sink::source::{FlowFilter, ShardPage};
 
-/// A shard's cursor before and after the batch.
-#[derive(Debug, Serialize)]
-struct CursorMove<'a> {
-    shard: u16,
-    history: &'a str,
-    moved_from: u64,
-    flow_cursor: u64,
-    at: String,
-}
-
-/// A summary of one shard's flows in the batch, for progress reporting.
-#[derive(Debug)]
-pub(super) struct ShardDelivery {
-    pub(super) first_index: u64,
-    pub(super) flows: u64,
-    pub(super) last: SinkFlow,
-}
-
-/// The rows of one transaction.
+/// The statements that apply some log entries to the tables.
 #[derive(Debug)]
 pub(super) struct SqlBatch<'a> {
-    /// The compare-and-set updates of the cursors. All must succeed.
-    pub(super) moves: Vec<RowParams>,
+    /// The compare-and-set updates of the cursors. Each row must change.
+    moves: [(&'a Statement, Vec<RowParams>); 2],
     /// The statements to run afterwards, in order.
-    pub(super) steps: Vec<(&'a Statement, Vec<RowParams>)>,
-    pub(super) delivered: Vec<ShardDelivery>,
+    steps: Vec<(&'a Statement, Vec<RowParams>)>,
+    /// The feed's cursor after the batch.
+    pub(super) cursor: u64,
+    pub(super) flows: u64,
+    /// The time of the last flow.
+    pub(super) last_at: Option<String>,
 }
 
-impl<'a> SqlBatch<'a> {
-    /// Builds a batch from pages. If `types` is not empty, only flows of those types get a row in
-    /// `flows`.
-    pub(super) fn of(
-        pages: Vec<ShardPage>,
-        wanted: &FlowFilter,
-        types: &[String],
-        statements: &'a Statements,
-        counted: &mut CountedCursors,
-        fetch_promotion: &mut FetchPromotion<'_>,
-    ) -> Result<Self, SessionEnd> {
-        let mut changes = Changes::only_of(wanted.promotion_id.clone());
-        let mut moves: BTreeMap<u16, CursorMove<'_>> = BTreeMap::new();
-        let mut delivered: BTreeMap<u16, ShardDelivery> = BTreeMap::new();
-        for page in pages {
-            let (Some(first), Some(last)) = (page.flows.first(), page.flows.last()) else {
+/// Builds consecutive batches.
+pub(super) struct BatchBuilder<'a> {
+    pub(super) statements: &'a Statements,
+    /// If not empty, only flows of these types get a row in `flows`.
+    pub(super) types: &'a [String],
+    /// The position after the last batch.
+    pub(super) position: &'a mut TablePosition,
+    pub(super) stocks: Stocks,
+}
+
+impl<'a> BatchBuilder<'a> {
+    /// The batch of all `flows` up to the cursor `next`, without those that the tables have.
+    pub(super) fn build(&mut self, flows: Vec<SinkFlow>, next: u64) -> SqlBatch<'a> {
+        let position = &mut *self.position;
+        let history = &position.history;
+        let start = |shard, moved_from| CursorMove {
+            shard,
+            history: history.clone(),
+            moved_from,
+            flow_cursor: next,
+            at: None,
+        };
+        let feed_move = start(0, std::mem::replace(&mut position.cursor, next));
+        let mut moves: BTreeMap<u16, CursorMove> = BTreeMap::new();
+        let (mut changes, mut count) = (Changes::default(), 0);
+        let last_at = flows.last().map(|flow| flow.at.clone());
+        for flow in flows {
+            let cursor = position.shards.entry(flow.shard).or_default();
+            if flow.cursor <= *cursor || flow.cursor > next {
                 continue;
-            };
-            let moved = moves.entry(page.shard).or_insert_with(|| CursorMove {
-                shard: page.shard,
-                history: &wanted.history,
-                moved_from: page.after,
-                flow_cursor: 0,
-                at: String::new(),
-            });
-            moved.flow_cursor = last.cursor;
-            moved.at = time(&last.at);
-            let of_shard = delivered
-                .entry(page.shard)
-                .or_insert_with(|| ShardDelivery {
-                    first_index: first.index,
-                    flows: 0,
-                    last: last.clone(),
-                });
-            of_shard.flows += page.flows.len() as u64;
-            of_shard.last = last.clone();
-            for flow in page.flows {
-                let is_kept = types.is_empty() || types.contains(&flow.kind);
-                changes.apply(flow, is_kept, counted, fetch_promotion)?;
+            }
+            let moved = moves.entry(flow.shard);
+            let moved = moved.or_insert_with(|| start(flow.shard, *cursor));
+            (moved.flow_cursor, moved.at) = (flow.cursor, Some(time(&flow.at)));
+            (*cursor, count) = (flow.cursor, count + 1);
+            let is_kept = self.types.is_empty() || self.types.contains(&flow.kind);
+            changes.apply(flow, is_kept, &mut self.stocks);
+        }
+        // Only a row from a lost history can show a payment that its order never had.
+        if position.pending.is_none() {
+            changes.unpaid.clear();
+        }
+        SqlBatch {
+            moves: [
+                (&self.statements.move_feed_cursor, params([feed_move])),
+                (&self.statements.move_cursors, params(moves.into_values())),
+            ],
+            steps: steps(changes, self.statements),
+            cursor: next,
+            flows: count,
+            last_at,
+        }
+    }
+}
+
+fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowParams>)> {
+    let orders = changes.orders.into_values();
+    let (new, changed): (Vec<OrderRow>, _) = orders.partition(|row| row.began_at().is_some());
+    let begun = new
+        .iter()
+        .map(|row| KeyRow::of(&row.order_id, row.began_at()));
+    let purged = changes
+        .purged
+        .iter()
+        .map(|(id, at)| KeyRow::of(id, Some(at)));
+    let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
+    let (mut granted, mut given_back) = (Vec::new(), Vec::new());
+    for lines in changes.lines.into_values() {
+        granted.extend(lines.granted);
+        given_back.extend(lines.given_back);
+    }
+    let (new_promotions, promotions) = (changes.new_promotions, changes.promotions);
+    vec![
+        (&statements.add_flows, params(changes.flows)),
+        (&statements.purge_orders, params(purged)),
+        (&statements.clear_payments, params(unpaid)),
+        (&statements.remove_former_lines, params(begun)),
+        (&statements.put_orders, params(new)),
+        (&statements.change_orders, params(changed)),
+        (&statements.put_lines, params(granted)),
+        (&statements.give_back, params(given_back)),
+        (
+            &statements.put_promotions,
+            params(new_promotions.into_values()),
+        ),
+        (
+            &statements.change_promotions,
+            params(promotions.into_values()),
+        ),
+    ]
+}
+
+impl SqlBatch<'_> {
+    /// Runs the statements in the open transaction.
+    pub(super) fn write(self, database: &mut dyn Database) -> Result<(), SessionEnd> {
+        for (statement, rows) in self.moves {
+            let expected = rows.len() as u64;
+            if database.run(statement, rows)? != expected {
+                return Err(SessionEnd::Overtaken);
             }
         }
-        let lines = || given(changes.lines.values());
-        let steps = vec![
-            (&statements.add_flows, given(&changes.flows)?),
-            (&statements.put_orders, given(changes.orders.values())?),
-            (&statements.remove_former_lines, lines()?),
-            (&statements.put_lines, lines()?),
-            (&statements.give_back, given(changes.given_back.values())?),
-            (
-                &statements.put_promotions,
-                given(changes.new_promotions.values())?,
-            ),
-            (
-                &statements.change_promotions,
-                given(changes.promotions.values())?,
-            ),
-        ];
-        Ok(SqlBatch {
-            moves: given(moves.values())?,
-            steps,
-            delivered: delivered.into_values().collect(),
-        })
+        for (statement, rows) in self.steps {
+            database.run(statement, rows)?;
+        }
+        Ok(())
     }
 }

@@ -1,236 +1,235 @@
 //! Converts flows to table changes, merged into one row per order and per promotion.
 //!
-//! Invariant: the resulting tables do not depend on how the flows are split into batches.
+//! Flows lack an order's prices and the stock that remained after its grant. Like the engine, this
+//! module takes both from the promotion at the time of the grant.
+//!
+//! Invariant: the resulting tables do not depend on how log entries are split into batches.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::dialect::FORMER_AFTER_S;
 use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
-use crate::program::Failure;
 use crate::sink::flow::SinkFlow;
 
-/// For each promotion, the cursor of the last flow that its row included when the row was created.
-/// Flows up to that cursor must not be counted again.
-pub(super) type CountedCursors = HashMap<String, u64>;
+/// What a grant needs to know about a promotion.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PromotionStock {
+    remaining: i64,
+    price_cents: Option<i64>,
+    currency: Option<String>,
+    /// Flows up to this cursor must not be counted again.
+    counted_from: u64,
+}
 
-/// Marks a promotion in [`CountedCursors`] that cannot be counted: the sink did not read its
-/// creation, and the cluster has already purged it. Such a promotion has no row.
-const UNCOUNTED: u64 = u64::MAX;
+impl From<&PromotionRow> for PromotionStock {
+    fn from(row: &PromotionRow) -> Self {
+        PromotionStock {
+            remaining: row.remaining,
+            price_cents: row.price_cents,
+            currency: row.currency.clone(),
+            counted_from: row.counted_from,
+        }
+    }
+}
 
-/// Fetches a promotion's row from the cluster. Its counters include at least all flows up to the
-/// given cursor. Returns `None` if the promotion was purged.
-pub(super) type FetchPromotion<'a> =
-    dyn FnMut(&str, u64) -> Result<Option<PromotionRow>, Failure> + 'a;
+/// The promotions that have a row and are not purged. Flows of other promotions are not counted.
+pub(super) type Stocks = HashMap<String, PromotionStock>;
+
+/// The changes of one order's lines.
+#[derive(Debug, Default)]
+pub(super) struct LineChanges {
+    pub(super) granted: Vec<LineRow>,
+    /// Units to subtract from lines that are already in the tables.
+    pub(super) given_back: Vec<LineRow>,
+    /// The promotions of all items in the order of the grab, if the first shard's grant was read.
+    pub(super) item_order: Vec<String>,
+}
 
 /// The rows of one transaction.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// The `--promotion` filter. Other promotions are not counted, because only some of their flows
-    /// arrive.
-    only: Option<String>,
     pub(super) flows: Vec<FlowRow>,
     pub(super) orders: BTreeMap<String, OrderRow>,
-    pub(super) lines: BTreeMap<(String, String), LineRow>,
-    /// Units to subtract from order lines that are already in the tables.
-    pub(super) given_back: BTreeMap<(String, String), LineRow>,
+    pub(super) lines: BTreeMap<String, LineChanges>,
+    /// Orders that are already in the tables, with the time of their purge.
+    pub(super) purged: BTreeMap<String, String>,
+    /// Orders that were returned without having been paid.
+    pub(super) unpaid: BTreeSet<String>,
     /// Promotions that are not in the tables yet.
     pub(super) new_promotions: BTreeMap<String, PromotionRow>,
     pub(super) promotions: BTreeMap<String, PromotionRow>,
 }
 
 impl Changes {
-    /// Creates an empty change set, optionally restricted to one promotion.
-    pub(super) fn only_of(promotion_id: Option<String>) -> Self {
-        Changes {
-            only: promotion_id,
-            ..Self::default()
+    /// Applies the next flow. It gets a row in `flows` only if `is_kept`.
+    pub(super) fn apply(&mut self, flow: SinkFlow, is_kept: bool, stocks: &mut Stocks) {
+        let at = time(&flow.at);
+        self.apply_promotion(&flow, &at, stocks);
+        self.apply_order(&flow, &at, stocks);
+        if flow.kind == "forgotten" {
+            for order_id in &flow.order_ids {
+                match self.orders.get_mut(order_id) {
+                    Some(row) => row.order_purged_at = Some(at.clone()),
+                    None => drop(self.purged.insert(order_id.clone(), at.clone())),
+                }
+            }
         }
-    }
-
-    /// Applies the next flow of a shard. It gets a row in `flows` only if `is_kept`.
-    pub(super) fn apply(
-        &mut self,
-        flow: SinkFlow,
-        is_kept: bool,
-        counted: &mut CountedCursors,
-        fetch_promotion: &mut FetchPromotion<'_>,
-    ) -> Result<(), Failure> {
-        self.apply_promotion(&flow, counted, fetch_promotion)?;
-        self.apply_order(&flow);
         if is_kept {
             self.flows.push(FlowRow {
                 shard: flow.shard,
                 flow_cursor: flow.cursor,
-                at: time(&flow.at),
+                at,
                 kind: flow.kind,
                 order_id: flow.order_id,
                 promotion_id: flow.promotion_id,
                 flow: flow.line,
             });
         }
-        Ok(())
     }
 
-    fn apply_order(&mut self, flow: &SinkFlow) {
+    fn apply_order(&mut self, flow: &SinkFlow, at: &str, stocks: &Stocks) {
         let Some(order_id) = &flow.order_id else {
             return;
         };
-        let at = time(&flow.at);
         let mut row = OrderRow {
             order_id: order_id.clone(),
             log_index: flow.index,
             ..OrderRow::default()
         };
-        match flow.kind.as_str() {
+        let from = flow.from.as_deref();
+        let state = match flow.kind.as_str() {
             "granted" => {
-                row.state = "held";
                 row.pin.clone_from(&flow.pin);
+                row.granted_pin.clone_from(&flow.pin);
                 row.ip.clone_from(&flow.ip);
                 row.channel.clone_from(&flow.channel);
                 row.pay_by = pay_by(flow);
-                row.granted_at = Some(at.clone());
-                for item in &flow.items {
-                    let line = LineRow {
-                        order_id: order_id.clone(),
-                        promotion_id: item.promotion_id.clone(),
-                        quantity: item.quantity,
-                        granted_at: at.clone(),
-                    };
-                    let key = (order_id.clone(), item.promotion_id.clone());
-                    // The order id may have been reused. Discard any released units that are still
-                    // queued for the earlier order.
-                    self.given_back.remove(&key);
-                    self.lines.insert(key, line);
-                }
+                row.granted_at = Some(at.to_owned());
+                "held"
             }
             "sealed" => {
-                row.state = "held";
                 row.pay_by = flow.pay_by.as_deref().map(time);
+                "held"
             }
             "order_changed" => {
-                let is_paid = flow.from.as_deref() == Some("confirmed");
-                row.state = if is_paid { "confirmed" } else { "held" };
                 row.pin.clone_from(&flow.pin);
                 row.pay_by = flow.pay_by.as_deref().map(time);
-                for item in flow.items.iter().filter(|item| item.quantity > 0) {
-                    self.give_back(order_id, &item.promotion_id, item.quantity, &at);
-                }
+                let lines = self.lines.entry(order_id.clone()).or_default();
+                lines.give_back(order_id, flow, at);
+                from.filter(|from| *from == "confirmed").unwrap_or("held")
             }
             "confirmed" => {
-                row.state = "confirmed";
-                row.confirmed_at = Some(at);
+                row.confirmed_at = Some(at.to_owned());
+                "confirmed"
             }
             "returned" => {
-                row.state = "returned";
-                row.returned_at = Some(at);
+                row.returned_at = Some(at.to_owned());
                 row.reason.clone_from(&flow.reason);
+                row.cancelled_in_advance_of.clone_from(&flow.promotion_id);
+                if from == Some("held") {
+                    self.unpaid.insert(order_id.clone());
+                }
+                "returned"
             }
             // An aborted multi-shard order, in data written before format 7.
             "undone" => {
-                row.state = "returned";
-                row.returned_at = Some(at);
+                row.returned_at = Some(at.to_owned());
                 row.reason = Some("undone".to_owned());
+                "returned"
             }
             _ => return,
-        }
-        match self.orders.get_mut(order_id) {
-            Some(known) => known.merge(row),
-            None => drop(self.orders.insert(order_id.clone(), row)),
+        };
+        state.clone_into(&mut row.state);
+        if row.began_at().is_some() {
+            self.begin_order(row, flow, at, stocks);
+        } else if let Some(known) = self.orders.get_mut(order_id) {
+            known.merge(row);
+        } else {
+            self.orders.insert(order_id.clone(), row);
         }
     }
 
-    /// Removes some units of a promotion from an order that stays open.
-    fn give_back(&mut self, order_id: &str, promotion_id: &str, units: i64, at: &str) {
-        let key = (order_id.to_owned(), promotion_id.to_owned());
-        if let Some(line) = self.lines.get_mut(&key) {
-            line.quantity -= units;
-            return;
+    /// Applies a grant, or a cancel that arrived before its grab.
+    fn begin_order(&mut self, row: OrderRow, flow: &SinkFlow, at: &str, stocks: &Stocks) {
+        let lines = self.lines.entry(row.order_id.clone()).or_default();
+        // The id may have been reused. Discard what is still queued for the earlier order.
+        lines.given_back.clear();
+        lines
+            .granted
+            .retain(|line| !is_former(&line.granted_at, at));
+        if row.granted_at.is_some() {
+            lines.grant(&row.order_id, flow, at, stocks);
         }
-        let (order_id, promotion_id) = key.clone();
-        let line = self.given_back.entry(key).or_insert_with(|| LineRow {
-            order_id,
-            promotion_id,
-            quantity: 0,
-            granted_at: at.to_owned(),
-        });
-        line.quantity += units;
+        self.orders.insert(row.order_id.clone(), row);
     }
 
-    fn apply_promotion(
-        &mut self,
-        flow: &SinkFlow,
-        counted: &mut CountedCursors,
-        fetch_promotion: &mut FetchPromotion<'_>,
-    ) -> Result<(), Failure> {
+    fn apply_promotion(&mut self, flow: &SinkFlow, at: &str, stocks: &mut Stocks) {
+        let Some(id) = flow
+            .promotion_id
+            .as_ref()
+            .filter(|_| flow.order_id.is_none())
+        else {
+            return self.apply_units(flow, stocks);
+        };
         let row = match flow.kind.as_str() {
-            "promotion_created" => {
-                let units = flow.quantity.unwrap_or_default();
-                PromotionRow {
-                    original: units,
-                    remaining: units,
-                    stopped: Some(false),
-                    created_at: Some(time(&flow.at)),
-                    counted_from: flow.cursor,
-                    ..PromotionRow::of_line(&flow.line)
-                }
-            }
+            "promotion_created" => return self.create(id, flow, at, stocks),
             "promotion_changed" => {
                 let units = flow.add_quantity.unwrap_or_default();
                 PromotionRow {
                     added: units,
                     remaining: units,
                     stopped: flow.stopped,
+                    version: Some(1),
                     ..PromotionRow::of_line(&flow.line)
                 }
             }
             "promotion_closed" => PromotionRow {
                 closed: flow.reason.clone(),
-                closed_at: Some(time(&flow.at)),
+                closed_at: Some(at.to_owned()),
+                version: Some(1),
                 ..PromotionRow::default()
             },
-            "promotion_forgotten" => {
-                // Keep the row until a new promotion with the same id replaces it.
-                let is_of_it = |from: &u64| *from == UNCOUNTED || *from < flow.cursor;
-                if let Some(id) = &flow.promotion_id
-                    && counted.get(id).is_some_and(is_of_it)
-                {
-                    counted.remove(id);
-                }
-                return Ok(());
-            }
-            _ => return self.apply_units(flow, counted, fetch_promotion),
+            // The row remains until a new promotion with the same id replaces it.
+            "promotion_forgotten" => PromotionRow {
+                promotion_purged_at: Some(at.to_owned()),
+                ..delta()
+            },
+            _ => return,
         };
-        let Some(promotion_id) = &flow.promotion_id else {
-            return Ok(());
-        };
-        let from = counted.get(promotion_id);
-        if flow.kind == "promotion_created" && from.is_none_or(|from| *from < flow.cursor) {
-            // The promotion id may have been reused. Discard any changes that are still queued for
-            // the earlier promotion.
-            self.promotions.remove(promotion_id);
-            counted.insert(promotion_id.clone(), flow.cursor);
-            let row = PromotionRow {
-                promotion_id: promotion_id.clone(),
-                shard: flow.shard,
-                ..row
-            };
-            self.new_promotions.insert(promotion_id.clone(), row);
-            return Ok(());
+        self.add(id, flow, row, stocks);
+    }
+
+    fn create(&mut self, promotion_id: &str, flow: &SinkFlow, at: &str, stocks: &mut Stocks) {
+        let known = stocks.get(promotion_id);
+        if known.is_some_and(|known| flow.cursor <= known.counted_from) {
+            return;
         }
-        self.add(promotion_id, flow, row, counted, fetch_promotion)
+        let (units, terms) = (flow.quantity, PromotionRow::of_line(&flow.line));
+        let row = PromotionRow {
+            promotion_id: promotion_id.to_owned(),
+            shard: flow.shard,
+            original: units.unwrap_or_default(),
+            remaining: units.unwrap_or_default(),
+            stopped: Some(false),
+            created_at: Some(at.to_owned()),
+            counted_from: flow.cursor,
+            version: Some(1),
+            created_terms: terms.terms.clone(),
+            ..terms
+        };
+        // The id may have been reused. Discard what is still queued for the earlier promotion.
+        self.promotions.remove(promotion_id);
+        stocks.insert(promotion_id.to_owned(), PromotionStock::from(&row));
+        self.new_promotions.insert(promotion_id.to_owned(), row);
     }
 
     /// Counts the units that an order reserves, confirms or releases.
-    fn apply_units(
-        &mut self,
-        flow: &SinkFlow,
-        counted: &mut CountedCursors,
-        fetch_promotion: &mut FetchPromotion<'_>,
-    ) -> Result<(), Failure> {
+    fn apply_units(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
         for item in &flow.items {
             let units = item.quantity;
-            let mut row = PromotionRow::default();
+            let mut row = delta();
             match (flow.kind.as_str(), flow.from.as_deref()) {
                 ("granted", _) => {
                     (row.remaining, row.held, row.granted) = (-units, units, units);
@@ -245,56 +244,118 @@ impl Changes {
                 ("undone", _) => {
                     (row.remaining, row.held, row.granted) = (units, -units, -units);
                 }
-                _ => return Ok(()),
+                _ => return,
             }
-            self.add(&item.promotion_id, flow, row, counted, fetch_promotion)?;
+            self.add(&item.promotion_id, flow, row, stocks);
         }
-        Ok(())
     }
 
-    /// Merges `row` into the promotion's pending changes. Does nothing if the promotion's counters
-    /// already include this flow.
-    fn add(
-        &mut self,
-        promotion_id: &str,
-        flow: &SinkFlow,
-        row: PromotionRow,
-        counted: &mut CountedCursors,
-        fetch_promotion: &mut FetchPromotion<'_>,
-    ) -> Result<(), Failure> {
-        if self
-            .only
-            .as_deref()
-            .is_some_and(|only| only != promotion_id)
-        {
-            return Ok(());
-        }
-        let from = if let Some(from) = counted.get(promotion_id) {
-            *from
-        } else {
-            // The promotion was created before the first flow that this sink read.
-            let base = fetch_promotion(promotion_id, flow.cursor)?;
-            let from = base.as_ref().map_or(UNCOUNTED, |base| base.counted_from);
-            counted.insert(promotion_id.to_owned(), from);
-            let row = base.map(|base| (promotion_id.to_owned(), base));
-            self.new_promotions.extend(row);
-            from
+    /// Merges `row` into the promotion's pending changes. Does nothing if the promotion is unknown,
+    /// or if its counters already include this flow.
+    fn add(&mut self, id: &str, flow: &SinkFlow, row: PromotionRow, stocks: &mut Stocks) {
+        let stock = stocks.get_mut(id);
+        let Some(stock) = stock.filter(|stock| stock.counted_from < flow.cursor) else {
+            return;
         };
-        if flow.cursor <= from {
-            return Ok(());
+        stock.remaining += row.remaining;
+        if row.terms.is_some() {
+            stock.price_cents = row.price_cents;
+            stock.currency.clone_from(&row.currency);
         }
-        let known = if let Some(new) = self.new_promotions.get_mut(promotion_id) {
-            new
+        if row.promotion_purged_at.is_some() {
+            stocks.remove(id);
+        }
+        let new = self.new_promotions.get_mut(id);
+        if let Some(known) = new.or_else(|| self.promotions.get_mut(id)) {
+            known.merge(row);
         } else {
-            let known = self.promotions.entry(promotion_id.to_owned());
-            known.or_insert_with(|| PromotionRow {
-                promotion_id: promotion_id.to_owned(),
-                ..PromotionRow::default()
-            })
-        };
-        known.merge(row);
-        Ok(())
+            let promotion_id = id.to_owned();
+            let row = PromotionRow {
+                promotion_id,
+                ..row
+            };
+            self.promotions.insert(id.to_owned(), row);
+        }
     }
+}
+
+impl LineChanges {
+    /// Adds the lines of one shard's grant. `stocks` must already include the grant.
+    fn grant(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
+        let whole = flow
+            .cart
+            .as_ref()
+            .map_or(&flow.items, |cart| &cart.order_items);
+        if !whole.is_empty() {
+            self.item_order = whole.iter().map(|item| item.promotion_id.clone()).collect();
+        }
+        for item in &flow.items {
+            let stock = stocks.get(&item.promotion_id);
+            let stock = stock.filter(|stock| stock.counted_from < flow.cursor);
+            self.granted
+                .retain(|line| line.promotion_id != item.promotion_id);
+            self.granted.push(LineRow {
+                order_id: order_id.to_owned(),
+                promotion_id: item.promotion_id.clone(),
+                quantity: item.quantity,
+                granted_at: at.to_owned(),
+                unit_price_cents: stock.and_then(|stock| stock.price_cents),
+                unit_currency: stock.and_then(|stock| stock.currency.clone()),
+                item_index: None,
+                granted_quantity: Some(item.quantity),
+                remaining_after: stock.map(|stock| stock.remaining),
+            });
+        }
+        // The first shard's flow may follow those of the other shards.
+        for line in &mut self.granted {
+            line.item_index = item_index(&self.item_order, &line.promotion_id);
+        }
+    }
+
+    /// Removes the released units from an order that stays open.
+    fn give_back(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
+        for item in flow.items.iter().filter(|item| item.quantity > 0) {
+            let is_of_item = |line: &&mut LineRow| line.promotion_id == item.promotion_id;
+            if let Some(line) = self.granted.iter_mut().find(is_of_item) {
+                line.quantity -= item.quantity;
+            } else if let Some(line) = self.given_back.iter_mut().find(is_of_item) {
+                line.quantity += item.quantity;
+            } else {
+                self.given_back.push(LineRow {
+                    order_id: order_id.to_owned(),
+                    promotion_id: item.promotion_id.clone(),
+                    quantity: item.quantity,
+                    granted_at: at.to_owned(),
+                    ..LineRow::default()
+                });
+            }
+        }
+    }
+}
+
+/// The position of a promotion among an order's items.
+pub(super) fn item_index(item_order: &[String], promotion_id: &str) -> Option<u16> {
+    let position = item_order.iter().position(|id| id == promotion_id)?;
+    position.try_into().ok()
+}
+
+/// A delta that changes nothing.
+fn delta() -> PromotionRow {
+    PromotionRow {
+        version: Some(0),
+        ..PromotionRow::default()
+    }
+}
+
+/// Parses a time in the format of the rows.
+pub(super) fn timestamp(time: &str) -> Option<Timestamp> {
+    format!("{time}Z").parse().ok()
+}
+
+/// Whether a line granted at `then` belongs to an earlier order than one that begins at `now`.
+pub(super) fn is_former(then: &str, now: &str) -> bool {
+    let is_earlier = || Some(timestamp(now)?.duration_since(timestamp(then)?));
+    then != now && is_earlier().is_some_and(|by| by.as_secs() > FORMER_AFTER_S.into())
 }
 
 /// The payment deadline of a granted order.

@@ -35,17 +35,24 @@ fn returned(index: u64, order: &str, from: &str) -> SinkFlow {
     flow(index, "returned", &fields)
 }
 
-/// Applies flows as one batch. `base` is what the cluster returns for a promotion created earlier.
+/// Applies flows as one batch. `base` is a promotion that the tables already have.
 fn apply(flows: Vec<SinkFlow>, base: Option<&PromotionRow>) -> Changes {
     let mut changes = Changes::default();
-    let mut counted = CountedCursors::new();
-    let mut fetch_promotion = |_: &str, _| Ok(base.cloned());
+    let stocks = base.map(|row| (row.promotion_id.clone(), PromotionStock::from(row)));
+    let mut stocks: Stocks = stocks.into_iter().collect();
     for flow in flows {
-        changes
-            .apply(flow, true, &mut counted, &mut fetch_promotion)
-            .unwrap();
+        changes.apply(flow, true, &mut stocks);
     }
     changes
+}
+
+fn stored(counted_from: u64) -> PromotionRow {
+    PromotionRow {
+        promotion_id: "A".to_owned(),
+        remaining: 6,
+        counted_from,
+        ..PromotionRow::default()
+    }
 }
 
 #[test]
@@ -55,7 +62,7 @@ fn many_flows_of_an_order_are_one_row_with_its_last_state() {
         None,
     );
     let order = &changes.orders["o"];
-    assert_eq!((order.state, order.log_index), ("returned", 3));
+    assert_eq!((order.state.as_str(), order.log_index), ("returned", 3));
     assert_eq!(order.pin.as_deref(), Some("alice"));
     assert_eq!(order.pay_by.as_deref(), Some("2026-06-18 00:01:00.000"));
     let tea = &changes.new_promotions["A"];
@@ -69,26 +76,79 @@ fn many_flows_of_an_order_are_one_row_with_its_last_state() {
 }
 
 #[test]
-fn a_late_flow_of_another_shard_does_not_revert_the_order() {
-    let mut late = granted(2, "o");
-    late.shard = 4;
-    let flows = vec![created(1), granted(2, "o"), returned(3, "o", "held"), late];
-    assert_eq!(apply(flows, None).orders["o"].state, "returned");
+fn a_line_has_the_price_and_the_stock_at_its_grant() {
+    let terms = r#""payment_timeout_ms":1,"price":{"promotion_cents":7,"currency":"EUR"}"#;
+    let fields = format!(r#""promotion_id":"A","add_quantity":5,"stopped":false,{terms}"#);
+    let changed = flow(3, "promotion_changed", &fields);
+    let changes = apply(
+        vec![created(1), granted(2, "o-1"), changed, granted(4, "o-2")],
+        None,
+    );
+    let facts = |id: &str| {
+        let line = &changes.lines[id].granted[0];
+        (
+            line.unit_price_cents,
+            line.unit_currency.as_deref(),
+            line.remaining_after,
+        )
+    };
+    assert_eq!(facts("o-1"), (Some(5), Some("CNY"), Some(8)));
+    assert_eq!(facts("o-2"), (Some(7), Some("EUR"), Some(11)));
+    assert_eq!(changes.new_promotions["A"].version, Some(2));
 }
 
 #[test]
-fn flows_included_in_fetched_counters_are_not_counted_again() {
-    let base = PromotionRow {
-        promotion_id: "A".to_owned(),
-        remaining: 6,
-        held: 4,
-        granted: 4,
-        counted_from: end_of_entry(5),
-        ..PromotionRow::default()
+fn a_cart_keeps_the_order_of_its_items_whichever_shard_comes_first() {
+    let item = |id: &str| format!(r#"{{"promotion_id":"{id}","quantity":1}}"#);
+    let part = |id: &str, cart: &str| {
+        let fields = format!(r#""order_id":"o","items":[{}],"cart":{{{cart}}}"#, item(id));
+        flow(2, "granted", &fields)
     };
+    let first = part(
+        "Z",
+        &format!(r#""order_items":[{},{}]"#, item("Z"), item("A")),
+    );
+    let other = part("A", "");
+    for flows in [vec![first.clone(), other.clone()], vec![other, first]] {
+        let mut lines = apply(flows, None).lines.remove("o").unwrap().granted;
+        lines.sort_by_key(|line| line.promotion_id.clone());
+        let indexes: Vec<_> = lines.iter().map(|line| line.item_index).collect();
+        assert_eq!(indexes, [Some(1), Some(0)]);
+    }
+}
+
+#[test]
+fn a_reused_order_id_has_none_of_its_earlier_lines() {
+    let purged = flow(4, "forgotten", r#""order_ids":["o","stored"]"#);
+    let mut again = granted(5, "o");
+    again.at = "2026-06-18T00:01:00.000Z".to_owned();
+    again.items[0].promotion_id = "B".to_owned();
+    let mut flows = vec![
+        created(1),
+        granted(2, "o"),
+        returned(3, "o", "held"),
+        purged,
+    ];
+    let changes = apply(flows.clone(), None);
+    assert!(changes.orders["o"].order_purged_at.is_some());
+    assert_eq!(changes.purged.keys().collect::<Vec<_>>(), ["stored"]);
+    flows.push(again);
+    let changes = apply(flows, None);
+    let lines = changes.lines["o"].granted.iter();
+    assert_eq!(
+        lines.map(|line| &line.promotion_id).collect::<Vec<_>>(),
+        ["B"]
+    );
+    let order = &changes.orders["o"];
+    assert_eq!((&order.order_purged_at, &order.returned_at), (&None, &None));
+}
+
+#[test]
+fn flows_included_in_stored_counters_are_not_counted_again() {
+    let base = stored(end_of_entry(5));
     let changes = apply(vec![granted(5, "o-1"), granted(6, "o-2")], Some(&base));
-    let tea = &changes.new_promotions["A"];
-    assert_eq!((tea.remaining, tea.held, tea.granted), (4, 6, 6));
+    let tea = &changes.promotions["A"];
+    assert_eq!((tea.remaining, tea.held, tea.granted), (-2, 2, 2));
 }
 
 #[test]
@@ -108,16 +168,20 @@ fn an_order_change_updates_units_and_buyer() {
         let fields = format!(r#""order_id":"o","from":"held","pin":"bob",{items}"#);
         flow(index, "order_changed", &fields)
     };
-    let key = ("o".to_owned(), "A".to_owned());
     let whole = apply(vec![created(1), granted(2, "o"), changed(3, 1)], None);
     let order = &whole.orders["o"];
-    assert_eq!((order.state, order.pin.as_deref()), ("held", Some("bob")));
-    assert_eq!(whole.lines[&key].quantity, 1);
+    assert_eq!(
+        (order.state.as_str(), order.pin.as_deref()),
+        ("held", Some("bob"))
+    );
+    assert_eq!(whole.lines["o"].granted[0].quantity, 1);
+    assert_eq!(whole.lines["o"].granted[0].granted_quantity, Some(2));
+    assert_eq!(order.granted_pin.as_deref(), Some("alice"));
     let tea = &whole.new_promotions["A"];
     assert_eq!((tea.remaining, tea.held, tea.returned), (9, 1, 1));
     let later = apply(vec![created(1), changed(3, 1), changed(4, 1)], None);
     assert_eq!(
-        later.given_back[&key].quantity, 2,
+        later.lines["o"].given_back[0].quantity, 2,
         "the line is there already"
     );
 }
@@ -130,14 +194,8 @@ fn forgotten(index: u64) -> SinkFlow {
 fn a_new_promotion_replaces_the_row_of_a_purged_one_with_its_id() {
     // In the second case, a restarted sink has not seen the old promotion being purged.
     for before in [vec![granted(2, "o-1"), forgotten(3)], Vec::new()] {
-        let mut changes = Changes::default();
-        let mut counted = CountedCursors::from([("A".to_owned(), 1 << 16)]);
-        let mut fetch_promotion = |_: &str, _| panic!("it is known from the flows");
-        for flow in before.into_iter().chain([created(4), granted(5, "o-2")]) {
-            changes
-                .apply(flow, true, &mut counted, &mut fetch_promotion)
-                .unwrap();
-        }
+        let flows = before.into_iter().chain([created(4), granted(5, "o-2")]);
+        let changes = apply(flows.collect(), Some(&stored(1 << 16)));
         let tea = &changes.new_promotions["A"];
         assert_eq!((tea.original, tea.remaining, tea.granted), (10, 8, 2));
         assert!(changes.promotions.is_empty(), "{changes:?}");

@@ -1,18 +1,21 @@
 //! The SQL statements, in the MySQL/MariaDB and PostgreSQL dialects.
 //!
-//! Invariant: rows are always passed as parameters, so no string from a flow becomes part of a
-//! statement's text.
+//! Invariant: strings are passed as parameters or in hexadecimal, so no string from a flow can
+//! change the meaning of a statement.
+
+use std::fmt::Write as _;
 
 use super::tables::{
-    CURSORS, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SqlColumn, SqlTable, TABLES,
+    CURSORS, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlColumn,
+    SqlTable,
 };
 
 /// Detects reused order ids. If a stored order line was granted more than this many seconds before
-/// a new grant with the same id, it belongs to an earlier order.
+/// a new order with the same id, it belongs to an earlier order.
 ///
 /// The threshold is safe because all parts of one order are granted together, and an id cannot be
 /// reused until a minute after its order closed.
-const FORMER_AFTER_S: u32 = 30;
+pub(super) const FORMER_AFTER_S: u32 = 30;
 
 /// An SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,50 +28,57 @@ pub(super) enum Dialect {
 
 /// A statement that takes rows as parameters.
 #[derive(Debug)]
-pub(super) enum Statement {
-    /// Its one parameter is a JSON array of the rows.
-    OfArray(String),
-    /// Each value is a parameter. MySQL and MariaDB insert rows three times as fast this way.
-    OfValues(Values),
-}
-
-/// The text before and after the `VALUES` rows of a multi-row statement.
-#[derive(Debug)]
-pub(super) struct Values {
-    begin: String,
-    end: String,
+pub(super) struct Statement {
+    pub(super) text: StatementText,
+    /// The columns of each row.
     pub(super) columns: &'static [SqlColumn],
 }
 
-impl Values {
-    /// The statement text for `rows` rows.
-    pub(super) fn of_rows(&self, rows: usize) -> String {
-        let row = format!("({})", vec!["?"; self.columns.len()].join(","));
-        format!("{} {}{}", self.begin, vec![row; rows].join(","), self.end)
-    }
+/// The text of a statement, by how it takes its rows.
+#[derive(Debug)]
+pub(super) enum StatementText {
+    /// Its one parameter is a JSON array of the rows.
+    OfArray(String),
+    /// The text before and after the `VALUES` rows, in which each value is a parameter. MySQL and
+    /// MariaDB insert rows three times as fast this way.
+    OfValues { begin: String, end: String },
 }
 
-/// All statements that the sink runs.
+/// All statements that take rows. `put` inserts or replaces whole rows.
 #[derive(Debug)]
 pub(super) struct Statements {
-    /// Advances the cursors that still have their expected value (compare-and-set).
+    /// Advances the feed's cursor if it still has its expected value (compare-and-set).
+    pub(super) move_feed_cursor: Statement,
+    /// The same for the cursors of shards.
     pub(super) move_cursors: Statement,
-    /// Inserts or overwrites cursors.
-    pub(super) set_cursors: Statement,
+    pub(super) put_cursors: Statement,
+    pub(super) put_state: Statement,
     pub(super) add_flows: Statement,
-    /// Upserts orders, unless the stored row comes from a later log entry.
     pub(super) put_orders: Statement,
+    /// Updates the given columns of orders. Inserts the orders that have no row.
+    pub(super) change_orders: Statement,
+    /// Clears `confirmed_at`.
+    pub(super) clear_payments: Statement,
+    pub(super) purge_orders: Statement,
+    pub(super) remove_orders: Statement,
     /// Removes the lines of earlier orders that had the same ids.
     pub(super) remove_former_lines: Statement,
+    pub(super) remove_lines: Statement,
     pub(super) put_lines: Statement,
     /// Subtracts released units from the lines of orders that stay open.
     pub(super) give_back: Statement,
     pub(super) put_promotions: Statement,
     /// Adds to the counters of existing promotions, and updates their terms.
     pub(super) change_promotions: Statement,
-    pub(super) remove_orders: Statement,
-    pub(super) remove_lines: Statement,
-    pub(super) remove_promotions: Statement,
+}
+
+impl Statement {
+    fn of_array(of: &SqlTable, text: String) -> Self {
+        Statement {
+            text: StatementText::OfArray(text),
+            columns: of.columns,
+        }
+    }
 }
 
 impl Dialect {
@@ -83,21 +93,58 @@ impl Dialect {
             (Self::Postgres, ColumnType::Id | ColumnType::Keyword) => "text COLLATE \"C\"",
             (Self::Postgres, ColumnType::Title | ColumnType::Json) => "text",
             (Self::Postgres, ColumnType::Time) => "timestamptz(3)",
-            (_, ColumnType::Shard) => "SMALLINT",
+            (_, ColumnType::SmallNumber) => "SMALLINT",
             (_, ColumnType::Number) => "BIGINT",
             (_, ColumnType::Flag) => "BOOLEAN",
         }
     }
 
-    /// The statements that create all missing tables.
-    pub(super) fn schema(self) -> Vec<String> {
-        TABLES
-            .iter()
-            .flat_map(|table| self.schema_of(table))
-            .collect()
+    /// A string literal.
+    pub(super) fn literal(self, text: &str) -> String {
+        let mut hex = String::with_capacity(2 * text.len());
+        for byte in text.bytes() {
+            let _ = write!(hex, "{byte:02x}");
+        }
+        match self {
+            Self::MySql => format!("_utf8mb4 X'{hex}'"),
+            Self::Postgres => format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"),
+        }
     }
 
-    fn schema_of(self, table: &SqlTable) -> Vec<String> {
+    /// An expression that reads a column. Times have the format in which rows write them, whatever
+    /// the session's `DateStyle` and time zone are.
+    pub(super) fn read(self, column: &SqlColumn) -> String {
+        let name = column.name;
+        match (self, column.holds) {
+            (Self::Postgres, ColumnType::Time) => {
+                format!("to_char({name} AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS.MS')")
+            }
+            _ => name.to_owned(),
+        }
+    }
+
+    /// The statements that start a read-only transaction which sees the tables at one moment.
+    pub(super) fn begin_snapshot(self) -> &'static [&'static str] {
+        match self {
+            Self::MySql => &[
+                "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+                "START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT",
+            ],
+            Self::Postgres => &["BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"],
+        }
+    }
+
+    /// The statement that adds nullable columns to a table.
+    pub(super) fn add_columns(self, table: &SqlTable, columns: &[&SqlColumn]) -> String {
+        let add = |column: &&SqlColumn| {
+            format!("ADD COLUMN {} {}", column.name, self.type_of(column.holds))
+        };
+        let columns: Vec<String> = columns.iter().map(add).collect();
+        format!("ALTER TABLE {} {}", table.name, columns.join(", "))
+    }
+
+    /// The statements that create a table and its indexes, if they are missing.
+    pub(super) fn create(self, table: &SqlTable) -> Vec<String> {
         let (name, lines) = (table.name, table.lines(|holds| self.type_of(holds)));
         let index = |columns: &&str| (table.index_name(columns), (*columns).to_owned());
         let indexes = table.indexes.iter().map(index);
@@ -148,17 +195,18 @@ impl Dialect {
     /// An `INSERT` statement, followed by the clause `end`.
     fn add(self, table: &SqlTable, end: String) -> Statement {
         let insert = format!("INSERT INTO {} ({})", table.name, table.names());
-        match self {
-            Self::MySql => Statement::OfValues(Values {
+        let text = match self {
+            Self::MySql => StatementText::OfValues {
                 begin: format!("{insert} VALUES"),
                 end,
-                columns: table.columns,
-            }),
+            },
             Self::Postgres => {
                 let (values, given) = (table.given(), self.given(table));
-                Statement::OfArray(format!("{insert} SELECT {values} FROM {given}{end}"))
+                StatementText::OfArray(format!("{insert} SELECT {values} FROM {given}{end}"))
             }
-        }
+        };
+        let columns = table.columns;
+        Statement { text, columns }
     }
 
     /// An upsert. If the row exists, `columns` are assigned in order.
@@ -199,20 +247,26 @@ impl Dialect {
         });
         let set: Vec<String> = set.collect();
         let set = set.join(", ");
-        Statement::OfArray(match self {
-            Self::MySql => format!("UPDATE {table} JOIN {given} ON {on} SET {set}"),
-            Self::Postgres => format!("UPDATE {table} SET {set} FROM {given} WHERE {on}"),
-        })
+        Statement::of_array(
+            of,
+            match self {
+                Self::MySql => format!("UPDATE {table} JOIN {given} ON {on} SET {set}"),
+                Self::Postgres => format!("UPDATE {table} SET {set} FROM {given} WHERE {on}"),
+            },
+        )
     }
 
     /// A `DELETE` from `table`, joined with the rows that are passed as a parameter. `of` defines
     /// the columns of those rows.
     fn remove(self, table: &str, of: &SqlTable, on: &str) -> Statement {
         let given = self.given(of);
-        Statement::OfArray(match self {
-            Self::MySql => format!("DELETE {table} FROM {table} JOIN {given} ON {on}"),
-            Self::Postgres => format!("DELETE FROM {table} USING {given} WHERE {on}"),
-        })
+        Statement::of_array(
+            of,
+            match self {
+                Self::MySql => format!("DELETE {table} FROM {table} JOIN {given} ON {on}"),
+                Self::Postgres => format!("DELETE FROM {table} USING {given} WHERE {on}"),
+            },
+        )
     }
 
     fn remove_former_lines(self) -> Statement {
@@ -221,14 +275,24 @@ impl Dialect {
             Self::Postgres => format!("INTERVAL '{FORMER_AFTER_S} seconds'"),
         };
         let is_former = format!(
-            "order_lines.order_id = given.order_id AND order_lines.granted_at < given.granted_at - {before}"
+            "order_lines.order_id = given.id AND order_lines.granted_at < given.at - {before}"
         );
-        self.remove("order_lines", &LINES, &is_former)
+        self.remove("order_lines", &KEYS, &is_former)
     }
 
     /// All statements.
     pub(super) fn statements(self) -> Statements {
+        let is_order = "orders.order_id = given.id";
+        let set_of_orders = |column, value: &str| {
+            self.update("orders", &KEYS, is_order, &[(column, value.to_owned())])
+        };
         Statements {
+            move_feed_cursor: self.update(
+                "sink_state",
+                &MOVES,
+                "sink_state.history = given.history AND sink_state.feed_cursor = given.moved_from",
+                &[("feed_cursor", "given.flow_cursor".to_owned())],
+            ),
             move_cursors: self.update(
                 "cursors",
                 &MOVES,
@@ -239,9 +303,13 @@ impl Dialect {
                     ("at", "given.at".to_owned()),
                 ],
             ),
-            set_cursors: self.put(&CURSORS),
+            put_cursors: self.put(&CURSORS),
+            put_state: self.put(&SINK_STATE),
             add_flows: self.add(&FLOWS, String::new()),
-            put_orders: self.upsert(&ORDERS, &order_changes(|column| self.of_new(column))),
+            put_orders: self.put(&ORDERS),
+            change_orders: self.upsert(&ORDERS, &order_changes(|column| self.of_new(column))),
+            clear_payments: set_of_orders("confirmed_at", "NULL"),
+            purge_orders: set_of_orders("order_purged_at", "given.at"),
             remove_former_lines: self.remove_former_lines(),
             put_lines: self.put(&LINES),
             give_back: self.update(
@@ -261,56 +329,30 @@ impl Dialect {
                 "promotions.promotion_id = given.promotion_id",
                 &promotion_changes(),
             ),
-            remove_orders: self.remove("orders", &KEYS, "orders.order_id = given.order_id"),
-            remove_lines: self.remove(
-                "order_lines",
-                &KEYS,
-                "order_lines.order_id = given.order_id",
-            ),
-            remove_promotions: self.remove(
-                "promotions",
-                &KEYS,
-                "promotions.promotion_id = given.promotion_id",
-            ),
+            remove_orders: self.remove("orders", &KEYS, is_order),
+            remove_lines: self.remove("order_lines", &KEYS, "order_lines.order_id = given.id"),
         }
     }
 }
 
-/// The SQL assignments that merge an incoming order row into the stored one.
-///
-/// The row with the higher log index wins, because the flows of a multi-shard order can arrive in
-/// any order. A row with `granted_at` comes from a grant, and resets the stored order.
+/// The SQL assignments that merge an update into the stored row of an order.
 fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
-    let later = |column: &str, value: &str| {
-        format!(
-            "CASE WHEN {} < orders.log_index THEN orders.{column} ELSE {value} END",
-            new("log_index")
-        )
-    };
-    let given = |column: &'static str| (column, later(column, &new(column)));
+    let given = |column: &'static str| (column, new(column));
     let given_or_known = |column: &'static str| {
-        let value = format!("COALESCE({}, orders.{column})", new(column));
-        (column, later(column, &value))
-    };
-    let given_or_known_since_the_grant = |column: &'static str| {
-        let (granted_at, given) = (new("granted_at"), new(column));
-        let value = format!(
-            "CASE WHEN {granted_at} IS NULL THEN COALESCE({given}, orders.{column}) ELSE {given} END"
-        );
-        (column, later(column, &value))
+        (
+            column,
+            format!("COALESCE({}, orders.{column})", new(column)),
+        )
     };
     vec![
         given("state"),
         given_or_known("pin"),
-        given_or_known("ip"),
-        given_or_known("channel"),
-        given_or_known_since_the_grant("confirmed_at"),
-        given_or_known_since_the_grant("returned_at"),
-        given_or_known_since_the_grant("reason"),
-        given_or_known("granted_at"),
         given_or_known("pay_by"),
-        // Must be last: MySQL assigns columns in order, and the other assignments read this one.
+        given_or_known("confirmed_at"),
+        given_or_known("returned_at"),
+        given_or_known("reason"),
         given("log_index"),
+        given("order_purged_at"),
     ]
 }
 
@@ -346,6 +388,8 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         added("confirmed"),
         added("granted"),
         added("returned"),
+        added("version"),
+        known("promotion_purged_at"),
         known("stopped"),
         known_unless_open("closed"),
         known_unless_open("closed_at"),

@@ -1,27 +1,37 @@
 //! The database sink.
 //!
-//! - `tables` defines the schema, `rows` the row types, and `dialect` the SQL.
-//! - `changes` converts flows to rows, and `batch` groups the rows into a transaction.
-//! - `writer` runs the transactions over a `database` connection.
-//! - `reconcile` repairs tables that have diverged from the cluster, for example after a restore.
+//! - `tables` defines the tables, `rows` the row types and `dialect` the SQL. `schema` creates,
+//!   migrates and reads the tables over a `database` connection.
+//! - `writer` runs the sessions. In each, `pipeline` reads the `feed`, converts flows to rows in
+//!   `changes`, and writes them as a `batch` that advances the `position`.
+//! - `start` brings new or older tables to one log entry. For that, `repair` compares them with a
+//!   `snapshot` of the cluster. `reconcile` does the same after a restore or a gap.
 //! - `rebuild` reconstructs a cluster's state from the tables.
 //!
-//! Invariant: one transaction both advances the cursors, by compare-and-set, and writes the flows
-//! up to those cursors. Each flow is therefore applied exactly once, despite crashes or concurrent
-//! sinks.
+//! Invariant: one transaction both advances the cursors, by compare-and-set, and writes the
+//! complete log entries up to those cursors. Each flow is therefore applied exactly once, despite
+//! crashes or concurrent sinks, and the tables are a state that the cluster had.
 
 mod batch;
 mod changes;
 mod database;
 mod dialect;
+mod feed;
+mod pipeline;
+mod position;
 mod rebuild;
 mod reconcile;
+mod repair;
 mod rows;
+mod schema;
+mod snapshot;
+mod start;
 mod tables;
 mod writer;
 
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use self::database::{Database, DatabaseError, mysql, postgres};
 use self::dialect::Dialect;
@@ -33,6 +43,10 @@ pub(super) use writer::{SqlWriter, WriterOptions};
 
 /// The variable with the database's password.
 const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
+
+/// The default timeout of a database call, in seconds. Most calls take milliseconds, but the sink
+/// may have to wait for another client's lock.
+pub(crate) const DATABASE_TIMEOUT_S: u32 = 120;
 
 /// A validated database URL, without a password.
 #[derive(Debug, Clone)]
@@ -78,17 +92,19 @@ impl DatabaseUrl {
     /// The SQL script that creates the tables.
     pub(crate) fn schema(&self) -> String {
         let ended = |statement: String| [statement, ";\n".to_owned()].concat();
-        let statements = self.dialect.schema().into_iter().map(ended);
+        let statements = schema::create_statements(self.dialect)
+            .into_iter()
+            .map(ended);
         statements.collect()
     }
 
     /// Connects to the database.
-    fn connect(&self, password: Option<&str>) -> Result<Box<dyn Database>, DatabaseError> {
+    fn connect(&self, login: &DatabaseLogin) -> Result<Box<dyn Database>, DatabaseError> {
+        let (password, timeout) = (login.password.as_deref(), login.timeout);
         let connected: Result<Box<dyn Database>, DatabaseError> = match self.dialect {
-            Dialect::MySql => {
-                mysql::MySql::connect(&self.url, password).map(|database| Box::new(database) as _)
-            }
-            Dialect::Postgres => postgres::Postgres::connect(&self.url, password)
+            Dialect::MySql => mysql::MySql::connect(&self.url, password, timeout)
+                .map(|database| Box::new(database) as _),
+            Dialect::Postgres => postgres::Postgres::connect(&self.url, password, timeout)
                 .map(|database| Box::new(database) as _),
         };
         connected.map_err(|mut error| {
@@ -98,8 +114,23 @@ impl DatabaseUrl {
     }
 }
 
-/// Reads the password from a file, or else from the environment.
-pub(super) fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
+/// How to connect to a database, apart from its URL.
+pub(crate) struct DatabaseLogin {
+    password: Option<String>,
+    /// A call fails if the database does not respond within this time.
+    timeout: Duration,
+}
+
+impl DatabaseLogin {
+    /// Reads the password from a file, or else from the environment.
+    pub(crate) fn new(password_file: Option<&PathBuf>, timeout_s: u32) -> Result<Self, Failure> {
+        let timeout = Duration::from_secs(timeout_s.into());
+        let password = password(password_file)?;
+        Ok(DatabaseLogin { password, timeout })
+    }
+}
+
+fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(path) = file else {
         return Ok(std::env::var(PASSWORD).ok());
     };

@@ -1,75 +1,266 @@
-//! The row types: their columns, their conversion from a node's responses, and how updates are
-//! merged into them.
+//! The row types: their conversion to parameters and from query results, and how updates are merged
+//! into them.
 //!
 //! Invariant: merging in memory gives the same result as the SQL statements in `dialect`.
 
-use serde::Serialize;
 use serde_json::Value;
 
-use crate::sink::end_of_entry;
+use super::database::{DatabaseError, ErrorCause, Param, ResultRow, RowParams};
+use super::tables::{CURSORS, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlTable};
 
-/// A row of `flows`.
-#[derive(Debug, Serialize)]
-pub(super) struct FlowRow {
-    pub(super) shard: u16,
-    pub(super) flow_cursor: u64,
-    pub(super) at: String,
-    #[serde(rename = "type")]
-    pub(super) kind: String,
-    pub(super) order_id: Option<String>,
-    pub(super) promotion_id: Option<String>,
-    pub(super) flow: String,
+/// A struct with one field per column of a table, in the same order.
+pub(super) trait TableRow: Sized {
+    const TABLE: &'static SqlTable;
+
+    fn params(self) -> RowParams;
+
+    fn read(row: ResultRow) -> Result<Self, DatabaseError>;
 }
 
-/// A row of `orders`, or an update to one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct OrderRow {
-    pub(super) order_id: String,
-    pub(super) state: &'static str,
-    pub(super) pin: Option<String>,
-    pub(super) ip: Option<String>,
-    pub(super) channel: Option<String>,
-    pub(super) granted_at: Option<String>,
-    pub(super) pay_by: Option<String>,
-    pub(super) confirmed_at: Option<String>,
-    pub(super) returned_at: Option<String>,
-    pub(super) reason: Option<String>,
-    pub(super) log_index: u64,
+/// Converts rows to statement parameters.
+pub(super) fn params<R: TableRow>(rows: impl IntoIterator<Item = R>) -> Vec<RowParams> {
+    rows.into_iter().map(R::params).collect()
 }
 
-/// A row of `order_lines`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct LineRow {
-    pub(super) order_id: String,
-    pub(super) promotion_id: String,
-    pub(super) quantity: i64,
-    pub(super) granted_at: String,
+/// The type of a row's field.
+trait ColumnValue: Sized {
+    fn param(self) -> Param;
+
+    fn parse(text: String) -> Option<Self>;
+
+    fn null() -> Option<Self> {
+        None
+    }
 }
 
-/// A row of `promotions`, or a delta to one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct PromotionRow {
-    pub(super) promotion_id: String,
-    pub(super) shard: u16,
-    pub(super) title: Option<String>,
-    pub(super) starts_at: Option<String>,
-    pub(super) ends_at: Option<String>,
-    pub(super) price_cents: Option<i64>,
-    pub(super) currency: Option<String>,
-    pub(super) original: i64,
-    pub(super) added: i64,
-    pub(super) remaining: i64,
-    pub(super) held: i64,
-    pub(super) confirmed: i64,
-    pub(super) granted: i64,
-    pub(super) returned: i64,
-    pub(super) stopped: Option<bool>,
-    pub(super) closed: Option<String>,
-    pub(super) closed_at: Option<String>,
-    pub(super) created_at: Option<String>,
-    pub(super) terms: Option<String>,
-    /// The counters include all flows up to this cursor.
-    pub(super) counted_from: u64,
+impl ColumnValue for String {
+    fn param(self) -> Param {
+        Param::Text(self)
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        Some(text)
+    }
+}
+
+impl ColumnValue for i64 {
+    fn param(self) -> Param {
+        Param::Number(self)
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+impl ColumnValue for u64 {
+    fn param(self) -> Param {
+        Param::Number(self.try_into().unwrap_or(i64::MAX))
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+impl ColumnValue for u16 {
+    fn param(self) -> Param {
+        Param::Number(self.into())
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+impl ColumnValue for bool {
+    fn param(self) -> Param {
+        Param::Flag(self)
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        Some(matches!(text.as_str(), "1" | "t"))
+    }
+}
+
+impl<T: ColumnValue> ColumnValue for Option<T> {
+    fn param(self) -> Param {
+        self.map_or(Param::Null, T::param)
+    }
+
+    fn parse(text: String) -> Option<Self> {
+        T::parse(text).map(Some)
+    }
+
+    fn null() -> Option<Self> {
+        Some(None)
+    }
+}
+
+/// Defines the row type of a table.
+macro_rules! row {
+    (
+        $(#[$doc:meta])*
+        $name:ident of $table:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }
+    ) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        pub(super) struct $name {
+            $($(#[$field_doc])* pub(super) $field: $type,)*
+        }
+
+        const _: () = assert!([$(stringify!($field)),*].len() == $table.columns.len());
+
+        impl TableRow for $name {
+            const TABLE: &'static SqlTable = &$table;
+
+            fn params(self) -> RowParams {
+                vec![$(self.$field.param()),*]
+            }
+
+            fn read(row: ResultRow) -> Result<Self, DatabaseError> {
+                let mut values = row.into_iter();
+                Ok($name {
+                    $($field: next_value(&mut values, $table.name, stringify!($field))?,)*
+                })
+            }
+        }
+    };
+}
+
+fn next_value<T: ColumnValue>(
+    values: &mut impl Iterator<Item = Option<String>>,
+    table: &str,
+    column: &str,
+) -> Result<T, DatabaseError> {
+    let value = values.next().flatten().map_or_else(T::null, T::parse);
+    value.ok_or_else(|| {
+        let message = format!("the column {table}.{column} has an invalid value");
+        DatabaseError::new(ErrorCause::Other, message)
+    })
+}
+
+row! {
+    /// A row of `flows`.
+    FlowRow of FLOWS {
+        shard: u16,
+        flow_cursor: u64,
+        at: String,
+        kind: String,
+        order_id: Option<String>,
+        promotion_id: Option<String>,
+        flow: String,
+    }
+}
+
+row! {
+    /// A row of `orders`, or an update to one.
+    OrderRow of ORDERS {
+        order_id: String,
+        state: String,
+        pin: Option<String>,
+        ip: Option<String>,
+        channel: Option<String>,
+        granted_at: Option<String>,
+        pay_by: Option<String>,
+        confirmed_at: Option<String>,
+        returned_at: Option<String>,
+        reason: Option<String>,
+        log_index: u64,
+        granted_pin: Option<String>,
+        /// For an order that was cancelled before its grab: the promotion that the cancel named.
+        cancelled_in_advance_of: Option<String>,
+        order_purged_at: Option<String>,
+    }
+}
+
+row! {
+    /// A row of `order_lines`.
+    LineRow of LINES {
+        order_id: String,
+        promotion_id: String,
+        quantity: i64,
+        granted_at: String,
+        unit_price_cents: Option<i64>,
+        unit_currency: Option<String>,
+        /// The item's position in the grab.
+        item_index: Option<u16>,
+        granted_quantity: Option<i64>,
+        /// The promotion's stock right after the grant. A retry of the grab reports it.
+        remaining_after: Option<i64>,
+    }
+}
+
+row! {
+    /// A row of `promotions`, or a delta to one.
+    PromotionRow of PROMOTIONS {
+        promotion_id: String,
+        shard: u16,
+        title: Option<String>,
+        starts_at: Option<String>,
+        ends_at: Option<String>,
+        price_cents: Option<i64>,
+        currency: Option<String>,
+        original: i64,
+        added: i64,
+        remaining: i64,
+        held: i64,
+        confirmed: i64,
+        granted: i64,
+        returned: i64,
+        stopped: Option<bool>,
+        closed: Option<String>,
+        closed_at: Option<String>,
+        created_at: Option<String>,
+        terms: Option<String>,
+        /// The counters included all flows up to this cursor when the row was written whole.
+        counted_from: u64,
+        version: Option<u64>,
+        created_terms: Option<String>,
+        promotion_purged_at: Option<String>,
+    }
+}
+
+row! {
+    /// A row of `cursors`.
+    CursorRow of CURSORS {
+        shard: u16,
+        flow_cursor: u64,
+        history: String,
+        at: Option<String>,
+    }
+}
+
+row! {
+    /// A cursor before and after a transaction.
+    CursorMove of MOVES {
+        shard: u16,
+        history: String,
+        moved_from: u64,
+        flow_cursor: u64,
+        at: Option<String>,
+    }
+}
+
+row! {
+    /// The row of `sink_state`.
+    StateRow of SINK_STATE {
+        id: u16,
+        history: String,
+        feed_cursor: u64,
+        /// Set while the tables still need a copy of the cluster's state: see `CopyScope`.
+        pending_copy: Option<String>,
+        /// The response of `GET /v1/config`.
+        config: Option<String>,
+    }
+}
+
+row! {
+    /// The id of an order, and a time.
+    KeyRow of KEYS {
+        id: String,
+        at: Option<String>,
+    }
 }
 
 /// The fields of a promotion's terms.
@@ -91,56 +282,50 @@ pub(super) fn time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)
 }
 
+impl KeyRow {
+    pub(super) fn of(id: &str, at: Option<&str>) -> Self {
+        KeyRow {
+            id: id.to_owned(),
+            at: at.map(str::to_owned),
+        }
+    }
+}
+
 impl OrderRow {
+    /// When the order began. `None` if the row is only an update, or if the sink started later.
+    pub(super) fn began_at(&self) -> Option<&str> {
+        let cancelled = self.cancelled_in_advance_of.as_ref();
+        let cancelled_at = cancelled.and(self.returned_at.as_deref());
+        self.granted_at.as_deref().or(cancelled_at)
+    }
+
     /// Merges an update into the row, like the upsert of orders.
     pub(super) fn merge(&mut self, new: OrderRow) {
-        if new.log_index < self.log_index {
-            return;
-        }
-        if new.granted_at.is_some() {
-            *self = new;
-            return;
-        }
         self.state = new.state;
         self.pin = new.pin.or(self.pin.take());
-        self.log_index = new.log_index;
         self.pay_by = new.pay_by.or(self.pay_by.take());
         self.confirmed_at = new.confirmed_at.or(self.confirmed_at.take());
         self.returned_at = new.returned_at.or(self.returned_at.take());
         self.reason = new.reason.or(self.reason.take());
-    }
-}
-
-impl LineRow {
-    /// The lines of an order, from the response of `GET /v1/orders/{id}`.
-    pub(super) fn of_view(view: &Value) -> Vec<Self> {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let items = view["items"].as_array().into_iter().flatten();
-        let line = |item: &Value| LineRow {
-            order_id: text(&view["order_id"]),
-            promotion_id: text(&item["promotion_id"]),
-            quantity: item["quantity"].as_i64().unwrap_or_default(),
-            granted_at: time(&text(&view["granted_at"])),
-        };
-        items.map(line).collect()
+        self.log_index = new.log_index;
+        self.order_purged_at = new.order_purged_at;
     }
 }
 
 impl PromotionRow {
     /// A row with the terms in a flow's line; an empty row if the line has none.
     pub(super) fn of_line(line: &str) -> Self {
-        let Ok(Value::Object(mut fields)) = serde_json::from_str(line) else {
-            return Self::default();
-        };
-        if !fields.contains_key("payment_timeout_ms") {
-            return Self::default();
-        }
-        fields.retain(|name, _| TERMS.contains(&name.as_str()));
-        Self::of_terms(&Value::Object(fields))
+        Self::of_terms(serde_json::from_str(line).unwrap_or_default())
     }
 
-    /// A row with these terms and nothing else.
-    fn of_terms(terms: &Value) -> Self {
+    /// A row with the terms among the fields of an object, and nothing else.
+    pub(super) fn of_terms(mut terms: Value) -> Self {
+        match terms.as_object_mut() {
+            Some(fields) if fields.contains_key("payment_timeout_ms") => {
+                fields.retain(|name, _| TERMS.contains(&name.as_str()));
+            }
+            _ => return Self::default(),
+        }
         let text = |name: &str| terms[name].as_str();
         PromotionRow {
             // Only the title can contain a NUL character, which PostgreSQL rejects in text.
@@ -154,31 +339,6 @@ impl PromotionRow {
         }
     }
 
-    /// Converts the response of `GET /v1/promotions/{id}?consistency=stale`; `None` if a field is
-    /// missing.
-    pub(super) fn of_view(view: &Value) -> Option<Self> {
-        let units = |name: &str| view[name].as_i64();
-        let state = view["state"].as_str()?;
-        let closed = matches!(state, "ended" | "deleted").then(|| state.to_owned());
-        let applied_index = view["stale"]["applied_index"].as_u64()?;
-        Some(PromotionRow {
-            promotion_id: view["promotion_id"].as_str()?.to_owned(),
-            shard: u16::try_from(view["shard"].as_u64()?).ok()?,
-            original: units("original")?,
-            added: units("added")?,
-            remaining: units("remaining")?,
-            held: units("held")?,
-            confirmed: units("confirmed")?,
-            granted: units("granted")?,
-            returned: units("returned")?,
-            stopped: Some(state == "stopped"),
-            closed,
-            created_at: Some(time(view["created_at"].as_str()?)),
-            counted_from: end_of_entry(applied_index),
-            ..Self::of_line(&view.to_string())
-        })
-    }
-
     /// Merges a delta into the row, like the update of promotions.
     pub(super) fn merge(&mut self, new: PromotionRow) {
         self.added += new.added;
@@ -187,6 +347,8 @@ impl PromotionRow {
         self.confirmed += new.confirmed;
         self.granted += new.granted;
         self.returned += new.returned;
+        self.version = self.version.zip(new.version).map(|(old, new)| old + new);
+        self.promotion_purged_at = new.promotion_purged_at.or(self.promotion_purged_at.take());
         self.stopped = new.stopped.or(self.stopped);
         if new.terms.is_none() {
             self.closed = new.closed.or(self.closed.take());

@@ -2,6 +2,9 @@
 //!
 //! Invariant: each column is defined only here. The schema, the statement parameters and the check
 //! of existing tables are all derived from these definitions.
+//!
+//! A later column needs a name that no other table has, because users join the tables and select
+//! columns without naming their table.
 
 /// What a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +18,7 @@ pub(super) enum ColumnType {
     Json,
     /// A timestamp in UTC.
     Time,
-    Shard,
+    SmallNumber,
     Number,
     Flag,
 }
@@ -26,6 +29,8 @@ pub(super) struct SqlColumn {
     pub(super) name: &'static str,
     pub(super) holds: ColumnType,
     pub(super) is_nullable: bool,
+    /// Whether the tables of commit b78fc2d lack it.
+    pub(super) is_later: bool,
 }
 
 /// A table.
@@ -43,6 +48,7 @@ const fn is(name: &'static str, holds: ColumnType) -> SqlColumn {
         name,
         holds,
         is_nullable: false,
+        is_later: false,
     }
 }
 
@@ -51,6 +57,14 @@ const fn may(name: &'static str, holds: ColumnType) -> SqlColumn {
         name,
         holds,
         is_nullable: true,
+        is_later: false,
+    }
+}
+
+const fn later(name: &'static str, holds: ColumnType) -> SqlColumn {
+    SqlColumn {
+        is_later: true,
+        ..may(name, holds)
     }
 }
 
@@ -58,7 +72,7 @@ const fn may(name: &'static str, holds: ColumnType) -> SqlColumn {
 pub(super) const FLOWS: SqlTable = SqlTable {
     name: "flows",
     columns: &[
-        is("shard", ColumnType::Shard),
+        is("shard", ColumnType::SmallNumber),
         is("flow_cursor", ColumnType::Number),
         is("at", ColumnType::Time),
         is("type", ColumnType::Keyword),
@@ -85,6 +99,9 @@ pub(super) const ORDERS: SqlTable = SqlTable {
         may("returned_at", ColumnType::Time),
         may("reason", ColumnType::Keyword),
         is("log_index", ColumnType::Number),
+        later("granted_pin", ColumnType::Id),
+        later("cancelled_in_advance_of", ColumnType::Id),
+        later("order_purged_at", ColumnType::Time),
     ],
     key: "order_id",
     indexes: &["pin", "state, pay_by"],
@@ -98,6 +115,11 @@ pub(super) const LINES: SqlTable = SqlTable {
         is("promotion_id", ColumnType::Id),
         is("quantity", ColumnType::Number),
         is("granted_at", ColumnType::Time),
+        later("unit_price_cents", ColumnType::Number),
+        later("unit_currency", ColumnType::Keyword),
+        later("item_index", ColumnType::SmallNumber),
+        later("granted_quantity", ColumnType::Number),
+        later("remaining_after", ColumnType::Number),
     ],
     key: "order_id, promotion_id",
     indexes: &["promotion_id, granted_at"],
@@ -108,7 +130,7 @@ pub(super) const PROMOTIONS: SqlTable = SqlTable {
     name: "promotions",
     columns: &[
         is("promotion_id", ColumnType::Id),
-        is("shard", ColumnType::Shard),
+        is("shard", ColumnType::SmallNumber),
         is("title", ColumnType::Title),
         may("starts_at", ColumnType::Time),
         may("ends_at", ColumnType::Time),
@@ -127,6 +149,9 @@ pub(super) const PROMOTIONS: SqlTable = SqlTable {
         is("created_at", ColumnType::Time),
         is("terms", ColumnType::Json),
         is("counted_from", ColumnType::Number),
+        later("version", ColumnType::Number),
+        later("created_terms", ColumnType::Json),
+        later("promotion_purged_at", ColumnType::Time),
     ],
     key: "promotion_id",
     indexes: &[],
@@ -136,7 +161,7 @@ pub(super) const PROMOTIONS: SqlTable = SqlTable {
 pub(super) const CURSORS: SqlTable = SqlTable {
     name: "cursors",
     columns: &[
-        is("shard", ColumnType::Shard),
+        is("shard", ColumnType::SmallNumber),
         is("flow_cursor", ColumnType::Number),
         is("history", ColumnType::Keyword),
         may("at", ColumnType::Time),
@@ -149,7 +174,7 @@ pub(super) const CURSORS: SqlTable = SqlTable {
 pub(super) const MOVES: SqlTable = SqlTable {
     name: "moves",
     columns: &[
-        is("shard", ColumnType::Shard),
+        is("shard", ColumnType::SmallNumber),
         is("history", ColumnType::Keyword),
         is("moved_from", ColumnType::Number),
         is("flow_cursor", ColumnType::Number),
@@ -159,19 +184,30 @@ pub(super) const MOVES: SqlTable = SqlTable {
     indexes: &[],
 };
 
-/// Not a real table: the keys of rows to delete.
+/// One row: the position of all tables in the change feed, and the cluster's configuration.
+pub(super) const SINK_STATE: SqlTable = SqlTable {
+    name: "sink_state",
+    columns: &[
+        is("id", ColumnType::SmallNumber),
+        is("history", ColumnType::Keyword),
+        is("feed_cursor", ColumnType::Number),
+        may("pending_copy", ColumnType::Keyword),
+        may("config", ColumnType::Json),
+    ],
+    key: "id",
+    indexes: &[],
+};
+
+/// Not a real table: the parameter rows that identify orders or promotions.
 pub(super) const KEYS: SqlTable = SqlTable {
     name: "keys",
-    columns: &[
-        is("order_id", ColumnType::Id),
-        is("promotion_id", ColumnType::Id),
-    ],
+    columns: &[is("id", ColumnType::Id), may("at", ColumnType::Time)],
     key: "",
     indexes: &[],
 };
 
-/// The tables that exist in the database.
-pub(super) const TABLES: [&SqlTable; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
+/// The tables that commit b78fc2d created.
+pub(super) const FIRST_TABLES: [&SqlTable; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
 
 impl SqlTable {
     /// The names of all columns, with commas between them.

@@ -12,17 +12,17 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// Long enough for a sink to catch up on a busy machine.
-const WITHIN: Duration = Duration::from_secs(90);
+pub(super) const WITHIN: Duration = Duration::from_secs(90);
 
 /// A sink process that is killed on drop.
-struct Sink(Child);
+pub(super) struct Sink(Child);
 
 impl Sink {
-    fn start(database: &Database, node: &Node) -> Self {
+    pub(super) fn start(database: &Database, node: &Node) -> Self {
         Self::of(database.sink(&node.http_address(), &["--create-tables"]))
     }
 
-    fn of(mut command: Command) -> Self {
+    pub(super) fn of(mut command: Command) -> Self {
         command.stdout(Stdio::null());
         Sink(command.spawn().expect("a sink"))
     }
@@ -37,7 +37,7 @@ impl Drop for Sink {
 
 /// Waits until the sink has stored the last cursor of every shard.
 #[track_caller]
-fn wait_for_all(database: &Database, node: &Node) {
+pub(super) fn wait_for_all(database: &Database, node: &Node) {
     let ends: BTreeMap<u64, u64> = (0..SHARDS)
         .filter_map(|shard| Some((shard, node.flows(shard).last()?.cursor)))
         .collect();
@@ -57,7 +57,7 @@ fn wait_for_all(database: &Database, node: &Node) {
 
 /// Compares every flow, counter and order with those of the cluster.
 #[track_caller]
-fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
+pub(super) fn has_everything(database: &Database, node: &Node, promotions: &[String]) {
     let flows: usize = node.all_flows().iter().map(Vec::len).sum();
     let rows = database.query("SELECT COUNT(*) FROM flows");
     assert_eq!(rows, [[flows.to_string()]], "each flow once");
@@ -158,7 +158,11 @@ fn every_flow_takes_effect_once_in_postgresql_whatever_is_killed() {
 
 /// Runs `qiang ARGUMENTS` to create a data directory, and starts a node on it.
 #[track_caller]
-fn node_created_by(arguments: &[&str], environment: &[(&str, &str)], data_dir: &Path) -> Node {
+pub(super) fn node_created_by(
+    arguments: &[&str],
+    environment: &[(&str, &str)],
+    data_dir: &Path,
+) -> Node {
     let mut make = Command::new(binary());
     make.args(arguments).arg("--data-dir").arg(data_dir);
     run(make.envs(environment.iter().copied())).ok();
@@ -352,12 +356,18 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
             [["again", "1", "0"], ["gone", "2", "3"]]
         );
 
+        let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL ORDER BY 1";
+        assert_eq!(database.query(purged), [["again"], ["gone"]]);
+
         let rebuild = ["flows", "rebuild", "--from-sql", &database.url()];
         let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
         let rebuilt = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
         rebuilt
             .get("/v1/orders/again")
             .refused(404, "order_not_found");
+        rebuilt
+            .get("/v1/promotions/gone")
+            .refused(404, "promotion_not_found");
         assert_eq!(rebuilt.order("new").state(), "held");
         assert_eq!(rebuilt.promotion_by_id("again").remaining(), 1);
     }

@@ -1,5 +1,8 @@
 //! `qiang sink`: delivers flows to external systems.
 
 mod database;
+mod drivers;
 mod kafka;
+mod migration;
+mod recovery;
 mod webhook;

@@ -1,17 +1,24 @@
 //! A database connection, independent of the database product.
 //!
 //! Invariant: every error is classified by its cause, which determines the advice in the message
-//! and whether it is retried.
+//! and whether it is retried. Every call has a timeout.
 
 pub(super) mod mysql;
 pub(super) mod postgres;
 mod postgres_tls;
+mod postgres_verifier;
 
-use serde::Serialize;
-use serde_json::{Map, Value};
+use std::time::Duration;
 
 use super::dialect::Statement;
+use super::tables::{ColumnType, SqlColumn};
 use crate::program::Failure;
+
+/// The connect timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The approximate maximum bytes per statement. Databases reject messages above a few megabytes.
+const STATEMENT_BYTES: usize = 1 << 20;
 
 /// A database error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +41,8 @@ pub(super) enum ErrorCause {
     NoTable,
     NoColumn,
     DiskFull,
+    /// The server is a standby, as during a failover.
+    ReadOnly,
     /// A lock conflict, a resource limit or a restart. A retry may succeed.
     Transient,
     Other,
@@ -54,6 +63,7 @@ impl DatabaseError {
             ErrorCause::DiskFull => {
                 "free some disk space: nothing is lost, and the sink resumes from its cursors"
             }
+            ErrorCause::ReadOnly => "the database is read-only: waiting until it accepts writes",
             ErrorCause::DatabaseUrl
             | ErrorCause::Connection
             | ErrorCause::Transient
@@ -67,11 +77,21 @@ impl DatabaseError {
         }
     }
 
+    /// The error for a call that took longer than `timeout`.
+    fn timed_out(timeout: Duration) -> Self {
+        let seconds = timeout.as_secs();
+        let message = format!("the database did not respond within {seconds} s");
+        Self::new(ErrorCause::Connection, message)
+    }
+
     /// Whether the sink should retry after this error.
     pub(super) fn is_transient(&self) -> bool {
         matches!(
             self.cause,
-            ErrorCause::Connection | ErrorCause::Transient | ErrorCause::DiskFull
+            ErrorCause::Connection
+                | ErrorCause::Transient
+                | ErrorCause::DiskFull
+                | ErrorCause::ReadOnly
         )
     }
 }
@@ -85,35 +105,56 @@ impl From<DatabaseError> for Failure {
             | ErrorCause::NoDatabase
             | ErrorCause::NoTable
             | ErrorCause::NoColumn => Failure::Usage(error.message),
-            ErrorCause::DiskFull | ErrorCause::Transient | ErrorCause::Other => {
-                Failure::Server(error.message)
-            }
+            ErrorCause::DiskFull
+            | ErrorCause::ReadOnly
+            | ErrorCause::Transient
+            | ErrorCause::Other => Failure::Server(error.message),
         }
     }
 }
 
-/// The parameters of one row, by column name.
-pub(super) type RowParams = Map<String, Value>;
-
-/// Converts structs with one field per column to row parameters.
-pub(super) fn given<R: Serialize>(
-    rows: impl IntoIterator<Item = R>,
-) -> Result<Vec<RowParams>, DatabaseError> {
-    let given = |row| match serde_json::to_value(row) {
-        Ok(Value::Object(row)) => Ok(row),
-        Ok(other) => Err(DatabaseError::new(
-            ErrorCause::Other,
-            format!("{other} is not a row"),
-        )),
-        Err(error) => Err(DatabaseError::new(ErrorCause::Other, error.to_string())),
-    };
-    rows.into_iter().map(given).collect()
+/// The value of one column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Param {
+    Null,
+    Text(String),
+    Number(i64),
+    Flag(bool),
 }
 
-/// Rows as a JSON array.
-pub(super) fn in_json(rows: &[RowParams]) -> Result<String, DatabaseError> {
-    serde_json::to_string(rows)
-        .map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))
+/// The parameters of one row, in the order of its columns.
+pub(super) type RowParams = Vec<Param>;
+
+/// Rows as a JSON array of objects, without the null values. `zone` is appended to every time.
+fn in_json(columns: &[SqlColumn], rows: &[RowParams], zone: &str) -> String {
+    let mut out = vec![b'['];
+    for row in rows {
+        out.push(b'{');
+        for (column, value) in columns.iter().zip(row) {
+            if *value == Param::Null {
+                continue;
+            }
+            out.push(b'"');
+            out.extend_from_slice(column.name.as_bytes());
+            out.extend_from_slice(b"\":");
+            let written = match value {
+                Param::Text(time) if column.holds == ColumnType::Time => {
+                    serde_json::to_writer(&mut out, &[time, zone].concat())
+                }
+                Param::Text(text) => serde_json::to_writer(&mut out, text),
+                Param::Number(number) => serde_json::to_writer(&mut out, number),
+                Param::Flag(flag) => serde_json::to_writer(&mut out, flag),
+                Param::Null => Ok(()),
+            };
+            written.expect("writing to memory cannot fail");
+            out.push(b',');
+        }
+        out.pop_if(|last| *last == b',');
+        out.extend_from_slice(b"},");
+    }
+    out.pop_if(|last| *last == b',');
+    out.push(b']');
+    String::from_utf8(out).expect("JSON is UTF-8")
 }
 
 /// One result row, with each column as text.
@@ -133,4 +174,35 @@ pub(super) trait Database: Send {
 
     /// Runs a query and returns its rows.
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError>;
+
+    /// Tries to take the lock that excludes other sinks until this connection is closed.
+    fn try_lock(&mut self) -> Result<bool, DatabaseError>;
+
+    /// Whether a query returns the value 1.
+    fn is_true(&mut self, query: &str) -> Result<bool, DatabaseError> {
+        let first = self.read(query)?.into_iter().flatten().next();
+        Ok(first.flatten().as_deref() == Some("1"))
+    }
+
+    /// Like [`Database::execute_with`], for any number of rows. Splits them over several statements
+    /// if they are large.
+    fn run(&mut self, statement: &Statement, rows: Vec<RowParams>) -> Result<u64, DatabaseError> {
+        let (mut changed, mut bytes, mut part) = (0, 0, Vec::new());
+        for row in rows {
+            let size = |value: &Param| match value {
+                Param::Text(text) => text.len(),
+                _ => size_of::<i64>(),
+            };
+            bytes += row.iter().map(size).sum::<usize>();
+            part.push(row);
+            if bytes >= STATEMENT_BYTES {
+                changed += self.execute_with(statement, std::mem::take(&mut part))?;
+                bytes = 0;
+            }
+        }
+        if !part.is_empty() {
+            changed += self.execute_with(statement, part)?;
+        }
+        Ok(changed)
+    }
 }

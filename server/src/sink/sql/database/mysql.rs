@@ -1,25 +1,22 @@
 //! MySQL and MariaDB.
 
+use std::io;
 use std::time::Duration;
 
 use mysql::prelude::Queryable;
 use mysql::{Conn, Opts, OptsBuilder, SslOpts, Value};
-use serde_json::Value as Json;
 
-use super::{Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
+use super::{
+    CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, Param, ResultRow, RowParams, in_json,
+};
 use crate::client::trust;
-use crate::sink::sql::dialect::Statement;
+use crate::sink::sql::dialect::{Statement, StatementText};
 
-/// The connect timeout.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The connection is dropped if a statement takes longer than this.
-const STATEMENT_TIMEOUT: Duration = Duration::from_mins(2);
-
-/// Session settings. READ COMMITTED avoids gap locks, which the sink does not need.
+/// Session settings, which replace the server's defaults.
 const SESSION_SETUP: [&str; 4] = [
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
-    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+    // The sink joins its tables with a JSON parameter. The safe update mode rejects such updates.
+    "SET SESSION autocommit = 1, sql_safe_updates = 0, sql_big_selects = 1",
     "SET SESSION innodb_lock_wait_timeout = 20",
     // In seconds. If a sink's machine crashes, the database closes the session and releases the
     // sink's lock after this time.
@@ -34,12 +31,19 @@ const ROWS_MAX: usize = 512;
 const STATEMENTS_MAX: usize = 128;
 
 /// A connection.
-pub(crate) struct MySql(Conn);
+pub(crate) struct MySql {
+    connection: Conn,
+    timeout: Duration,
+}
 
 impl MySql {
-    /// Connects to the database at `url`.
-    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, DatabaseError> {
-        let opts = Opts::from_url(url).map_err(|error| classify(&error.into()))?;
+    /// Connects to the database at `url`. A call fails if the server is silent for `timeout`.
+    pub(crate) fn connect(
+        url: &str,
+        password: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Self, DatabaseError> {
+        let opts = Opts::from_url(url).map_err(|error| classify(&error.into(), timeout))?;
         if opts.get_db_name().is_none() {
             return Err(DatabaseError::new(
                 ErrorCause::NoDatabase,
@@ -52,22 +56,54 @@ impl MySql {
             trusted
                 .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
+        // By default, the driver leaves a loopback address for the socket path that the server
+        // reports. Behind a tunnel, that path may belong to another server.
+        let prefer_socket = url.contains("prefer_socket=") && opts.get_prefer_socket();
         let opts = OptsBuilder::from_opts(opts)
             .pass(password)
+            .prefer_socket(prefer_socket)
             .tcp_connect_timeout(Some(CONNECT_TIMEOUT))
-            .read_timeout(Some(STATEMENT_TIMEOUT))
-            .write_timeout(Some(STATEMENT_TIMEOUT))
+            .read_timeout(Some(timeout))
+            .write_timeout(Some(timeout))
             .stmt_cache_size(STATEMENTS_MAX)
             .init(SESSION_SETUP.to_vec());
-        Conn::new(opts).map(Self).map_err(|error| classify(&error))
+        let connection = Conn::new(opts).map_err(|error| classify(&error, timeout))?;
+        let mut database = Self {
+            connection,
+            timeout,
+        };
+        database.set_isolation_level()?;
+        Ok(database)
+    }
+
+    /// READ COMMITTED avoids gap locks, which the sink does not need. But a server that logs
+    /// statements instead of rows rejects writes at that level.
+    fn set_isolation_level(&mut self) -> Result<(), DatabaseError> {
+        let format = self.read("SHOW SESSION VARIABLES LIKE 'binlog_format'")?;
+        let mut values = format.iter().flatten().flatten();
+        let level = if values.any(|value| value == "STATEMENT") {
+            "REPEATABLE READ"
+        } else {
+            "READ COMMITTED"
+        };
+        self.execute(&format!("SET SESSION TRANSACTION ISOLATION LEVEL {level}"))
+    }
+
+    fn execute_prepared(
+        &mut self,
+        statement: &str,
+        parameters: Vec<Value>,
+    ) -> Result<u64, DatabaseError> {
+        let run = self.connection.exec_drop(statement, parameters);
+        run.map_err(|error| classify(&error, self.timeout))?;
+        Ok(self.connection.affected_rows())
     }
 }
 
 impl Database for MySql {
     fn execute(&mut self, statement: &str) -> Result<(), DatabaseError> {
-        self.0
-            .query_drop(statement)
-            .map_err(|error| classify(&error))
+        let run = self.connection.query_drop(statement);
+        run.map_err(|error| classify(&error, self.timeout))
     }
 
     fn execute_with(
@@ -75,32 +111,33 @@ impl Database for MySql {
         statement: &Statement,
         rows: Vec<RowParams>,
     ) -> Result<u64, DatabaseError> {
-        let values = match statement {
-            Statement::OfArray(statement) => {
-                let run = self.0.exec_drop(statement, (in_json(&rows)?,));
-                run.map_err(|error| classify(&error))?;
-                return Ok(self.0.affected_rows());
+        let (begin, end) = match &statement.text {
+            StatementText::OfArray(text) => {
+                let rows = in_json(statement.columns, &rows, "");
+                return self.execute_prepared(text, vec![rows.into()]);
             }
-            Statement::OfValues(values) => values,
+            StatementText::OfValues { begin, end } => (begin, end),
         };
+        let row = format!("({})", vec!["?"; statement.columns.len()].join(","));
         let (mut rows, mut changed) = (rows.into_iter(), 0);
         while rows.len() > 0 {
             // Use power-of-two row counts, so that only a few distinct statements are prepared.
             let now = 1 << rows.len().min(ROWS_MAX).ilog2();
-            let mut parameters = Vec::with_capacity(now * values.columns.len());
-            for mut row in rows.by_ref().take(now) {
-                let columns = values.columns.iter();
-                parameters.extend(columns.map(|column| value(row.remove(column.name))));
-            }
-            let run = self.0.exec_drop(values.of_rows(now), parameters);
-            run.map_err(|error| classify(&error))?;
-            changed += self.0.affected_rows();
+            let mut parameters = Vec::with_capacity(now * statement.columns.len());
+            parameters.extend(rows.by_ref().take(now).flatten().map(value));
+            let text = format!("{begin} {}{end}", vec![row.as_str(); now].join(","));
+            changed += self.execute_prepared(&text, parameters)?;
         }
         Ok(changed)
     }
 
+    fn try_lock(&mut self) -> Result<bool, DatabaseError> {
+        self.is_true("SELECT GET_LOCK(CONCAT('qiang ', SHA2(DATABASE(), 224)), 0) = 1")
+    }
+
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
-        let rows: Vec<mysql::Row> = self.0.query(statement).map_err(|error| classify(&error))?;
+        let rows: Result<Vec<mysql::Row>, _> = self.connection.query(statement);
+        let rows = rows.map_err(|error| classify(&error, self.timeout))?;
         let text = |value: Value| match value {
             Value::NULL => None,
             Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
@@ -111,18 +148,32 @@ impl Database for MySql {
     }
 }
 
-/// Converts a JSON value to a statement parameter.
-fn value(given: Option<Json>) -> Value {
+fn value(given: Param) -> Value {
     match given {
-        Some(Json::String(text)) => text.into(),
-        Some(Json::Number(number)) => number.as_i64().into(),
-        Some(Json::Bool(flag)) => flag.into(),
-        _ => Value::NULL,
+        Param::Text(text) => text.into(),
+        Param::Number(number) => number.into(),
+        Param::Flag(flag) => flag.into(),
+        Param::Null => Value::NULL,
     }
 }
 
+/// Whether the socket's read or write timeout has expired.
+fn is_timeout(error: &mysql::Error) -> bool {
+    let cause = match error {
+        mysql::Error::IoError(error) => Some(error),
+        mysql::Error::CodecError(error) => {
+            std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<io::Error>())
+        }
+        _ => None,
+    };
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
+}
+
 /// Classifies an error by its MySQL error code.
-fn classify(error: &mysql::Error) -> DatabaseError {
+fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
+    if is_timeout(error) {
+        return DatabaseError::timed_out(timeout);
+    }
     let mysql::Error::MySqlError(refused) = error else {
         let cause = match error {
             mysql::Error::UrlError(_) => ErrorCause::DatabaseUrl,
@@ -145,8 +196,9 @@ fn classify(error: &mysql::Error) -> DatabaseError {
         1021 | 1114 => ErrorCause::DiskFull,
         // A file write error with errno 28 (ENOSPC).
         3 | 1026 | 1030 if message.contains("28") => ErrorCause::DiskFull,
+        1290 | 1792 | 1836 => ErrorCause::ReadOnly,
         // Too many connections, a shutdown, a lock timeout or a deadlock.
-        1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1290 | 1927 | 3024 => ErrorCause::Transient,
+        1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1927 | 3024 => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };
     DatabaseError::new(cause, format!("{message} ({})", refused.code))

@@ -1,111 +1,154 @@
 //! PostgreSQL.
+//!
+//! Invariant: no statement depends on the state of the session, so a connection pooler may run each
+//! transaction in another session. Statements are unnamed, and times carry their zone.
 
-use std::collections::HashMap;
-use std::path::PathBuf;
+use std::future::Future;
 use std::time::Duration;
 
-use postgres::config::SslMode;
-use postgres::error::SqlState;
-use postgres::{Client, Config, SimpleQueryMessage, Statement};
+use tokio::runtime::{Builder, Runtime};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
-use super::postgres_tls::MakeTls;
-use super::{Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
-use crate::sink::sql::dialect::Statement as OnRows;
+use super::postgres_tls::{MakeTls, TlsPolicy};
+use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
+use crate::sink::sql::dialect::{Statement, StatementText};
 
-/// The connect timeout.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A startup option that reaches the server only over a direct connection. A pooler such as
+/// pgbouncer rejects or drops it.
+const DIRECT_OPTION: &str = "-c qiang.direct=1";
 
-/// Session settings. Times are in UTC. If a sink's machine crashes, TCP keepalives end the session
-/// within 90 seconds, which releases the sink's lock.
-const SESSION_SETUP: &str = "SET TIME ZONE 'UTC'; SET client_min_messages = warning; \
-    SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
-
-/// The URL parameter that names the CA file. The driver does not support it.
-const CA_PARAMETER: &str = "sslrootcert";
+/// If a sink's machine crashes, TCP keepalives end its session within 90 seconds, which releases
+/// the sink's lock.
+const KEEPALIVES: &str =
+    "SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 6";
 
 /// A connection.
 pub(crate) struct Postgres {
     client: Client,
-    statements: HashMap<String, Statement>,
+    /// Drives the connection during each call.
+    runtime: Runtime,
+    timeout: Duration,
 }
 
 impl Postgres {
-    /// Connects to the database at `url`.
-    pub(crate) fn connect(url: &str, password: Option<&str>) -> Result<Self, DatabaseError> {
-        let (url, authority) = split_ca_parameter(url);
+    /// Connects to the database at `url`. A call fails if it takes longer than `timeout`.
+    pub(crate) fn connect(
+        url: &str,
+        password: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Self, DatabaseError> {
+        let invalid = |why: String| DatabaseError::new(ErrorCause::DatabaseUrl, why);
+        let (url, policy) = TlsPolicy::split_from(url).map_err(invalid)?;
+        let tls = MakeTls::new(&policy.check).map_err(invalid)?;
+        policy.warn_once();
         let mut config: Config = url.parse().map_err(|error| classify(&error))?;
         config.connect_timeout(CONNECT_TIMEOUT);
         config.application_name("qiang sink");
         if let Some(password) = password {
             config.password(password);
         }
-        let tls = if authority.is_some() || config.get_ssl_mode() == SslMode::Require {
-            config.ssl_mode(SslMode::Require);
-            let tls = MakeTls::trusting(authority.as_deref());
-            tls.map_err(|why| DatabaseError::new(ErrorCause::DatabaseUrl, why))?
-        } else {
-            config.ssl_mode(SslMode::Disable);
-            MakeTls::no_roots()
-        };
-        let mut client = config.connect(tls).map_err(|error| classify(&error))?;
-        client
-            .batch_execute(SESSION_SETUP)
-            .map_err(|error| classify(&error))?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime =
+            runtime.map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
+        let connect = connect_with_fallback(config, &policy, tls);
+        let client = call(&runtime, timeout, connect)?;
         Ok(Self {
             client,
-            statements: HashMap::new(),
+            runtime,
+            timeout,
         })
-    }
-
-    fn prepared(&mut self, statement: &str) -> Result<Statement, DatabaseError> {
-        if let Some(known) = self.statements.get(statement) {
-            return Ok(known.clone());
-        }
-        let prepared = self
-            .client
-            .prepare(statement)
-            .map_err(|error| classify(&error))?;
-        let kept = prepared.clone();
-        self.statements.insert(statement.to_owned(), kept);
-        Ok(prepared)
     }
 }
 
-/// Splits a URL into the URL without the CA parameter and that parameter's value.
-fn split_ca_parameter(url: &str) -> (String, Option<PathBuf>) {
-    let Some((address, parameters)) = url.split_once('?') else {
-        return (url.to_owned(), None);
+/// Runs one call of the driver.
+fn call<T>(
+    runtime: &Runtime,
+    timeout: Duration,
+    call: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, DatabaseError> {
+    // The timer must be created inside the runtime.
+    let result = runtime.block_on(async { tokio::time::timeout(timeout, call).await });
+    let result = result.map_err(|_| DatabaseError::timed_out(timeout))?;
+    result.map_err(|error| classify(&error))
+}
+
+/// Connects in the policy's first mode, and then in its fallback mode.
+async fn connect_with_fallback(
+    config: Config,
+    policy: &TlsPolicy,
+    tls: MakeTls,
+) -> Result<Client, tokio_postgres::Error> {
+    let first = connect_in(config.clone(), policy.mode, tls.clone()).await;
+    match (first, policy.fallback) {
+        (Err(first), Some(mode)) => {
+            let second = connect_in(config, mode, tls).await;
+            // The server's own message, such as a wrong password, explains more than a TLS error.
+            second.map_err(|second| {
+                if first.code().is_some() {
+                    first
+                } else {
+                    second
+                }
+            })
+        }
+        (first, _) => first,
+    }
+}
+
+/// Connects with [`DIRECT_OPTION`], or without it if a pooler rejects the option.
+async fn connect_in(
+    mut config: Config,
+    mode: SslMode,
+    tls: MakeTls,
+) -> Result<Client, tokio_postgres::Error> {
+    config.ssl_mode(mode);
+    let mut direct = config.clone();
+    let options = config.get_options().unwrap_or_default();
+    direct.options(format!("{options} {DIRECT_OPTION}").trim_start());
+    let rejections = [
+        SqlState::PROTOCOL_VIOLATION,
+        SqlState::FEATURE_NOT_SUPPORTED,
+    ];
+    let (client, connection) = match direct.connect(tls.clone()).await {
+        Err(error) if error.code().is_some_and(|code| rejections.contains(code)) => {
+            config.connect(tls).await?
+        }
+        connected => connected?,
     };
-    let ca_file = |parameter: &&str| parameter.starts_with(CA_PARAMETER);
-    let (authority, rest): (Vec<&str>, Vec<&str>) = parameters.split('&').partition(ca_file);
-    let authority = authority.first().and_then(|given| given.split_once('='));
-    let authority = authority.map(|(_, path)| PathBuf::from(path));
-    (format!("{address}?{}", rest.join("&")), authority)
+    tokio::spawn(connection);
+    Ok(client)
 }
 
 impl Database for Postgres {
     fn execute(&mut self, statement: &str) -> Result<(), DatabaseError> {
         let run = self.client.batch_execute(statement);
-        run.map_err(|error| classify(&error))
+        call(&self.runtime, self.timeout, run)
     }
 
     fn execute_with(
         &mut self,
-        statement: &OnRows,
+        statement: &Statement,
         rows: Vec<RowParams>,
     ) -> Result<u64, DatabaseError> {
-        let OnRows::OfArray(statement) = statement else {
+        let StatementText::OfArray(text) = &statement.text else {
             unreachable!("PostgreSQL takes rows as an array: see Dialect::add");
         };
-        let prepared = self.prepared(statement)?;
-        let run = self.client.execute(&prepared, &[&in_json(&rows)?]);
-        run.map_err(|error| classify(&error))
+        let rows = in_json(statement.columns, &rows, "Z");
+        let run = async {
+            self.client
+                .execute_typed(text, &[(&rows, Type::TEXT)])
+                .await
+        };
+        call(&self.runtime, self.timeout, run)
     }
 
     fn read(&mut self, statement: &str) -> Result<Vec<ResultRow>, DatabaseError> {
-        let response = self.client.simple_query(statement);
+        let query = self.client.simple_query(statement);
         let mut rows = Vec::new();
-        for message in response.map_err(|error| classify(&error))? {
+        for message in call(&self.runtime, self.timeout, query)? {
             if let SimpleQueryMessage::Row(row) = message {
                 let text = |column| row.get(column).map(str::to_owned);
                 rows.push((0..row.len()).map(text).collect());
@@ -113,10 +156,22 @@ impl Database for Postgres {
         }
         Ok(rows)
     }
+
+    /// Behind a pooler the session outlives the sink, and so would the lock. There, only the
+    /// compare-and-set on the cursor separates two sinks.
+    fn try_lock(&mut self) -> Result<bool, DatabaseError> {
+        if !self.is_true("SELECT current_setting('qiang.direct', true)")? {
+            return Ok(true);
+        }
+        self.execute(KEEPALIVES)?;
+        self.is_true(
+            "SELECT pg_try_advisory_lock(hashtext('qiang sink'), hashtext(current_schema()))::int",
+        )
+    }
 }
 
 /// Classifies an error by its SQLSTATE.
-fn classify(error: &postgres::Error) -> DatabaseError {
+fn classify(error: &tokio_postgres::Error) -> DatabaseError {
     let Some(refused) = error.as_db_error() else {
         // The driver's own message only names the stage that failed, so use the innermost cause.
         let mut cause: &dyn std::error::Error = error;
@@ -141,24 +196,11 @@ fn classify(error: &postgres::Error) -> DatabaseError {
             ErrorCause::NoColumn
         }
         _ if *code == SqlState::DISK_FULL => ErrorCause::DiskFull,
+        _ if *code == SqlState::READ_ONLY_SQL_TRANSACTION => ErrorCause::ReadOnly,
         Some("28") => ErrorCause::Access,
         // Connection errors, transaction conflicts, resource limits, and operator intervention.
         Some("08" | "40" | "53" | "55" | "57") => ErrorCause::Transient,
         _ => ErrorCause::Other,
     };
     DatabaseError::new(cause, format!("{} ({})", refused.message(), code.code()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_ca_parameter_is_removed_from_the_url() {
-        let url = "postgres://shop@db/shop?sslmode=require&sslrootcert=/etc/ca.pem";
-        let (url, authority) = split_ca_parameter(url);
-        assert_eq!(url, "postgres://shop@db/shop?sslmode=require");
-        assert_eq!(authority, Some(PathBuf::from("/etc/ca.pem")));
-        assert!(split_ca_parameter("postgres://shop@db/shop").1.is_none());
-    }
 }

@@ -1,34 +1,124 @@
-//! TLS for PostgreSQL connections, using rustls like the rest of qiang.
+//! TLS for PostgreSQL connections: libpq's `sslmode` and `sslrootcert`, implemented with rustls.
+//!
+//! Invariant: a URL that names a certificate authority (CA) never falls back to plain text.
 
 use std::future::Future;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
-use postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
 use tokio_rustls::client;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use super::postgres_verifier::AnyName;
 use crate::client::trust;
+use crate::program::terminal::print_stderr;
+
+/// How the server's certificate is checked.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum CertificateCheck {
+    Nothing,
+    /// A CA in this file has signed it.
+    Authority(PathBuf),
+    /// It is for the server's host, and a CA in this file or in the system's trust store has signed
+    /// it.
+    Full(Option<PathBuf>),
+}
+
+/// The TLS parameters of a URL.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct TlsPolicy {
+    pub(super) mode: SslMode,
+    /// The mode of a second attempt, if the first fails.
+    pub(super) fallback: Option<SslMode>,
+    pub(super) check: CertificateCheck,
+}
+
+impl TlsPolicy {
+    /// Removes the TLS parameters from a URL, because the driver supports only some of them.
+    pub(super) fn split_from(url: &str) -> Result<(String, Self), String> {
+        let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
+        let (mut mode, mut authority, mut rest) = ("prefer", None, Vec::new());
+        for parameter in parameters.split('&') {
+            match parameter.split_once('=') {
+                Some(("sslmode", value)) => mode = value,
+                Some(("sslrootcert", value)) => authority = Some(value.replace("%2F", "/")),
+                _ => rest.push(parameter),
+            }
+        }
+        let is_named = authority.is_some();
+        let file = authority.filter(|file| file != "system").map(PathBuf::from);
+        let policy = |mode, fallback, check| TlsPolicy {
+            mode,
+            fallback,
+            check,
+        };
+        let required = |check| policy(SslMode::Require, None, check);
+        let unchecked = |mode, fallback| policy(mode, fallback, CertificateCheck::Nothing);
+        let policy = match (mode, file) {
+            ("disable", _) => unchecked(SslMode::Disable, None),
+            ("allow", _) if !is_named => unchecked(SslMode::Disable, Some(SslMode::Require)),
+            ("prefer", _) if !is_named => unchecked(SslMode::Prefer, Some(SslMode::Disable)),
+            ("require", _) if !is_named => unchecked(SslMode::Require, None),
+            ("require" | "verify-ca", Some(file)) => required(CertificateCheck::Authority(file)),
+            ("verify-ca", None) => {
+                let advice =
+                    "add sslrootcert=FILE, or use sslmode=verify-full with the system's CAs";
+                return Err(format!("sslmode=verify-ca needs a CA file: {advice}"));
+            }
+            ("allow" | "prefer" | "require" | "verify-full", file) => {
+                required(CertificateCheck::Full(file))
+            }
+            _ => {
+                return Err(format!(
+                    "sslmode={mode} is invalid: use disable, allow, prefer, require, verify-ca or verify-full"
+                ));
+            }
+        };
+        Ok((format!("{address}?{}", rest.join("&")), policy))
+    }
+
+    /// Warns about `sslmode=require`, because commit b78fc2d verified the certificate in that mode.
+    pub(super) fn warn_once(&self) {
+        static WARNED: Once = Once::new();
+        if self.mode == SslMode::Require && self.check == CertificateCheck::Nothing {
+            WARNED.call_once(|| {
+                print_stderr(
+                    "sslmode=require does not verify the database's certificate: use sslmode=verify-full",
+                );
+            });
+        }
+    }
+}
 
 /// Creates TLS connectors for the driver.
 #[derive(Clone)]
 pub(super) struct MakeTls(Arc<ClientConfig>);
 
 impl MakeTls {
-    /// Trusts the CA certificates in a file, or else the system's trust store.
-    pub(super) fn trusting(authority: Option<&Path>) -> Result<Self, String> {
-        let trusted = trust::with_roots(authority).map_err(|error| error.to_string())?;
-        Ok(Self(Arc::new(trusted)))
-    }
-
-    /// For connections without TLS.
-    pub(super) fn no_roots() -> Self {
-        Self(Arc::new(trust::no_roots()))
+    pub(super) fn new(check: &CertificateCheck) -> Result<Self, String> {
+        let any_name = |file: Option<&Path>| {
+            let mut config = trust::no_roots();
+            let verifier = AnyName::new(file, config.crypto_provider())?;
+            config
+                .dangerous()
+                .set_certificate_verifier(Arc::new(verifier));
+            Ok::<_, String>(config)
+        };
+        let config = match check {
+            CertificateCheck::Nothing => any_name(None)?,
+            CertificateCheck::Authority(file) => any_name(Some(file))?,
+            CertificateCheck::Full(file) => {
+                trust::with_roots(file.as_deref()).map_err(|error| error.to_string())?
+            }
+        };
+        Ok(Self(Arc::new(config)))
     }
 }
 
@@ -98,5 +188,55 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for SecureStream<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(parameters: &str) -> Result<TlsPolicy, String> {
+        let url = format!("postgres://shop@db/shop?{parameters}");
+        TlsPolicy::split_from(&url).map(|(_, policy)| policy)
+    }
+
+    #[test]
+    fn the_tls_parameters_are_removed_from_the_url() {
+        let url = "postgres://shop@db/shop?sslmode=require&port=5&sslrootcert=/etc/ca.pem";
+        let (url, policy) = TlsPolicy::split_from(url).unwrap();
+        assert_eq!(url, "postgres://shop@db/shop?port=5");
+        assert_eq!(
+            policy.check,
+            CertificateCheck::Authority("/etc/ca.pem".into())
+        );
+    }
+
+    #[test]
+    fn a_url_with_a_ca_never_falls_back_to_plain_text() {
+        for mode in [
+            "",
+            "sslmode=allow&",
+            "sslmode=prefer&",
+            "sslmode=verify-full&",
+        ] {
+            for (name, file) in [("ca.pem", Some("ca.pem".into())), ("system", None)] {
+                let expected = TlsPolicy {
+                    mode: SslMode::Require,
+                    fallback: None,
+                    check: CertificateCheck::Full(file),
+                };
+                assert_eq!(policy(&format!("{mode}sslrootcert={name}")), Ok(expected));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unusable_mode_is_named() {
+        assert!(policy("sslmode=yes").unwrap_err().contains("sslmode=yes"));
+        assert!(
+            policy("sslmode=verify-ca")
+                .unwrap_err()
+                .contains("sslrootcert")
+        );
     }
 }

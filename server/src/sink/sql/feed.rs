@@ -1,0 +1,153 @@
+//! The tasks that read from the cluster: the flows, the backlog and the configuration.
+//!
+//! Invariant: the backlog is measured at the node, so it stays right while the database is down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::client::Client;
+use crate::client::change_reader::{ChangeFilter, ChangePage, ChangeReader};
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+use crate::sink::flow::SinkFlow;
+use crate::sink::progress::SinkProgress;
+
+/// The long-poll timeout.
+const LONG_POLL_WAIT: Duration = Duration::from_secs(20);
+
+/// The delay before retrying a failed request.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// How often the backlog and the configuration are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// About this many flows of the backlog are counted. The rest is estimated from them.
+const BACKLOG_SAMPLE_FLOWS: u64 = 500;
+
+/// The flows of consecutive, complete log entries.
+#[derive(Debug)]
+pub(super) struct EntryFlows {
+    pub(super) flows: Vec<SinkFlow>,
+    /// The end of the last entry.
+    pub(super) next: u64,
+}
+
+/// A place in the change feed from which to read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FeedStart {
+    pub(super) history: String,
+    pub(super) cursor: u64,
+    /// Only flows about this promotion.
+    pub(super) promotion_id: Option<String>,
+}
+
+impl FeedStart {
+    fn reader(&self, client: &Client) -> ChangeReader {
+        let filter = ChangeFilter {
+            promotion_id: self.promotion_id.clone(),
+            with_flows: true,
+            ..ChangeFilter::default()
+        };
+        ChangeReader::new(client, self.cursor, Some(self.history.clone()), filter)
+    }
+}
+
+/// Sends pages until the cursor `until` is reached, the receiver is gone, or reading cannot
+/// continue.
+pub(super) async fn read_pages(
+    client: Client,
+    start: FeedStart,
+    until: Option<u64>,
+    to: mpsc::Sender<Result<EntryFlows, Failure>>,
+) {
+    let mut reader = start.reader(&client);
+    // The last entries before `until` may have no flows, and a long poll would wait for one.
+    let wait = until.map_or(LONG_POLL_WAIT, |_| Duration::ZERO);
+    let mut is_reported = false;
+    loop {
+        let page = match reader.next(wait).await {
+            Ok(page) if page.next == page.after => {
+                sleep(RETRY_AFTER / 20).await;
+                continue;
+            }
+            Ok(page) => parse(&client, &page),
+            Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    print_stderr(format_args!("{failure}; retrying until the node responds"));
+                }
+                sleep(RETRY_AFTER).await;
+                continue;
+            }
+            Err(failure) => Err(failure),
+        };
+        is_reported = false;
+        let goes_on = |page: &EntryFlows| until.is_none_or(|until| page.next < until);
+        let goes_on = page.as_ref().is_ok_and(goes_on);
+        if to.send(page).await.is_err() || !goes_on {
+            return;
+        }
+    }
+}
+
+fn parse(client: &Client, page: &ChangePage) -> Result<EntryFlows, Failure> {
+    let flows: Result<Vec<SinkFlow>, _> = page.flows().map(SinkFlow::read).collect();
+    let flows = flows.map_err(|error| {
+        let server = client.server();
+        Failure::Server(format!("{server} sent a flow that cannot be read: {error}"))
+    })?;
+    let next = page.next;
+    Ok(EntryFlows { flows, next })
+}
+
+/// Measures the flows after the position of the tables, for as long as the sink runs.
+pub(super) async fn poll_backlog(
+    client: Client,
+    written: watch::Receiver<Option<FeedStart>>,
+    progress: Arc<SinkProgress>,
+) {
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(start) = written.borrow().clone() else {
+            progress.on_backlog(0, None);
+            continue;
+        };
+        let mut reader = start.reader(&client).with_limit(BACKLOG_SAMPLE_FLOWS);
+        let Ok(page) = reader.next(Duration::ZERO).await else {
+            continue;
+        };
+        let entries_until = |cursor: u64| (cursor >> 16).saturating_sub(page.after >> 16);
+        let (read, all) = (entries_until(page.next), entries_until(page.end));
+        let flows = page.flows().len() as u64 * all.max(read) / read.max(1);
+        let oldest = page
+            .flows()
+            .next()
+            .and_then(|line| SinkFlow::read(line).ok());
+        progress.on_backlog(flows, oldest.as_ref().map(|flow| flow.at.as_str()));
+    }
+}
+
+/// The response of `GET /v1/config`.
+pub(super) async fn read_config(client: &Client) -> Result<String, Failure> {
+    Ok(client.get("/v1/config").await?.json()?.to_string())
+}
+
+/// Polls the cluster's configuration, which is not in the feed, for as long as the sink runs.
+pub(super) async fn poll_config(client: Client, to: watch::Sender<Option<String>>) {
+    loop {
+        // The reader of the flows reports a node that is down.
+        if let Ok(config) = read_config(&client).await {
+            to.send_replace(Some(config));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The version of a configuration.
+pub(super) fn config_version(config: &str) -> Option<u64> {
+    serde_json::from_str::<serde_json::Value>(config).ok()?["version"].as_u64()
+}

@@ -1,0 +1,131 @@
+//! The position of the tables in the change feed.
+//!
+//! `sink_state` has the feed's cursor, which is always the end of a log entry. `cursors` has the
+//! last flow of each shard, as it had for commit b78fc2d, whose sink read sixteen separate feeds.
+
+use std::collections::BTreeMap;
+
+use super::database::{Database, DatabaseError};
+use super::dialect::Statements;
+use super::rows::{CursorRow, StateRow, params};
+use super::schema::SqlSchema;
+
+/// Which orders to copy from a snapshot of the cluster. Promotions are always copied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CopyScope {
+    AllOrders,
+    /// Only the orders that already have a row. `--from` has excluded the earlier ones.
+    KnownOrders,
+}
+
+impl CopyScope {
+    /// Its value in `sink_state.pending_copy`.
+    fn name(self) -> &'static str {
+        match self {
+            CopyScope::AllOrders => "all_orders",
+            CopyScope::KnownOrders => "known_orders",
+        }
+    }
+}
+
+/// What the tables contain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct TablePosition {
+    /// The id of the change feed that the tables were filled from.
+    pub(super) history: String,
+    /// The tables have all flows up to this cursor. 0 if it is unknown.
+    pub(super) cursor: u64,
+    /// They also have each shard's flows up to its cursor here.
+    pub(super) shards: BTreeMap<u16, u64>,
+    /// `None` if the tables are the cluster's state at `cursor`. Otherwise they need this copy.
+    pub(super) pending: Option<CopyScope>,
+    /// The response of `GET /v1/config`.
+    pub(super) config: Option<String>,
+}
+
+impl TablePosition {
+    /// Reads the position. `None` if the tables are new.
+    pub(super) fn read(
+        database: &mut dyn Database,
+        schema: &SqlSchema,
+    ) -> Result<Option<Self>, DatabaseError> {
+        let cursors: Vec<CursorRow> = schema.select(database, "")?;
+        let Some(first) = cursors.first() else {
+            return Ok(None);
+        };
+        let mut position = TablePosition {
+            history: first.history.clone(),
+            cursor: 0,
+            shards: cursors
+                .iter()
+                .map(|row| (row.shard, row.flow_cursor))
+                .collect(),
+            pending: Some(CopyScope::AllOrders),
+            config: None,
+        };
+        if !schema.has_state {
+            return Ok(Some(position));
+        }
+        // A sink of commit b78fc2d moves only the cursors of the shards. It may have written here
+        // after a rollback, or as a standby during an upgrade.
+        for state in schema.select::<StateRow>(database, "")? {
+            position.config = state.config;
+            if state.history != position.history {
+                continue;
+            }
+            position.cursor = state.feed_cursor;
+            match state.pending_copy.as_deref() {
+                None if position.last_cursor() == state.feed_cursor => position.pending = None,
+                Some(name) if name == CopyScope::KnownOrders.name() => {
+                    position.pending = Some(CopyScope::KnownOrders);
+                }
+                _ => {}
+            }
+        }
+        Ok(Some(position))
+    }
+
+    /// The cursor up to which the tables have the flows of a shard.
+    pub(super) fn of_shard(&self, shard: u16) -> u64 {
+        let own = self.shards.get(&shard).copied();
+        own.unwrap_or_default().max(self.cursor)
+    }
+
+    /// The tables have no flow after this cursor.
+    pub(super) fn last_cursor(&self) -> u64 {
+        self.shards.values().copied().fold(self.cursor, u64::max)
+    }
+
+    /// Overwrites the row of `sink_state`.
+    pub(super) fn write_state(
+        &self,
+        database: &mut dyn Database,
+        statements: &Statements,
+    ) -> Result<(), DatabaseError> {
+        let row = StateRow {
+            id: 1,
+            history: self.history.clone(),
+            feed_cursor: self.cursor,
+            pending_copy: self.pending.map(|scope| scope.name().to_owned()),
+            config: self.config.clone(),
+        };
+        database.run(&statements.put_state, params([row])).map(drop)
+    }
+
+    /// Overwrites the rows of `cursors`.
+    pub(super) fn write_shards(
+        &self,
+        database: &mut dyn Database,
+        statements: &Statements,
+    ) -> Result<(), DatabaseError> {
+        let rows = self.shards.iter().map(|(shard, cursor)| CursorRow {
+            shard: *shard,
+            flow_cursor: *cursor,
+            history: self.history.clone(),
+            at: None,
+        });
+        database
+            .run(&statements.put_cursors, params(rows))
+            .map(drop)
+    }
+}

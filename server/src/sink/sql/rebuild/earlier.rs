@@ -1,0 +1,214 @@
+//! Completes rows that a sink of commit b78fc2d wrote, when the cluster was lost before a newer
+//! sink could migrate them.
+//!
+//! Those rows lack prices, the order of items, versions and purges, which the `flows` table usually
+//! has. Each shard was copied separately, so the tables may also hold only a part of a cart.
+
+use std::collections::HashMap;
+
+use qiang_engine::UnixMs;
+use qiang_engine::routing::SHARDS;
+
+use super::{PromotionRows, invalid, unix_ms, warn_about};
+use crate::program::Failure;
+use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MIN};
+use crate::sink::flow::SinkFlow;
+use crate::sink::sql::changes::{Changes, LineChanges, Stocks, is_former, item_index};
+use crate::sink::sql::database::Database;
+use crate::sink::sql::rows::{LineRow, OrderRow};
+use crate::sink::sql::schema::{PAGE_ROWS, SqlSchema};
+use crate::sink::sql::snapshot::OrderRows;
+
+/// What the `flows` table adds to the other tables.
+#[derive(Default)]
+pub(super) struct EarlierFacts {
+    /// The promotions whose creation is in the table, as its flows leave them.
+    promotions: PromotionRows,
+    /// For each order whose grant is in the table, the promotions of all its items. Empty if the
+    /// grant of the first shard is missing.
+    item_orders: HashMap<String, Vec<String>>,
+}
+
+impl EarlierFacts {
+    /// Applies the flows as the sink would, and copies the new facts into `orders`.
+    pub(super) fn read(
+        database: &mut dyn Database,
+        schema: &SqlSchema,
+        orders: &mut [OrderRows],
+    ) -> Result<Self, Failure> {
+        let by_id = orders
+            .iter_mut()
+            .map(|rows| (rows.order.order_id.clone(), rows));
+        let mut by_id: HashMap<String, &mut OrderRows> = by_id.collect();
+        let (mut facts, mut stocks) = (Self::default(), Stocks::new());
+        for shard in 0..SHARDS {
+            let mut page = schema.flows_after(database, shard, 0, PAGE_ROWS)?;
+            while let Some(last) = page.last().map(|row| row.flow_cursor) {
+                let mut changes = Changes::default();
+                for row in page {
+                    let flow = SinkFlow::read(&row.flow);
+                    let flow =
+                        flow.map_err(|error| invalid(&row.flow_cursor.to_string(), error))?;
+                    changes.apply(flow, false, &mut stocks);
+                }
+                facts.learn(changes, &mut by_id);
+                page = schema.flows_after(database, shard, last, PAGE_ROWS)?;
+            }
+        }
+        Ok(facts)
+    }
+
+    fn learn(&mut self, mut changes: Changes, orders: &mut HashMap<String, &mut OrderRows>) {
+        self.promotions.append(&mut changes.new_promotions);
+        for (id, delta) in changes.promotions {
+            self.promotions.entry(id).and_modify(|row| row.merge(delta));
+        }
+        let purged = changes.orders.values();
+        let purged = purged.filter_map(|row| Some((&row.order_id, row.order_purged_at.as_ref()?)));
+        for (id, at) in purged.chain(&changes.purged) {
+            // The purge may have been that of an earlier order with the same id.
+            if let Some(OrderRows { order, .. }) = orders.get_mut(id).map(|rows| &mut **rows)
+                && closed_at(order).is_some_and(|closed| closed < at.as_str())
+            {
+                order.order_purged_at = Some(at.clone());
+            }
+        }
+        for (id, begun) in changes.orders {
+            if let Some(rows) = orders.get_mut(&id) {
+                self.learn_start(rows, begun, changes.lines.remove(&id).unwrap_or_default());
+            }
+        }
+    }
+
+    /// Copies the facts of one shard's grant, or of a cancel that arrived before its grab.
+    fn learn_start(&mut self, rows: &mut OrderRows, begun: OrderRow, lines: LineChanges) {
+        let order = &mut rows.order;
+        if begun.cancelled_in_advance_of.is_some() && begun.returned_at == order.returned_at {
+            *order = OrderRow {
+                order_purged_at: order.order_purged_at.take(),
+                ..begun
+            };
+            rows.lines.clear();
+            return;
+        }
+        let granted_at = begun.granted_at.as_deref().zip(order.granted_at.as_deref());
+        if granted_at.is_none_or(|(then, now)| is_former(then, now)) {
+            return;
+        }
+        order.granted_pin = begun.granted_pin;
+        let item_order = self.item_orders.entry(order.order_id.clone()).or_default();
+        if !lines.item_order.is_empty() {
+            *item_order = lines.item_order;
+        }
+        for granted in lines.granted {
+            let mut stored = rows.lines.iter_mut();
+            let Some(line) = stored.find(|line| line.promotion_id == granted.promotion_id) else {
+                continue;
+            };
+            line.granted_quantity = granted.granted_quantity;
+            if granted.remaining_after.is_some() && line.remaining_after.is_none() {
+                *line = LineRow {
+                    quantity: line.quantity,
+                    ..granted
+                };
+            }
+        }
+    }
+
+    /// Completes the promotions, and leaves out the orders that were purged or are incomplete.
+    pub(super) fn complete(
+        self,
+        promotions: &mut PromotionRows,
+        orders: &mut Vec<OrderRows>,
+        now: UnixMs,
+        warnings: &mut Vec<String>,
+    ) {
+        warnings.push(
+            "the tables are not at one point of the log: an earlier version of the sink wrote them, \
+             or a sink was still loading them"
+                .to_owned(),
+        );
+        for (id, known) in self.promotions {
+            let row = promotions.get_mut(&id);
+            if let Some(row) = row.filter(|row| row.created_at == known.created_at) {
+                row.version = row.version.max(known.version);
+                row.created_terms = known.created_terms;
+            }
+        }
+        orders.retain(|rows| !is_purged(rows, promotions, now));
+        let (mut unpaid_parts, mut paid_parts, mut repriced) = (Vec::new(), Vec::new(), Vec::new());
+        orders.retain_mut(|OrderRows { order, lines }| {
+            let granted_at = order.granted_at.as_deref().unwrap_or_default();
+            lines.retain(|line| !is_former(&line.granted_at, granted_at));
+            if let Some(all) = self.item_orders.get(&order.order_id) {
+                lines.sort_by_key(|line| item_index(all, &line.promotion_id));
+                match order.state.as_str() {
+                    _ if all.len() == lines.len() => {}
+                    "held" => {
+                        unpaid_parts.push(order.order_id.clone());
+                        return false;
+                    }
+                    _ => paid_parts.push(order.order_id.clone()),
+                }
+            }
+            if use_current_prices(lines, promotions) {
+                repriced.push(order.order_id.clone());
+            }
+            true
+        });
+        let what =
+            "were left out, because they are unpaid and the tables have only some of their items";
+        warn_about(&unpaid_parts, what, warnings);
+        let what = "have only some of their items, because the tables lack the others";
+        warn_about(&paid_parts, what, warnings);
+        let what =
+            "have the current prices of their promotions, because the tables lack the prices paid";
+        warn_about(&repriced, what, warnings);
+    }
+}
+
+fn closed_at(order: &OrderRow) -> Option<&str> {
+    order
+        .returned_at
+        .as_deref()
+        .or(order.confirmed_at.as_deref())
+}
+
+/// Gives the lines whose grant is unknown their promotion's current price. Returns whether it set
+/// any price.
+fn use_current_prices(lines: &mut [LineRow], promotions: &PromotionRows) -> bool {
+    let mut is_used = false;
+    for line in lines
+        .iter_mut()
+        .filter(|line| line.remaining_after.is_none())
+    {
+        if let Some(promotion) = promotions.get(&line.promotion_id) {
+            line.unit_price_cents = promotion.price_cents;
+            line.unit_currency.clone_from(&promotion.currency);
+            is_used |= promotion.price_cents.is_some();
+        }
+    }
+    is_used
+}
+
+/// Whether the cluster has purged an order. `--types` may have left out the flow that says so.
+fn is_purged(
+    OrderRows { order, lines }: &OrderRows,
+    promotions: &PromotionRows,
+    now: UnixMs,
+) -> bool {
+    let ms = |time: &Option<String>| unix_ms("", "", time.as_deref()).ok();
+    let retention_ms = ClusterConfig::default().order_retention_ms;
+    let is_old = ms(&order.returned_at).is_some_and(|at| at.plus_ms(retention_ms) < now);
+    // A promotion is newer than the order if it comes later in the log, and was created at least
+    // the minimum retention after the grant.
+    let is_of_purged_promotion = |line: &LineRow| {
+        promotions.get(&line.promotion_id).is_none_or(|promotion| {
+            let earliest = ms(&order.granted_at).map(|at| at.plus_ms(RETENTION_MS_MIN));
+            order.log_index < promotion.counted_from >> 16 && earliest <= ms(&promotion.created_at)
+        })
+    };
+    order.order_purged_at.is_some()
+        || is_old
+        || order.state != "held" && lines.iter().any(is_of_purged_promotion)
+}

@@ -1,0 +1,201 @@
+//! Reconstructs the cluster's state from the tables, for when the cluster is lost.
+//!
+//! The rows become the engine's promotions and orders, and enter the shards through the code that
+//! also loads a snapshot. So the engine derives the limits used, the deadlines and the digests.
+//! `orders` and `promotions` convert the rows, and `earlier` completes the rows of older versions.
+//!
+//! Invariant: every held unit belongs to an order. Whatever the tables cannot give is reported.
+
+mod earlier;
+mod orders;
+mod promotions;
+
+use std::collections::BTreeMap;
+
+use qiang_engine::routing::{SHARDS, shard_of};
+use qiang_engine::{FlowRecord, Replica, UnixMs};
+use qiang_raft::ConfigVersion;
+use serde_json::{Map, Value};
+
+use self::earlier::EarlierFacts;
+use self::promotions::UnitsInOrders;
+use super::changes::timestamp;
+use super::database::{Database, DatabaseError};
+use super::position::TablePosition;
+use super::repair::with_lines;
+use super::rows::{OrderRow, PromotionRow};
+use super::schema::SqlSchema;
+use super::snapshot::OrderRows;
+use super::{DatabaseLogin, DatabaseUrl};
+use crate::program::Failure;
+
+/// The result of a rebuild.
+#[derive(Debug)]
+pub(in crate::sink) struct RebuiltState {
+    /// The state of all shards.
+    pub(in crate::sink) state: Replica,
+    /// The last log index in the state. The new cluster continues from this index, so the cursors
+    /// in the tables stay valid.
+    pub(in crate::sink) index: u64,
+    pub(in crate::sink) config: Option<ConfigVersion>,
+    pub(in crate::sink) promotions: usize,
+    pub(in crate::sink) orders: usize,
+    /// What the tables could not give, and what was done instead.
+    pub(in crate::sink) warnings: Vec<String>,
+}
+
+/// The rows of the promotions, by id.
+type PromotionRows = BTreeMap<String, PromotionRow>;
+
+/// Reads the tables at `address` and rebuilds the state. A sink may write them meanwhile.
+pub(in crate::sink) fn read(
+    address: &DatabaseUrl,
+    login: &DatabaseLogin,
+    seed: u64,
+    now: UnixMs,
+) -> Result<RebuiltState, Failure> {
+    let database = &mut *address.connect(login)?;
+    let schema = SqlSchema::inspect(database, address.dialect)?;
+    for statement in address.dialect.begin_snapshot() {
+        database.execute(statement)?;
+    }
+    let position = TablePosition::read(database, &schema)?.ok_or_else(|| {
+        Failure::Usage("the tables are empty: no sink has written to this database".to_owned())
+    })?;
+    let mut promotions = read_promotions(database, &schema)?;
+    let mut orders = read_orders(database, &schema)?;
+    let mut warnings = Vec::new();
+    if position.pending.is_some() {
+        let facts = EarlierFacts::read(database, &schema, &mut orders)?;
+        facts.complete(&mut promotions, &mut orders, now, &mut warnings);
+    }
+    database.execute("COMMIT")?;
+    let config = position
+        .config
+        .as_deref()
+        .and_then(|text| config_of(text, now));
+    if config.is_none() {
+        warnings.push(
+            "the tables do not have the cluster's configuration, so the defaults apply: \
+             set yours again with `qiang config set`"
+                .to_owned(),
+        );
+    }
+    leave_out_incomplete(&mut orders, &promotions, &mut warnings);
+    let mut state = Replica::new(usize::from(SHARDS), seed);
+    let units = UnitsInOrders::of(&orders);
+    for row in promotions.values() {
+        let promotion = Box::new(promotions::promotion(row, &units, &mut warnings)?);
+        let shard = state.shard_mut(shard_of(&promotion.id).shard_index());
+        let created = shard.apply(&FlowRecord::PromotionCreated { promotion });
+        created.map_err(|error| invalid(&row.promotion_id, error))?;
+    }
+    // Among orders with the same deadline, the earlier grant expires first.
+    orders.sort_by_key(|rows| rows.order.log_index);
+    let order_count = orders.len();
+    for rows in orders {
+        orders::restore(&mut state, &rows)?;
+    }
+    Ok(RebuiltState {
+        state,
+        index: (position.last_cursor() >> 16).max(1),
+        config: config.filter(|config| config.version > 0),
+        promotions: promotions.len(),
+        orders: order_count,
+        warnings,
+    })
+}
+
+fn read_promotions(
+    database: &mut dyn Database,
+    schema: &SqlSchema,
+) -> Result<PromotionRows, DatabaseError> {
+    let mut promotions = PromotionRows::new();
+    schema.scan(
+        database,
+        "1 = 1",
+        |row: &PromotionRow| &row.promotion_id,
+        |_, rows| {
+            let live = rows
+                .into_iter()
+                .filter(|row| row.promotion_purged_at.is_none());
+            promotions.extend(live.map(|row| (row.promotion_id.clone(), row)));
+            Ok::<_, DatabaseError>(())
+        },
+    )?;
+    Ok(promotions)
+}
+
+/// Reads the orders that are not purged.
+fn read_orders(
+    database: &mut dyn Database,
+    schema: &SqlSchema,
+) -> Result<Vec<OrderRows>, DatabaseError> {
+    let mut orders = Vec::new();
+    schema.scan(
+        database,
+        "COALESCE(reason, '') <> 'undone'",
+        |row: &OrderRow| &row.order_id,
+        |database, mut rows| {
+            rows.retain(|row| row.order_purged_at.is_none());
+            orders.extend(with_lines(database, schema, rows)?);
+            Ok::<_, DatabaseError>(())
+        },
+    )?;
+    Ok(orders)
+}
+
+/// Leaves out the orders whose grant or promotions are not in the tables.
+fn leave_out_incomplete(
+    orders: &mut Vec<OrderRows>,
+    promotions: &PromotionRows,
+    warnings: &mut Vec<String>,
+) {
+    let is_complete = |OrderRows { order, lines }: &OrderRows| {
+        let is_known = |id: &String| promotions.contains_key(id);
+        match &order.cancelled_in_advance_of {
+            Some(id) => is_known(id),
+            None if order.granted_at.is_none() || lines.is_empty() => false,
+            None => lines.iter().all(|line| is_known(&line.promotion_id)),
+        }
+    };
+    let left_out = orders.extract_if(.., |rows| !is_complete(rows));
+    let left_out: Vec<String> = left_out.map(|rows| rows.order.order_id).collect();
+    let what = "were left out, because the tables lack their grant or one of their promotions";
+    warn_about(&left_out, what, warnings);
+}
+
+/// Adds a warning about some orders, and names the first of them.
+fn warn_about(order_ids: &[String], what: &str, warnings: &mut Vec<String>) {
+    const NAMED_MAX: usize = 10;
+    if !order_ids.is_empty() {
+        let (count, named) = (order_ids.len(), order_ids.len().min(NAMED_MAX));
+        let more = if count > named { ", …" } else { "" };
+        let named = order_ids[..named].join(", ");
+        warnings.push(format!("{count} orders {what}: {named}{more}"));
+    }
+}
+
+/// Converts the response of `GET /v1/config`.
+fn config_of(text: &str, at: UnixMs) -> Option<ConfigVersion> {
+    let mut fields: Map<String, Value> = serde_json::from_str(text).ok()?;
+    Some(ConfigVersion {
+        version: fields.remove("version")?.as_u64()?,
+        at,
+        document: Value::Object(fields).to_string(),
+    })
+}
+
+/// The failure for a row with an invalid value.
+fn invalid(key: &str, what: impl std::fmt::Display) -> Failure {
+    Failure::Check(format!("the row of {key}: {what}"))
+}
+
+/// Parses the column `name` of a row, which must hold a time.
+fn unix_ms(key: &str, name: &str, time: Option<&str>) -> Result<UnixMs, Failure> {
+    let ms = time
+        .and_then(timestamp)
+        .and_then(|time| time.as_millisecond().try_into().ok());
+    ms.map(UnixMs)
+        .ok_or_else(|| invalid(key, format_args!("its {name} is not a time")))
+}

@@ -1,0 +1,141 @@
+//! Converts the row of a promotion to the engine's promotion.
+//!
+//! Invariant: the counters agree with the orders that are rebuilt, and no sold unit goes on sale.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use qiang_engine::promotion::{CloseReason, Counters, Promotion};
+use serde_json::{Map, Value};
+
+use super::{invalid, unix_ms};
+use crate::api::request::promotion_body::read_offer;
+use crate::program::Failure;
+use crate::service::import::Offer;
+use crate::sink::sql::rows::PromotionRow;
+use crate::sink::sql::snapshot::OrderRows;
+
+/// For each promotion, the units in held orders and in confirmed orders.
+pub(super) struct UnitsInOrders(HashMap<String, (u64, u64)>);
+
+impl UnitsInOrders {
+    pub(super) fn of(orders: &[OrderRows]) -> Self {
+        let mut units: HashMap<String, (u64, u64)> = HashMap::new();
+        for OrderRows { order, lines } in orders {
+            for line in lines {
+                let (held, confirmed) = units.entry(line.promotion_id.clone()).or_default();
+                // An invalid quantity is reported with its order.
+                let quantity = u64::from(u32::try_from(line.quantity).unwrap_or_default());
+                match order.state.as_str() {
+                    "held" => *held += quantity,
+                    "confirmed" => *confirmed += quantity,
+                    _ => {}
+                }
+            }
+        }
+        UnitsInOrders(units)
+    }
+}
+
+/// Converts a row, and reports the units that no order accounts for.
+pub(super) fn promotion(
+    row: &PromotionRow,
+    units: &UnitsInOrders,
+    warnings: &mut Vec<String>,
+) -> Result<Promotion, Failure> {
+    let id = &row.promotion_id;
+    let current = offer(id, row.terms.as_deref())?;
+    let created = offer(id, row.created_terms.as_deref().or(row.terms.as_deref()))?;
+    let created_at = unix_ms(id, "created_at", row.created_at.as_deref())?;
+    let reason = row.closed.as_deref().map(|reason| match reason {
+        "deleted" => CloseReason::Deleted,
+        _ => CloseReason::Ended,
+    });
+    // Commit b78fc2d stored no time for a promotion that was closed before the sink started.
+    let closed_at = unix_ms(id, "closed_at", row.closed_at.as_deref()).unwrap_or(created_at);
+    let in_orders = units.0.get(id).copied().unwrap_or_default();
+    Ok(Promotion {
+        id: current.promotion_id,
+        terms: Arc::new(*current.terms),
+        created_terms: Arc::new(*created.terms),
+        counters: settle(row, stored_counters(row)?, in_orders, warnings),
+        stopped: row.stopped.unwrap_or_default(),
+        closed: reason.map(|reason| (reason, closed_at)),
+        version: row.version.unwrap_or(1),
+        created_at,
+    })
+}
+
+/// Parses terms like the request that creates a promotion.
+fn offer(id: &str, terms: Option<&str>) -> Result<Offer, Failure> {
+    let terms: Option<Map<String, Value>> = terms.and_then(|text| serde_json::from_str(text).ok());
+    let mut body =
+        Value::Object(terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?);
+    body["promotion_id"] = id.into();
+    body["quantity"] = 1.into();
+    read_offer(body.to_string().as_bytes()).map_err(|why| invalid(id, why))
+}
+
+fn stored_counters(row: &PromotionRow) -> Result<Counters, Failure> {
+    let id = &row.promotion_id;
+    let units = |units: i64| u64::try_from(units).map_err(|_| invalid(id, "a counter is negative"));
+    let counters = Counters {
+        original: units(row.original)?,
+        added: row.added,
+        remaining: units(row.remaining)?,
+        held: units(row.held)?,
+        confirmed: units(row.confirmed)?,
+        granted: units(row.granted)?,
+        returned: units(row.returned)?,
+    };
+    if counters.balanced() {
+        Ok(counters)
+    } else {
+        Err(invalid(id, "its counters do not balance"))
+    }
+}
+
+/// Makes the counters agree with the units in the orders. Held units without an order go on sale,
+/// because nobody can pay for them. Paid units without an order stay sold.
+fn settle(
+    row: &PromotionRow,
+    stored: Counters,
+    (held, paid): (u64, u64),
+    warnings: &mut Vec<String>,
+) -> Counters {
+    let confirmed = stored.confirmed.max(paid);
+    let (taken, taken_before) = (held + confirmed, stored.held + stored.confirmed);
+    let offered = stored.remaining + taken_before;
+    let granted = stored.granted.max(taken);
+    let mut warn = |units: u64, what: &str| {
+        if units > 0 {
+            warnings.push(format!("promotion {}: {units} {what}", row.promotion_id));
+        }
+    };
+    warn(
+        taken_before.saturating_sub(taken),
+        "units were held by orders that are not in the tables; they are on sale again",
+    );
+    warn(
+        taken.saturating_sub(taken_before),
+        "units are in orders but were not in its counters; they were added to them",
+    );
+    // The cluster purges paid orders only after their promotions have closed.
+    if row.closed.is_none() {
+        warn(
+            confirmed - paid,
+            "paid units belong to orders that are not in the tables; they stay sold, \
+             but do not count towards any buyer's limit",
+        );
+    }
+    let missing = taken.saturating_sub(offered);
+    Counters {
+        original: stored.original,
+        added: stored.added.saturating_add_unsigned(missing),
+        remaining: offered.saturating_sub(taken),
+        held,
+        confirmed,
+        granted,
+        returned: granted - taken,
+    }
+}

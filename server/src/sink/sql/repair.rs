@@ -1,0 +1,229 @@
+//! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
+//!
+//! Invariant: facts that only the tables still have are kept. These are the rows of purged orders
+//! and promotions, and the time at which a refunded order was paid.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+
+use super::database::{Database, DatabaseError};
+use super::position::CopyScope;
+use super::rows::{KeyRow, LineRow, OrderRow, PromotionRow, params};
+use super::schema::{PAGE_ROWS, SqlSchema};
+use super::snapshot::{DownloadedSnapshot, OrderRows};
+use super::writer::{SessionEnd, SqlSession};
+use crate::program::Failure;
+
+/// The `log_index` of an order whose last change is in a lost history. No flow has this index.
+pub(super) const LOST_INDEX: u64 = 0;
+
+/// How many orders a repair has changed.
+#[derive(Debug, Default)]
+pub(super) struct Repairs {
+    added: usize,
+    corrected: usize,
+    removed: usize,
+    /// Held orders that the cluster has closed and purged in flows that the sink never read.
+    unresolved: usize,
+}
+
+impl fmt::Display for Repairs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} orders were corrected, {} were added, and {} that the cluster does not know were removed",
+            self.corrected, self.added, self.removed
+        )?;
+        if self.unresolved > 0 {
+            write!(
+                f,
+                "; {} held orders were purged before the sink read their outcome",
+                self.unresolved
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// The ids in a snapshot.
+type LiveIds = HashSet<Box<str>>;
+
+impl SqlSession<'_> {
+    /// Corrects the rows in the open transaction. The tables must have the flows up to the
+    /// snapshot's cursor.
+    pub(super) fn repair(
+        &mut self,
+        mut snapshot: DownloadedSnapshot,
+        scope: CopyScope,
+    ) -> Result<Repairs, SessionEnd> {
+        self.repair_promotions(&mut snapshot)?;
+        let (mut repairs, mut live) = (Repairs::default(), LiveIds::new());
+        while let Some(page) = self.next_page(|| snapshot.next_order())? {
+            live.extend(page.iter().map(|rows| rows.order.order_id.as_str().into()));
+            self.repair_orders(page, scope, &mut repairs)?;
+        }
+        self.retire_orders(&live, &snapshot.at, &mut repairs)?;
+        Ok(repairs)
+    }
+
+    /// Collects the next page of the snapshot. `None` at its end.
+    fn next_page<T>(
+        &self,
+        mut next: impl FnMut() -> Result<Option<T>, Failure>,
+    ) -> Result<Option<Vec<T>>, SessionEnd> {
+        if *self.writer.stop.borrow() {
+            return Err(SessionEnd::Stopped);
+        }
+        let page = std::iter::from_fn(|| next().transpose()).take(PAGE_ROWS);
+        let page: Vec<T> = page.collect::<Result<_, _>>()?;
+        Ok((!page.is_empty()).then_some(page))
+    }
+
+    fn repair_promotions(&mut self, snapshot: &mut DownloadedSnapshot) -> Result<(), SessionEnd> {
+        let (statements, only) = (&self.writer.statements, &self.writer.options.promotion);
+        let mut live = LiveIds::new();
+        while let Some(mut page) = self.next_page(|| snapshot.next_promotion())? {
+            live.extend(page.iter().map(|row| row.promotion_id.as_str().into()));
+            page.retain(|row| only.as_ref().is_none_or(|(id, _)| *id == row.promotion_id));
+            self.database
+                .run(&statements.put_promotions, params(page))?;
+        }
+        self.schema.scan(
+            &mut *self.database,
+            "promotion_purged_at IS NULL",
+            |row: &PromotionRow| &row.promotion_id,
+            |database, mut rows| {
+                rows.retain(|row| !live.contains(row.promotion_id.as_str()));
+                for row in &mut rows {
+                    row.promotion_purged_at = Some(snapshot.at.clone());
+                }
+                database.run(&statements.put_promotions, params(rows))?;
+                Ok(())
+            },
+        )
+    }
+
+    fn repair_orders(
+        &mut self,
+        page: Vec<OrderRows>,
+        scope: CopyScope,
+        repairs: &mut Repairs,
+    ) -> Result<(), DatabaseError> {
+        let (database, statements) = (&mut *self.database, &self.writer.statements);
+        let ids = page.iter().map(|rows| rows.order.order_id.as_str());
+        let stored: Vec<OrderRow> = self.schema.select_by_key(database, ids)?;
+        let stored = with_lines(database, &self.schema, stored)?;
+        let stored = stored
+            .iter()
+            .map(|rows| (rows.order.order_id.as_str(), rows));
+        let stored: HashMap<&str, &OrderRows> = stored.collect();
+        let (mut replaced, mut orders, mut lines) = (Vec::new(), Vec::new(), Vec::new());
+        let only = self.writer.options.promotion.as_ref();
+        for mut live in page.into_iter().filter_map(|live| restrict(live, only)) {
+            match stored.get(live.order.order_id.as_str()) {
+                None if scope == CopyScope::KnownOrders => continue,
+                None => repairs.added += 1,
+                Some(stored) => {
+                    keep_history(&mut live.order, &stored.order);
+                    if live == **stored {
+                        continue;
+                    }
+                    repairs.corrected += 1;
+                    replaced.push(KeyRow::of(&live.order.order_id, None));
+                }
+            }
+            orders.push(live.order);
+            lines.extend(live.lines);
+        }
+        database.run(&statements.remove_lines, params(replaced))?;
+        database.run(&statements.put_orders, params(orders))?;
+        database.run(&statements.put_lines, params(lines)).map(drop)
+    }
+
+    /// Handles the orders that the snapshot lacks. An order of a lost history is removed. Any other
+    /// was purged, and keeps its rows.
+    fn retire_orders(
+        &mut self,
+        live: &LiveIds,
+        at: &str,
+        repairs: &mut Repairs,
+    ) -> Result<(), DatabaseError> {
+        let statements = &self.writer.statements;
+        self.schema.scan(
+            &mut *self.database,
+            &format!("order_purged_at IS NULL OR log_index = {LOST_INDEX}"),
+            |row: &OrderRow| &row.order_id,
+            |database, rows| {
+                let (mut lost, mut purged) = (Vec::new(), Vec::new());
+                for row in rows
+                    .iter()
+                    .filter(|row| !live.contains(row.order_id.as_str()))
+                {
+                    let key = KeyRow::of(&row.order_id, Some(at));
+                    if row.log_index == LOST_INDEX {
+                        lost.push(key);
+                    } else {
+                        repairs.unresolved += usize::from(row.state == "held");
+                        purged.push(key);
+                    }
+                }
+                repairs.removed += lost.len();
+                database.run(&statements.remove_lines, params(lost.clone()))?;
+                database.run(&statements.remove_orders, params(lost))?;
+                database
+                    .run(&statements.purge_orders, params(purged))
+                    .map(drop)
+            },
+        )
+    }
+}
+
+/// Reads the lines of orders, in the order of their grabs.
+pub(super) fn with_lines(
+    database: &mut dyn Database,
+    schema: &SqlSchema,
+    orders: Vec<OrderRow>,
+) -> Result<Vec<OrderRows>, DatabaseError> {
+    let ids = orders.iter().map(|order| order.order_id.as_str());
+    let mut by_order: HashMap<String, Vec<LineRow>> = HashMap::new();
+    for line in schema.select_by_key::<LineRow>(database, ids)? {
+        by_order
+            .entry(line.order_id.clone())
+            .or_default()
+            .push(line);
+    }
+    let rows = orders.into_iter().map(|order| {
+        let mut lines = by_order.remove(&order.order_id).unwrap_or_default();
+        lines.sort_by_key(|line| line.item_index);
+        OrderRows { order, lines }
+    });
+    Ok(rows.collect())
+}
+
+/// With `--promotion`, keeps what that promotion's flows show of an order: its lines on the same
+/// shard. `None` for an order without the promotion.
+fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRows> {
+    let Some((id, shard)) = only else {
+        return Some(rows);
+    };
+    rows.lines.retain(|line| {
+        let promotion_id = line.promotion_id.parse();
+        promotion_id.is_ok_and(|id| qiang_engine::routing::shard_of(&id).0 == *shard)
+    });
+    let is_cancelled = rows.order.cancelled_in_advance_of.as_ref() == Some(id);
+    (is_cancelled || rows.lines.iter().any(|line| line.promotion_id == *id)).then_some(rows)
+}
+
+/// Copies what the snapshot does not know from the stored row of the same order.
+fn keep_history(live: &mut OrderRow, stored: &OrderRow) {
+    let is_same_order = stored.granted_at.is_none() || stored.granted_at == live.granted_at;
+    if !is_same_order || live.granted_at.is_none() && stored.pin.is_some() {
+        return;
+    }
+    if live.state == "returned" {
+        live.confirmed_at.clone_from(&stored.confirmed_at);
+    }
+    if stored.log_index != LOST_INDEX && live.state == stored.state {
+        live.log_index = stored.log_index;
+    }
+}

@@ -1,0 +1,189 @@
+//! Creates, checks and migrates the tables, and reads rows from them.
+//!
+//! Invariant: a migration only adds a table and nullable columns. Programs that read the earlier
+//! columns keep working, and so does a sink of commit b78fc2d.
+
+use super::database::{Database, DatabaseError, ErrorCause};
+use super::dialect::Dialect;
+use super::rows::{FlowRow, TableRow};
+use super::tables::{FIRST_TABLES, SINK_STATE, SqlColumn, SqlTable};
+use crate::program::terminal::print_stderr;
+
+/// How many rows one query reads when a table is scanned.
+pub(super) const PAGE_ROWS: usize = 2000;
+
+/// The statements that create all missing tables.
+pub(super) fn create_statements(dialect: Dialect) -> Vec<String> {
+    let tables = FIRST_TABLES.into_iter().chain([&SINK_STATE]);
+    tables.flat_map(|table| dialect.create(table)).collect()
+}
+
+/// The tables as they exist in a database.
+#[derive(Debug)]
+pub(super) struct SqlSchema {
+    pub(super) dialect: Dialect,
+    /// The columns that a migration would add, each with the name of its table.
+    missing: Vec<(&'static str, &'static SqlColumn)>,
+    pub(super) has_state: bool,
+}
+
+impl SqlSchema {
+    /// Checks that the tables exist, and finds out what a migration would add. It must run outside
+    /// a transaction.
+    pub(super) fn inspect(
+        database: &mut dyn Database,
+        dialect: Dialect,
+    ) -> Result<Self, DatabaseError> {
+        let mut missing = Vec::new();
+        for table in FIRST_TABLES {
+            if !lacks(database, table, &table.names(), ErrorCause::NoColumn)? {
+                continue;
+            }
+            for column in table.columns {
+                match probe(database, table, column.name) {
+                    Err(error) if column.is_later && error.cause == ErrorCause::NoColumn => {
+                        missing.push((table.name, column));
+                    }
+                    probed => probed?,
+                }
+            }
+        }
+        let names = SINK_STATE.names();
+        Ok(SqlSchema {
+            dialect,
+            missing,
+            has_state: !lacks(database, &SINK_STATE, &names, ErrorCause::NoTable)?,
+        })
+    }
+
+    /// Adds the missing columns and the missing table. It may be interrupted and repeated.
+    pub(super) fn migrate(&mut self, database: &mut dyn Database) -> Result<(), DatabaseError> {
+        let mut statements = Vec::new();
+        for table in FIRST_TABLES {
+            let missing = self.missing.iter().filter(|(of, _)| *of == table.name);
+            let columns: Vec<&SqlColumn> = missing.map(|(_, column)| *column).collect();
+            if !columns.is_empty() {
+                statements.push(self.dialect.add_columns(table, &columns));
+            }
+        }
+        if !self.has_state {
+            statements.extend(self.dialect.create(&SINK_STATE));
+        }
+        for (done, statement) in statements.iter().enumerate() {
+            database.execute(statement).map_err(|mut error| {
+                if error.cause == ErrorCause::Access {
+                    error.message = format!(
+                        "cannot migrate the tables: {}. Or run these statements as the tables' owner:\n{};",
+                        error.message,
+                        statements[done..].join(";\n")
+                    );
+                }
+                error
+            })?;
+        }
+        if !statements.is_empty() {
+            print_stderr("the tables of an earlier version were migrated");
+        }
+        self.missing.clear();
+        self.has_state = true;
+        Ok(())
+    }
+
+    /// Reads rows. `rest` is the part of the query after the table's name. A missing column is
+    /// null.
+    pub(super) fn select<R: TableRow>(
+        &self,
+        database: &mut dyn Database,
+        rest: &str,
+    ) -> Result<Vec<R>, DatabaseError> {
+        let table = R::TABLE.name;
+        let read = |column: &SqlColumn| {
+            let mut missing = self.missing.iter();
+            if missing.any(|(of, missing)| (*of, missing.name) == (table, column.name)) {
+                "NULL".to_owned()
+            } else {
+                self.dialect.read(column)
+            }
+        };
+        let columns: Vec<String> = R::TABLE.columns.iter().map(read).collect();
+        let rows = database.read(&format!(
+            "SELECT {} FROM {table} {rest}",
+            columns.join(", ")
+        ))?;
+        rows.into_iter().map(R::read).collect()
+    }
+
+    /// Reads the rows that have one of `keys` in the table's first column.
+    pub(super) fn select_by_key<'a, R: TableRow>(
+        &self,
+        database: &mut dyn Database,
+        keys: impl Iterator<Item = &'a str>,
+    ) -> Result<Vec<R>, DatabaseError> {
+        let keys: Vec<String> = keys.map(|key| self.dialect.literal(key)).collect();
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let column = R::TABLE.columns[0].name;
+        self.select(
+            database,
+            &format!("WHERE {column} IN ({})", keys.join(", ")),
+        )
+    }
+
+    /// Reads the next flows of a shard.
+    pub(super) fn flows_after(
+        &self,
+        database: &mut dyn Database,
+        shard: u16,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<FlowRow>, DatabaseError> {
+        let rest = format!(
+            "WHERE shard = {shard} AND flow_cursor > {after} ORDER BY flow_cursor LIMIT {limit}"
+        );
+        self.select(database, &rest)
+    }
+
+    /// Calls `each` with every page of the rows that meet `condition`. The table's key must be one
+    /// id, which `key_of` returns.
+    pub(super) fn scan<R: TableRow, E: From<DatabaseError>>(
+        &self,
+        database: &mut dyn Database,
+        condition: &str,
+        key_of: fn(&R) -> &str,
+        mut each: impl FnMut(&mut dyn Database, Vec<R>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (key, mut after) = (R::TABLE.key, String::new());
+        loop {
+            let rest = format!("WHERE ({condition}){after} ORDER BY {key} LIMIT {PAGE_ROWS}");
+            let rows: Vec<R> = self.select(database, &rest)?;
+            let Some(last) = rows.last() else {
+                return Ok(());
+            };
+            after = format!(" AND {key} > {}", self.dialect.literal(key_of(last)));
+            each(database, rows)?;
+        }
+    }
+}
+
+fn probe(
+    database: &mut dyn Database,
+    table: &SqlTable,
+    columns: &str,
+) -> Result<(), DatabaseError> {
+    let query = format!("SELECT {columns} FROM {} WHERE 1 = 0", table.name);
+    database.read(&query).map(drop)
+}
+
+/// Whether selecting the columns fails with this cause.
+fn lacks(
+    database: &mut dyn Database,
+    table: &SqlTable,
+    columns: &str,
+    cause: ErrorCause,
+) -> Result<bool, DatabaseError> {
+    match probe(database, table, columns) {
+        Err(error) if error.cause == cause => Ok(true),
+        probed => probed.map(|()| false),
+    }
+}

@@ -1,0 +1,182 @@
+//! Brings the tables to one log entry, from which the sink can follow the change feed.
+//!
+//! The flows are not enough if the tables are new and the feed no longer starts at its first entry,
+//! if an earlier version wrote them, or if they are reconciled. The sink then downloads a snapshot,
+//! copies the flows up to the snapshot's cursor, and corrects the rows that differ from it.
+//!
+//! Invariant: `sink_state.pending_copy` is set whenever the tables are not a state of the cluster.
+
+use qiang_engine::routing::SHARDS;
+
+use super::dialect::Dialect;
+use super::feed::read_config;
+use super::position::{CopyScope, TablePosition};
+use super::repair::Repairs;
+use super::snapshot::DownloadedSnapshot;
+use super::writer::{SessionEnd, SqlSession};
+use crate::client::change_reader::feed_end;
+use crate::client::url::with_query;
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+use crate::sink::flow::SinkFlow;
+use crate::sink::{StartPosition, end_of_entry};
+
+/// What the tables catch up with.
+pub(super) struct CatchUp {
+    snapshot: DownloadedSnapshot,
+    /// The position from which to read the feed.
+    pub(super) position: TablePosition,
+}
+
+impl SqlSession<'_> {
+    /// Gives new tables their first position, according to `--from`.
+    pub(super) fn initialise(&mut self) -> Result<TablePosition, SessionEnd> {
+        let (client, begin) = (&self.writer.client, self.writer.options.begin);
+        let (history, end) = self.end_of_feed()?;
+        let (cursor, scope) = match begin {
+            StartPosition::Start => (0, CopyScope::AllOrders),
+            StartPosition::Now => (end, CopyScope::KnownOrders),
+            StartPosition::At(cursor) => (before_entry_of(cursor).min(end), CopyScope::KnownOrders),
+        };
+        let mut position = TablePosition {
+            history,
+            cursor,
+            shards: (0..SHARDS).map(|shard| (shard, cursor)).collect(),
+            pending: Some(scope),
+            config: None,
+        };
+        if cursor <= end_of_entry(0) && self.oldest(0)? == 0 {
+            position.cursor = end_of_entry(0);
+            position.pending = None;
+            position.config = Some(self.request(read_config(client))?);
+            self.begin_at(&position, true)?;
+            self.database.execute("COMMIT")?;
+            return Ok(position);
+        }
+        let mut catch_up = self.prepare(position, begin != StartPosition::Now)?;
+        if begin == StartPosition::Now {
+            // Start at the snapshot, so that none of its orders is needed.
+            let (position, cursor) = (&mut catch_up.position, catch_up.snapshot.cursor);
+            position.cursor = cursor;
+            position.shards.values_mut().for_each(|of| *of = cursor);
+        }
+        self.begin_at(&catch_up.position, true)?;
+        Ok(self.catch_up(catch_up)?.0)
+    }
+
+    /// Completes the tables of an earlier version, or a copy that was interrupted.
+    pub(super) fn complete(&mut self, stored: TablePosition) -> Result<TablePosition, SessionEnd> {
+        let catch_up = self.prepare(stored, true)?;
+        self.begin_at(&catch_up.position, false)?;
+        let (position, repairs) = self.catch_up(catch_up)?;
+        let entry = position.cursor >> 16;
+        print_stderr(format_args!(
+            "the tables are complete up to log entry {entry}: {repairs}"
+        ));
+        Ok(position)
+    }
+
+    /// The current history and the end of its feed. A failure is fatal, so that the operator
+    /// notices a wrong address.
+    pub(super) fn end_of_feed(&mut self) -> Result<(String, u64), SessionEnd> {
+        self.request(feed_end(&self.writer.client))
+            .map_err(|end| match end {
+                SessionEnd::Unreachable(failure) => SessionEnd::Failed(failure),
+                end => end,
+            })
+    }
+
+    /// The cursor just before the shard's oldest available flow. 0 if no flow was deleted.
+    pub(super) fn oldest(&mut self, shard: u16) -> Result<u64, SessionEnd> {
+        // The cursor 1 is before all flows, whereas 0 means the oldest available flow.
+        let path = format!("/v1/flows?shard={shard}&after=1&limit=1");
+        let client = &self.writer.client;
+        self.request(async {
+            let Some(refusal) = client.refusal(&path).await? else {
+                return Ok(0);
+            };
+            let oldest = refusal["oldest"]
+                .as_str()
+                .and_then(|text| text.parse().ok());
+            oldest.ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
+        })
+    }
+
+    /// Finds the first log entry of which the tables lack a flow, and downloads a snapshot.
+    pub(super) fn prepare(
+        &mut self,
+        mut position: TablePosition,
+        with_orders: bool,
+    ) -> Result<CatchUp, SessionEnd> {
+        let (client, only) = (&self.writer.client, &self.writer.options.promotion);
+        // The lowest cursor will not do. It may belong to an idle shard, and retention may have
+        // deleted the entries after it.
+        let (_, mut start) = self.request(feed_end(client))?;
+        for shard in (0..SHARDS).filter(|shard| only.as_ref().is_none_or(|(_, of)| of == shard)) {
+            let parameters = [
+                ("shard", Some(shard.to_string())),
+                ("after", Some(position.of_shard(shard).to_string())),
+                ("history", Some(position.history.clone())),
+                ("limit", Some("1".to_owned())),
+            ];
+            let response = self.request(client.get(&with_query("/v1/flows", &parameters)))?;
+            if let Some(line) = response.text()?.lines().next() {
+                let next = SinkFlow::read(line).map_err(|error| {
+                    let server = client.server();
+                    Failure::Server(format!("{server} sent a flow that cannot be read: {error}"))
+                })?;
+                start = start.min(before_entry_of(next.cursor));
+            }
+        }
+        position.cursor = start.max(position.cursor);
+        position.config = Some(self.request(read_config(client))?);
+        let history = &position.history;
+        let snapshot = self.request(DownloadedSnapshot::download(client, history, with_orders))?;
+        Ok(CatchUp { snapshot, position })
+    }
+
+    /// Opens a transaction and stores `position` in it. Unless `moves_shards`, the cursors of the
+    /// shards stay as they are.
+    pub(super) fn begin_at(
+        &mut self,
+        position: &TablePosition,
+        moves_shards: bool,
+    ) -> Result<(), SessionEnd> {
+        let (database, statements) = (&mut *self.database, &self.writer.statements);
+        database.execute("BEGIN")?;
+        // Behind a pooler there is no session lock, so another sink may have been faster.
+        if self.schema.dialect == Dialect::Postgres {
+            database.execute("LOCK TABLE sink_state IN EXCLUSIVE MODE")?;
+        }
+        if TablePosition::read(database, &self.schema)? != self.began_at {
+            return Err(SessionEnd::Overtaken);
+        }
+        position.write_state(database, statements)?;
+        if moves_shards {
+            position.write_shards(database, statements)?;
+        }
+        Ok(())
+    }
+
+    /// Copies the flows up to the snapshot, corrects the rows that differ from it, and commits the
+    /// open transaction.
+    pub(super) fn catch_up(
+        &mut self,
+        CatchUp {
+            snapshot,
+            mut position,
+        }: CatchUp,
+    ) -> Result<(TablePosition, Repairs), SessionEnd> {
+        self.copy_flows(&mut position, Some(snapshot.cursor))?;
+        let scope = position.pending.take().unwrap_or(CopyScope::AllOrders);
+        let repairs = self.repair(snapshot, scope)?;
+        position.write_state(&mut *self.database, &self.writer.statements)?;
+        self.database.execute("COMMIT")?;
+        Ok((position, repairs))
+    }
+}
+
+/// The end of the entry before the one that `cursor` is in.
+fn before_entry_of(cursor: u64) -> u64 {
+    end_of_entry((cursor >> 16).saturating_sub(1))
+}

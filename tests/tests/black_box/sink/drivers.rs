@@ -1,0 +1,186 @@
+//! The database sink behind proxies and poolers, during outages, and with each `sslmode`.
+
+use super::database::{Sink, WITHIN, has_everything, wait_for_all};
+use qiang_tests::{
+    Client, Database, DatabaseKind, Node, TcpProxy, TestCa, free_port, run, wait_until,
+};
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// A sink, and the file with its messages.
+struct LoggedSink {
+    _sink: Sink,
+    log: PathBuf,
+}
+
+impl LoggedSink {
+    fn start(url: &str, node: &Node, arguments: &[&str]) -> Self {
+        let log = node.scratch("sink.log");
+        let mut sink = Database::sink_to(url, &node.http_address(), arguments);
+        sink.arg("--create-tables")
+            .stderr(File::create(&log).expect("a log"));
+        LoggedSink {
+            _sink: Sink::of(sink),
+            log,
+        }
+    }
+
+    #[track_caller]
+    fn wait_for(&self, message: &str) {
+        wait_until(WITHIN, message, || {
+            let log = fs::read_to_string(&self.log).expect("a log");
+            log.contains(message).then_some(()).ok_or(log)
+        });
+    }
+}
+
+/// The database's URL, with the address of a proxy.
+fn url_through(database: &Database, proxy: SocketAddr) -> String {
+    database
+        .url()
+        .replace(&database.address().to_string(), &proxy.to_string())
+}
+
+#[track_caller]
+fn wait_for_lag(metrics: &str, flows: u64) {
+    wait_until(WITHIN, &format!("the lag is {flows} flows"), || {
+        let page = Client::new(metrics).try_get("/metrics");
+        let page = page.map_err(|error| error.to_string())?.text;
+        let has_no_age = page.contains("qiang_sink_lag_seconds 0.000\n");
+        let is_right = page.contains(&format!("qiang_sink_lag_flows {flows}\n"));
+        (is_right && has_no_age == (flows == 0))
+            .then_some(())
+            .ok_or(page)
+    });
+}
+
+/// The database stops responding, and is then read-only for a while, as in a failover. The cut
+/// also proves that the sink has not left the proxy for the server's local socket.
+fn waits_for_a_failover(kind: DatabaseKind) {
+    let Some(database) = Database::start(kind) else {
+        return;
+    };
+    let set_read_only = |is_on: bool| {
+        database.query(&match kind {
+            DatabaseKind::Postgres => {
+                format!("ALTER ROLE shop SET default_transaction_read_only = {is_on}")
+            }
+            _ => format!("SET GLOBAL read_only = {is_on}"),
+        })
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    let (proxy, metrics) = (
+        TcpProxy::start(database.address()),
+        format!("127.0.0.1:{}", free_port()),
+    );
+    set_read_only(true);
+    let arguments = ["--database-timeout", "3", "--metrics", &metrics];
+    let sink = LoggedSink::start(&url_through(&database, proxy.address()), &node, &arguments);
+    sink.wait_for("read-only");
+    set_read_only(false);
+    wait_for_all(&database, &node);
+    proxy.cut();
+    for order in ["o-1", "o-2", "o-3"] {
+        node.grab(order, "alice").of("A", 1).granted();
+    }
+    sink.wait_for("did not respond within 3 s");
+    wait_for_lag(&metrics, 3);
+    proxy.heal();
+    wait_for_all(&database, &node);
+    wait_for_lag(&metrics, 0);
+    has_everything(&database, &node, &["A".to_owned()]);
+}
+
+#[test]
+fn the_sink_waits_for_a_failover_of_mariadb() {
+    waits_for_a_failover(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn the_sink_waits_for_a_failover_of_postgresql() {
+    waits_for_a_failover(DatabaseKind::Postgres);
+}
+
+#[test]
+fn two_sinks_behind_pgbouncer_in_transaction_mode_apply_each_flow_once() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let Some(pooler) = database.start_pooler() else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    let url = url_through(&database, pooler.address);
+    let start = || {
+        Sink::of(Database::sink_to(
+            &url,
+            &node.http_address(),
+            &["--create-tables"],
+        ))
+    };
+    let first = start();
+    wait_for_all(&database, &node);
+    drop(first);
+    let _sinks = [start(), start()];
+    for number in 0..20 {
+        node.grab(&format!("o-{number}"), "alice")
+            .of("A", 1)
+            .granted();
+        if number % 5 == 4 {
+            wait_for_all(&database, &node);
+        }
+    }
+    has_everything(&database, &node, &["A".to_owned()]);
+}
+
+#[test]
+fn each_sslmode_means_what_it_means_to_libpq() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    let other = TestCa::new();
+    let (ours, others) = (database.authority(), other.file("authority.pem"));
+    // The certificate is not for this host name. `hostaddr` avoids looking it up.
+    let misnamed = database.url().replace("127.0.0.1", "db.invalid") + "?hostaddr=127.0.0.1&";
+    let named = database.url() + "?";
+    for url in [
+        format!("{misnamed}sslmode=verify-full&sslrootcert={ours}"),
+        format!("{named}sslmode=verify-ca&sslrootcert={others}"),
+        format!("{named}sslmode=require&sslrootcert={others}"),
+    ] {
+        run(&mut Database::sink_to(&url, &node.http_address(), &[]))
+            .fails_naming(3, &["certificate"]);
+    }
+    let wait_for_sessions = |expected: &[[&str; 1]], url: &str| {
+        wait_until(WITHIN, url, || {
+            let rows = database.query(
+                "SELECT ssl FROM pg_stat_ssl JOIN pg_locks USING (pid) WHERE locktype = 'advisory'",
+            );
+            (rows == expected).then_some(()).ok_or(format!("{rows:?}"))
+        });
+    };
+    for (url, uses_tls) in [
+        (database.url(), "t"),
+        (format!("{named}sslmode=disable"), "f"),
+        (format!("{named}sslmode=allow"), "f"),
+        (format!("{named}sslmode=prefer"), "t"),
+        (format!("{misnamed}sslmode=require"), "t"),
+        (
+            format!("{misnamed}sslmode=verify-ca&sslrootcert={ours}"),
+            "t",
+        ),
+        (
+            format!("{named}sslmode=verify-full&sslrootcert={ours}"),
+            "t",
+        ),
+    ] {
+        let sink = LoggedSink::start(&url, &node, &[]);
+        wait_for_sessions(&[[uses_tls]], &url);
+        drop(sink);
+        wait_for_sessions(&[], &url);
+    }
+}

@@ -1,0 +1,310 @@
+//! The tables are always a state that the cluster had, and a cluster that is rebuilt from them has
+//! exactly that state.
+
+use super::database::{Sink, WITHIN, node_created_by, wait_for_all};
+use qiang_tests::{
+    DATABASE_PASSWORD, Database, DatabaseKind, Node, Random, SalesState, Shop, binary, id_on_shard,
+    run, wait_until,
+};
+use serde_json::{Value, json};
+use std::process::Command;
+use tempfile::TempDir;
+
+/// A node that was rebuilt from the tables.
+pub(super) struct RebuiltNode {
+    pub(super) node: Node,
+    /// What the rebuild printed.
+    pub(super) report: String,
+    _home: TempDir,
+}
+
+#[track_caller]
+pub(super) fn rebuild(database: &Database) -> RebuiltNode {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let data_dir = home.path().join("data");
+    let mut command = Command::new(binary());
+    command.args([
+        "flows",
+        "rebuild",
+        "--from-sql",
+        &database.url(),
+        "--data-dir",
+    ]);
+    let made = run(command
+        .arg(&data_dir)
+        .env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD));
+    made.ok();
+    let mut node = Node::builder().data_dir(&data_dir).prepare();
+    node.restart();
+    RebuiltNode {
+        node,
+        report: made.stderr,
+        _home: home,
+    }
+}
+
+/// Every fact about every promotion and order, as sorted lines.
+pub(super) fn whole_state(node: &Node) -> Vec<String> {
+    let snapshot = node.get("/v1/changes/snapshot");
+    assert_eq!(snapshot.status, 200, "{snapshot}");
+    let mut lines: Vec<String> = snapshot.text.lines().skip(1).map(str::to_owned).collect();
+    lines.sort();
+    lines
+}
+
+/// Checks that a rebuild reports nothing and gives the node's current state.
+#[track_caller]
+pub(super) fn assert_rebuilds_exactly(database: &Database, node: &Node) {
+    wait_until(WITHIN, "the tables are at the end of the feed", || {
+        let rows = database
+            .try_query("SELECT history, feed_cursor FROM sink_state WHERE pending_copy IS NULL")?;
+        let [history, cursor] = &rows.concat()[..] else {
+            return Err("they are still loading".to_owned());
+        };
+        let rest = node.get(&format!("/v1/changes?history={history}&after={cursor}"));
+        (rest.json()["changes"] == json!([]))
+            .then_some(())
+            .ok_or(rest.to_string())
+    });
+    let rebuilt = rebuild(database);
+    assert!(!rebuilt.report.contains("warning"), "{}", rebuilt.report);
+    let (expected, found) = (whole_state(node), whole_state(&rebuilt.node));
+    for (expected, found) in expected.iter().zip(&found) {
+        assert_eq!(found, expected);
+    }
+    assert_eq!(found.len(), expected.len());
+}
+
+/// Kills the node or the sink at random moments of a random workload, and rebuilds each time.
+fn rebuilds_the_state_at_its_cursor(database: &Database) {
+    let mut random = Random::from_environment();
+    let mut node = Node::start();
+    let config = json!({"version": 0, "rate": {"window_ms": 1000, "attempts": 90_000}});
+    let config = node.put("/v1/config", &config).expect(200);
+    let mut shop = Shop::open(&node, &random);
+    let mut sink = Sink::start(database, &node);
+    wait_for_all(database, &node);
+    let kills_node_first = random.below(2) == 0;
+    for kills_node in [kills_node_first, !kills_node_first] {
+        shop.start(&node, 3);
+        shop.wait_for(100 + random.below(200));
+        if kills_node {
+            node.kill();
+        } else {
+            drop(sink);
+            shop.wait_for(20);
+            node.kill();
+            sink = Sink::start(database, &node);
+        }
+        shop.stop();
+        let rebuilt = rebuild(database);
+        assert!(!rebuilt.report.contains("warning"), "{}", rebuilt.report);
+        let gone = rebuilt.node.get("/v1/changes?after=1");
+        let gone = gone.refused(410, "flows_forgotten");
+        let cursor = gone["oldest"].as_str().and_then(|text| text.parse().ok());
+        node.restart();
+        let expected = SalesState::at(&node, cursor.expect("a cursor"));
+        expected.assert_is_served_by(&rebuilt.node, &shop.grabs());
+        expected.assert_limits_hold_in(&rebuilt.node);
+        assert_eq!(rebuilt.node.get("/v1/config").json(), config);
+    }
+    node.cli(&["config", "set", "grab_concurrency=77"]).ok();
+    wait_until(WITHIN, "the new configuration is stored", || {
+        let stored = database
+            .query("SELECT config FROM sink_state")
+            .concat()
+            .concat();
+        stored
+            .contains("\"grab_concurrency\":77")
+            .then_some(())
+            .ok_or(stored)
+    });
+    assert_rebuilds_exactly(database, &node);
+    SalesState::at(&node, u64::MAX).assert_is_served_by(&node, &[]);
+}
+
+#[test]
+fn a_rebuild_from_mariadb_gives_the_state_at_its_cursor() {
+    // With either setting, the server's defaults would reject the sink's statements.
+    let flags = ["--log-bin=binlog", "--binlog-format=STATEMENT"];
+    if let Some(database) = Database::start_with(DatabaseKind::MariaDb, &flags) {
+        database.query("SET GLOBAL sql_safe_updates = 1");
+        rebuilds_the_state_at_its_cursor(&database);
+    }
+}
+
+#[test]
+fn a_rebuild_from_postgresql_gives_the_state_at_its_cursor() {
+    let flags = ["-c", "datestyle=SQL, DMY", "-c", "timezone=Asia/Shanghai"];
+    if let Some(database) = Database::start_with(DatabaseKind::Postgres, &flags) {
+        rebuilds_the_state_at_its_cursor(&database);
+    }
+}
+
+/// Reconciles while customers are busy, after a restore from a backup that is newer than the
+/// tables, and after one from a backup that is older.
+fn reconciles_to_one_state(kind: DatabaseKind) {
+    let Some(database) = Database::start(kind) else {
+        return;
+    };
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let file = |name: &str| home.path().join(name).to_str().expect("UTF-8").to_owned();
+    let node = Node::start();
+    let mut shop = Shop::open(&node, &Random::from_environment());
+    node.promotion("A").quantity(20).create();
+    for order in ["refunded", "reduced", "unpaid"] {
+        node.grab(order, "alice").of("A", 3).granted();
+    }
+    for order in ["refunded", "reduced"] {
+        node.order(order).confirm().expect(200);
+    }
+    node.order("refunded")
+        .cancel_with(&json!({"reason": "user", "refund": true}))
+        .expect(200);
+    let sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    drop(sink);
+    node.grab("open", "bob").of("A", 4).granted();
+    shop.start(&node, 2);
+    shop.wait_for(50);
+    shop.stop();
+    node.cli(&["raft", "snapshot", "save", &file("backup")])
+        .ok();
+    drop(node);
+
+    let paid =
+        "SELECT order_id FROM orders WHERE pin = 'alice' AND confirmed_at IS NOT NULL ORDER BY 1";
+    for name in ["newer", "older"] {
+        let restore = ["raft", "snapshot", "restore", &file("backup")];
+        let node = node_created_by(&restore, &[], &home.path().join(name));
+        let kept = json!({"items": [{"promotion_id": "A", "quantity": 1}], "refund": true});
+        node.order("reduced").change(&kept).expect(200);
+        // The payment belongs to the history that the second restore discards.
+        let order = node.order("unpaid");
+        if name == "newer" {
+            order.confirm()
+        } else {
+            order.cancel("user")
+        }
+        .expect(200);
+        shop.start(&node, 2);
+        let reconcile = ["--reconcile", &file("lost.ndjson")];
+        let _sink = Sink::of(database.sink(&node.http_address(), &reconcile));
+        shop.wait_for(100);
+        shop.stop();
+        assert_rebuilds_exactly(&database, &node);
+        let lines =
+            "SELECT order_id, quantity FROM order_lines WHERE promotion_id = 'A' ORDER BY 1";
+        let expected = [
+            ["open", "4"],
+            ["reduced", "1"],
+            ["refunded", "3"],
+            ["unpaid", "3"],
+        ];
+        assert_eq!(database.query(lines), expected);
+        let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL";
+        assert!(
+            database.query(purged).is_empty(),
+            "lost orders have no rows"
+        );
+    }
+    assert_eq!(database.query(paid), [["reduced"], ["refunded"]]);
+}
+
+#[test]
+fn tables_in_mariadb_are_reconciled_to_one_state() {
+    reconciles_to_one_state(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn tables_in_postgresql_are_reconciled_to_one_state() {
+    reconciles_to_one_state(DatabaseKind::Postgres);
+}
+
+#[test]
+fn units_of_orders_from_before_the_sink_are_reported_and_not_held() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(10).price(9, 5).create();
+    node.promotion("idle").quantity(3).create();
+    node.grab("held", "alice").of("A", 4).granted();
+    node.grab("paid", "alice").of("A", 2).granted();
+    let sink = database.sink(&node.http_address(), &["--create-tables", "--from", "now"]);
+    let sink = Sink::of(sink);
+    wait_until(WITHIN, "the sink has started", || {
+        let rows = database.try_query("SELECT 1 FROM promotions")?;
+        (rows.len() == 2).then_some(()).ok_or(format!("{rows:?}"))
+    });
+    node.order("paid").confirm().expect(200);
+    node.grab("later", "bob").of("A", 1).granted();
+    wait_until(WITHIN, "the later order arrives", || {
+        let rows = database.query("SELECT order_id, unit_price_cents FROM order_lines");
+        (rows == [["later", "5"]])
+            .then_some(())
+            .ok_or(format!("{rows:?}"))
+    });
+    drop(sink);
+    let rebuilt = rebuild(&database);
+    for part in [
+        "A: 4 units were held",
+        "A: 2 paid units",
+        "1 orders were left out",
+    ] {
+        assert!(rebuilt.report.contains(part), "{}", rebuilt.report);
+    }
+    let shown = rebuilt.node.promotion_by_id("A");
+    assert_eq!(
+        ["remaining", "held", "confirmed"].map(|name| shown.number(name)),
+        [7, 1, 2]
+    );
+    assert_eq!(rebuilt.node.promotion_by_id("idle").remaining(), 3);
+
+    let mut completing = database.sink(&node.http_address(), &["--reconcile"]);
+    completing.arg(node.scratch("lost.ndjson"));
+    let _sink = Sink::of(completing);
+    wait_until(WITHIN, "the earlier orders arrive", || {
+        let rows = database.query("SELECT order_id FROM orders WHERE pin = 'alice'");
+        (rows.len() == 2).then_some(()).ok_or(format!("{rows:?}"))
+    });
+    assert_rebuilds_exactly(&database, &node);
+}
+
+#[test]
+fn a_rebuild_to_a_file_and_a_snapshot_have_the_prices_of_all_cart_items() {
+    let mut node = Node::start();
+    let ids = [9, 2, 5].map(|shard| id_on_shard("P", shard));
+    node.promotion(&ids[0]).create();
+    node.promotion(&ids[1]).price(900, 200).create();
+    node.promotion(&ids[2]).price(900, 300).create();
+    let cart = node.grab("cart", "alice").of(&ids[0], 1).of(&ids[1], 1);
+    cart.of(&ids[2], 1).granted();
+    let shown = node.order("cart").view();
+    let prices = |order: &Value| [0, 1, 2].map(|at| order["items"][at]["price_cents"].as_u64());
+    assert_eq!(prices(&shown), [None, Some(200), Some(300)]);
+    let last_line = |text: &str| {
+        serde_json::from_str::<Value>(text.lines().last().expect("a line")).expect("JSON")
+    };
+    assert_eq!(
+        prices(&last_line(&node.get("/v1/changes/snapshot").text)),
+        prices(&shown)
+    );
+    let without_orders = node.get("/v1/changes/snapshot?orders=false").text;
+    assert_eq!(last_line(&without_orders)["type"], "promotion");
+    node.get("/v1/changes/snapshot?orders=1")
+        .invalid_field("orders");
+    node.get("/v1/changes/snapshot?history=x")
+        .refused(409, "other_history");
+    node.kill();
+    let file = node.scratch("states.ndjson");
+    let mut rebuild = Command::new(binary());
+    rebuild
+        .args(["flows", "rebuild", "--data-dir"])
+        .arg(node.data_dir());
+    run(rebuild.arg("--out").arg(&file)).ok();
+    assert_eq!(
+        last_line(&std::fs::read_to_string(file).expect("the file")),
+        shown
+    );
+}
