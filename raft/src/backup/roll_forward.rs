@@ -201,7 +201,12 @@ impl RollForward {
             }
             change_sets.extend(change_set.map(|change_set| (index, change_set)));
             self.cursor = cursor;
-            (self.cut.index, self.cut.term, self.cut.leader) = (index, entry.term, entry.leader);
+            // An entry that is kept only in part is not common to the old and the new history. A
+            // sink finds the lost flows by the new feed's start, so that lies before the entry.
+            if cursor == *cursors_of(index).end() {
+                (self.cut.index, self.cut.term, self.cut.leader) =
+                    (index, entry.term, entry.leader);
+            }
         }
         Ok(change_sets)
     }

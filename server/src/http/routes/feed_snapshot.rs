@@ -35,7 +35,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         // Another node, or a later request, may succeed.
         _ => Problem::unavailable_because(error.to_string()),
     })?;
-    let (history, at) = (node.history(), Time(node.now()));
+    let (history, at) = (backup.history().to_owned(), Time(node.now()));
     if expected.is_some_and(|expected| expected != history) {
         let error = qiang_raft::FlowError::OtherHistory {
             history: history.clone(),

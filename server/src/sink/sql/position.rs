@@ -41,6 +41,8 @@ pub(super) struct TablePosition {
     pub(super) pending: Option<CopyScope>,
     /// The response of `GET /v1/config`.
     pub(super) config: Option<String>,
+    /// The `--promotion` with which `cursor` was reached.
+    pub(super) only_promotion_id: Option<String>,
 }
 
 impl TablePosition {
@@ -62,6 +64,7 @@ impl TablePosition {
                 .collect(),
             pending: Some(CopyScope::AllOrders),
             config: None,
+            only_promotion_id: None,
         };
         if !schema.has_state {
             return Ok(Some(position));
@@ -70,6 +73,7 @@ impl TablePosition {
         // after a rollback, or as a standby during an upgrade.
         for state in schema.select::<StateRow>(database, "")? {
             position.config = state.config;
+            position.only_promotion_id = state.only_promotion_id;
             if state.history != position.history {
                 continue;
             }
@@ -83,6 +87,17 @@ impl TablePosition {
             }
         }
         Ok(Some(position))
+    }
+
+    /// The position for a sink with this `--promotion`. With another filter, the feed's cursor has
+    /// passed flows that the tables lack, so only the cursors of the shards still count.
+    pub(super) fn for_filter(mut self, only_promotion_id: Option<String>) -> Self {
+        if self.only_promotion_id != only_promotion_id {
+            self.only_promotion_id = only_promotion_id;
+            self.cursor = 0;
+            self.pending = Some(CopyScope::AllOrders);
+        }
+        self
     }
 
     /// The cursor up to which the tables have the flows of a shard.
@@ -108,6 +123,7 @@ impl TablePosition {
             feed_cursor: self.cursor,
             pending_copy: self.pending.map(|scope| scope.name().to_owned()),
             config: self.config.clone(),
+            only_promotion_id: self.only_promotion_id.clone(),
         };
         database.run(&statements.put_state, params([row])).map(drop)
     }

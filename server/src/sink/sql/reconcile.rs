@@ -38,7 +38,7 @@ impl SqlSession<'_> {
             ..stored.clone()
         };
         for (shard, cursor) in &mut common.shards {
-            let oldest = self.oldest(*shard)?;
+            let oldest = self.oldest(Some(*shard))?;
             *cursor = if *cursor <= oldest || is_same_history {
                 oldest.max(*cursor)
             } else {

@@ -252,6 +252,7 @@ row! {
         pending_copy: Option<String>,
         /// The response of `GET /v1/config`.
         config: Option<String>,
+        only_promotion_id: Option<String>,
     }
 }
 

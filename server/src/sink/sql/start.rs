@@ -44,8 +44,9 @@ impl SqlSession<'_> {
             shards: (0..SHARDS).map(|shard| (shard, cursor)).collect(),
             pending: Some(scope),
             config: None,
+            only_promotion_id: self.writer.only_promotion_id(),
         };
-        if cursor <= end_of_entry(0) && self.oldest(0)? == 0 {
+        if cursor <= end_of_entry(0) && self.oldest(None)? == 0 {
             position.cursor = end_of_entry(0);
             position.pending = None;
             position.config = Some(self.request(read_config(client))?);
@@ -86,10 +87,14 @@ impl SqlSession<'_> {
             })
     }
 
-    /// The cursor just before the shard's oldest available flow. 0 if no flow was deleted.
-    pub(super) fn oldest(&mut self, shard: u16) -> Result<u64, SessionEnd> {
+    /// The cursor just before the oldest available flow of a shard, or else of the whole feed. 0 if
+    /// no flow was deleted.
+    pub(super) fn oldest(&mut self, shard: Option<u16>) -> Result<u64, SessionEnd> {
         // The cursor 1 is before all flows, whereas 0 means the oldest available flow.
-        let path = format!("/v1/flows?shard={shard}&after=1&limit=1");
+        let path = match shard {
+            Some(shard) => format!("/v1/flows?shard={shard}&after=1&limit=1"),
+            None => "/v1/changes?view=flows&after=1&limit=1".to_owned(),
+        };
         let client = &self.writer.client;
         self.request(async {
             let Some(refusal) = client.refusal(&path).await? else {

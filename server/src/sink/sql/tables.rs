@@ -193,6 +193,7 @@ pub(super) const SINK_STATE: SqlTable = SqlTable {
         is("feed_cursor", ColumnType::Number),
         may("pending_copy", ColumnType::Keyword),
         may("config", ColumnType::Json),
+        may("only_promotion_id", ColumnType::Id),
     ],
     key: "id",
     indexes: &[],

@@ -210,6 +210,7 @@ impl SqlWriter {
             schema,
             began_at: stored.clone(),
         };
+        let stored = stored.map(|stored| stored.for_filter(self.only_promotion_id()));
         let lost = self.options.reconcile.as_ref();
         let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
             (None, _) => session.initialise()?,
@@ -251,12 +252,17 @@ impl SqlWriter {
         }
     }
 
+    /// The value of `--promotion`.
+    pub(super) fn only_promotion_id(&self) -> Option<String> {
+        self.options.promotion.clone().map(|(id, _)| id)
+    }
+
     /// Makes `position` the one from which the lag is measured.
     pub(super) fn report_position(&self, position: &TablePosition) -> FeedStart {
         let start = FeedStart {
             history: position.history.clone(),
             cursor: position.cursor,
-            promotion_id: self.options.promotion.clone().map(|(id, _)| id),
+            promotion_id: self.only_promotion_id(),
         };
         self.written.send_replace(Some(start.clone()));
         start

@@ -1,7 +1,7 @@
 //! The tables are always a state that the cluster had, and a cluster that is rebuilt from them has
 //! exactly that state.
 
-use super::database::{Sink, WITHIN, node_created_by, wait_for_all};
+use super::database::{Sink, WITHIN, has_everything, node_created_by, wait_for_all};
 use qiang_tests::{
     DATABASE_PASSWORD, Database, DatabaseKind, Node, Random, SalesState, Shop, binary, id_on_shard,
     run, wait_until,
@@ -307,4 +307,45 @@ fn a_rebuild_to_a_file_and_a_snapshot_have_the_prices_of_all_cart_items() {
         last_line(&std::fs::read_to_string(file).expect("the file")),
         shown
     );
+}
+
+#[test]
+fn tables_of_one_promotion_are_not_rebuilt_until_a_run_without_the_filter_completes_them() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    let ids = [2, 9].map(|shard| id_on_shard("P", shard));
+    for id in &ids {
+        node.promotion(id).quantity(10).create();
+    }
+    node.grab("other", "bob").of(&ids[1], 1).granted();
+    node.grab("cart", "alice")
+        .of(&ids[0], 1)
+        .of(&ids[1], 1)
+        .granted();
+    let filtered = ["--create-tables", "--promotion", &ids[0]];
+    let sink = Sink::of(database.sink(&node.http_address(), &filtered));
+    wait_until(WITHIN, "the promotion's line arrives", || {
+        let rows = database.try_query("SELECT promotion_id FROM order_lines")?;
+        (rows.concat() == ids[..1])
+            .then_some(())
+            .ok_or(format!("{rows:?}"))
+    });
+    drop(sink);
+    let mut refused = Command::new(binary());
+    refused.args([
+        "flows",
+        "rebuild",
+        "--from-sql",
+        &database.url(),
+        "--data-dir",
+    ]);
+    refused.arg(node.scratch("rebuilt"));
+    run(refused.env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD))
+        .fails_naming(2, &["--promotion"]);
+    let _sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    has_everything(&database, &node, &ids);
+    assert_rebuilds_exactly(&database, &node);
 }

@@ -62,6 +62,12 @@ pub(in crate::sink) fn read(
     let position = TablePosition::read(database, &schema)?.ok_or_else(|| {
         Failure::Usage("the tables are empty: no sink has written to this database".to_owned())
     })?;
+    if let Some(id) = &position.only_promotion_id {
+        return Err(Failure::Usage(format!(
+            "cannot rebuild a cluster from these tables: the sink wrote them with --promotion {id}, \
+             so they lack the other promotions and parts of carts"
+        )));
+    }
     let mut promotions = read_promotions(database, &schema)?;
     let mut orders = read_orders(database, &schema)?;
     let mut warnings = Vec::new();
