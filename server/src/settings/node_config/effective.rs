@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use super::service_links::is_service_link;
 use super::{NodeConfig, SECTIONS};
 use crate::settings::tokens;
 
@@ -140,7 +141,10 @@ impl EffectiveConfig {
             None => toml::Table::new(),
         };
         for (name, value) in environment {
-            if !name.starts_with(PREFIX) || NOT_SETTINGS.contains(&name.as_str()) {
+            if !name.starts_with(PREFIX)
+                || NOT_SETTINGS.contains(&name.as_str())
+                || is_service_link(&name, &value)
+            {
                 continue;
             }
             let key = key_of_variable(&name).ok_or_else(|| unknown_variable(&name))?;
@@ -263,10 +267,6 @@ fn key_of_variable(name: &str) -> Option<String> {
 }
 
 fn unknown_variable(name: &str) -> NodeConfigError {
-    let orchestrated = name.ends_with("_SERVICE_HOST")
-        || name.contains("_SERVICE_PORT")
-        || name.contains("_PORT_")
-        || name.ends_with("_PORT");
     let meant = SECTIONS.iter().find_map(|(section, docs)| {
         docs.fields.iter().find_map(|(field, _)| {
             let right = format!("{PREFIX}{section}__{field}").to_ascii_uppercase();
@@ -275,9 +275,6 @@ fn unknown_variable(name: &str) -> NodeConfigError {
     });
     let hint = match meant {
         Some(right) => format!("; did you mean {right}?"),
-        None if orchestrated => {
-            ": Kubernetes sets it for a Service of this name; set `enableServiceLinks: false` in the pod".to_owned()
-        }
         None => "; settings are named QIANG_SECTION__KEY, and `qiang serve --print-config` lists them: unset it".to_owned(),
     };
     NodeConfigError::UnknownVariable {

@@ -7,6 +7,7 @@
 
 mod check;
 mod effective;
+mod service_links;
 #[cfg(test)]
 mod tests;
 

@@ -113,10 +113,41 @@ fn unknown_keys_are_named() {
         load("", &[("QIANG_http__listen", "x")], &[]),
         &["QIANG_http__listen", "QIANG_HTTP__LISTEN"],
     );
-    refused(
-        load("", &[("QIANG_SERVICE_HOST", "10.0.0.1")], &[]),
-        &["QIANG_SERVICE_HOST", "enableServiceLinks"],
-    );
+}
+
+#[test]
+fn the_variables_of_kubernetes_services_are_ignored() {
+    for service in ["QIANG", "QIANG_PEERS", "QIANG_HTTP", "QIANG_EU_1__SINK"] {
+        for (suffix, value) in [
+            ("SERVICE_HOST", "10.0.0.1"),
+            ("SERVICE_PORT", "7400"),
+            ("SERVICE_PORT_HTTP_API", "7400"),
+            ("PORT", "tcp://10.0.0.1:7400"),
+            ("PORT", "udp://[fd00::1]:53"),
+            ("PORT_7400_TCP", "tcp://10.0.0.1:7400"),
+            ("PORT_7400_TCP_PROTO", "tcp"),
+            ("PORT_53_UDP_PORT", "53"),
+            ("PORT_9_SCTP_ADDR", "10.0.0.1"),
+        ] {
+            let name = format!("{service}_{suffix}");
+            let effective = load("", &[(&name, value)], &[]).expect(&name);
+            assert_eq!(effective.config, NodeConfig::default());
+        }
+    }
+}
+
+#[test]
+fn mistakes_that_resemble_the_variables_of_a_service_are_refused() {
+    for (name, value) in [
+        ("QIANG_PORT", "7400"),
+        ("QIANG_HTTP_PORT", "7400"),
+        ("QIANG_HTTP__PORT", "tcp://0.0.0.0:7400"),
+        ("QIANG_PEER__SERVICE_HOST", "10.0.0.1"),
+        ("QIANG_PORT_HTTP", "7400"),
+        ("QIANG_SERVICE", "qiang"),
+    ] {
+        refused(load("", &[(name, value)], &[]), &[name]);
+    }
 }
 
 #[test]
