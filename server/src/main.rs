@@ -7,6 +7,14 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// `git archive` replaces this placeholder with the commit (see .gitattributes).
+const ARCHIVE_COMMIT: &str = "$Format:%H$";
+
 fn main() -> ExitCode {
-    qiang_server::cli::run(std::env::args_os())
+    // `./dev` sets the variable. Only this file reads it, so a new commit relinks the binary but
+    // does not recompile the library.
+    let commit = option_env!("BUILD_COMMIT")
+        .filter(|commit| !commit.is_empty())
+        .or((!ARCHIVE_COMMIT.starts_with('$')).then_some(ARCHIVE_COMMIT));
+    qiang_server::cli::run(std::env::args_os(), commit)
 }

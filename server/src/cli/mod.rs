@@ -154,14 +154,21 @@ enum TopLevelCommand {
 }
 
 /// Parses and runs `arguments`, whose first element is the program name. Returns the exit code.
-pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+///
+/// `commit` is the Git commit that the binary was built from, if it is known.
+pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
             // clap prints help and version to stdout with code 0, and usage errors to stderr with
             // code 2.
             let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);
-            return match error.print().map_err(Failure::from) {
+            let printed = error.print();
+            // Scripts parse the version line, so it stays alone on stdout.
+            if error.kind() == clap::error::ErrorKind::DisplayVersion {
+                print_stderr(format_args!("commit {}", commit.unwrap_or("unknown")));
+            }
+            return match printed.map_err(Failure::from) {
                 Ok(()) | Err(Failure::ReaderGone) => ExitCode::from(code),
                 Err(_) => ExitCode::from(failure::SERVER),
             };

@@ -172,6 +172,18 @@ fn the_version_is_printed() {
 }
 
 #[test]
+fn the_commit_is_printed_without_changing_the_version_line() {
+    let run = qiang(&["--version"]);
+    assert_eq!(run.ok(), concat!("qiang ", env!("CARGO_PKG_VERSION"), "\n"));
+    let commit = run.stderr.strip_prefix("commit ").expect("a commit line");
+    let hash = commit.trim_end().trim_end_matches("-dirty");
+    let is_hash = hash.len() == 40 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // Only `./dev` passes the commit to the build.
+    let may_be_unknown = std::env::var_os("BUILD_COMMIT").is_none();
+    assert!(is_hash || (may_be_unknown && hash == "unknown"), "{run}");
+}
+
+#[test]
 fn an_unreachable_node_exits_with_3_and_names_the_address() {
     // The node is never started, so its port is unused.
     let node = Node::builder().prepare();
