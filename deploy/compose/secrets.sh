@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Generates the secrets of compose.yaml, once. Each file is readable only by the users that need it.
+set -euo pipefail
+cd /run/qiang
+[[ ! -e complete ]] || exit 0
+umask 077
+
+random() { od -An -N32 -tx1 /dev/urandom | tr -d ' \n'; }
+
+random >peer.secret
+random >database.password
+rm -f tokens
+for role in admin checkout feed monitor; do
+    qiang token new "$role" --role "$role" --append-to tokens >"$role.token"
+done
+chown 740:740 ./*
+# The users of the Prometheus and MariaDB images.
+chown 65534:65534 monitor.token
+chown 740:999 database.password
+chmod 640 database.password
+sync ./*
+touch complete

@@ -1,0 +1,12 @@
+# Values that enable every optional part of the chart. deploy/check renders and installs them.
+witness: {enabled: true}
+redis: {enabled: true}
+tls: {httpSecret: tls, peerSecret: tls}
+sink: {enabled: true, database: "mysql://qiang@mariadb/qiang", passwordSecret: database}
+archive: {enabled: true}
+serviceMonitor: {enabled: true}
+rollout: {settleSeconds: 3}
+settings:
+  storage: {memtable_bytes: 16777216}
+  # The rehearsal runs five nodes and Kubernetes on one machine.
+  peer: {election_timeout_ms: 2000}

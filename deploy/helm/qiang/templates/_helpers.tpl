@@ -1,0 +1,109 @@
+{{/* The prefix of all object names. A StatefulSet's name may have 52 characters, and a data centre's 14. */}}
+{{- define "qiang.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-qiang" .Release.Name) (contains "qiang" .Release.Name) -}}
+{{- if gt (len $name) 37 }}{{ fail (printf "the name %s is longer than 37 characters; choose a shorter release name" $name) }}{{ end -}}
+{{- $name -}}
+{{- end }}
+
+{{/* Takes a list of the root context and a component. */}}
+{{- define "qiang.selector" -}}
+app.kubernetes.io/name: qiang
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* Takes a list of the root context and a component. */}}
+{{- define "qiang.labels" -}}
+{{- $root := first . -}}
+{{ include "qiang.selector" . }}
+app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The data centres and the witness, as YAML: each becomes a StatefulSet. */}}
+{{- define "qiang.sites" -}}
+{{- $sites := deepCopy .Values.dataCentres -}}
+{{- if .Values.witness.enabled }}{{ $_ := set $sites "witness" (merge (dict "replicas" 1) .Values.witness) }}{{ end -}}
+{{- toYaml $sites -}}
+{{- end }}
+
+{{- define "qiang.nodeCount" -}}
+{{- $count := 0 -}}
+{{- range include "qiang.sites" . | fromYaml }}{{ $count = add $count .replicas }}{{ end -}}
+{{- $count -}}
+{{- end }}
+
+{{/* The DNS name of all nodes. Each node also has the name POD.DOMAIN. */}}
+{{- define "qiang.domain" -}}
+{{ include "qiang.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "qiang.scheme" -}}
+{{ ternary "http" "https" (empty .Values.tls.httpSecret) }}
+{{- end }}
+
+{{/* The value of --server for a client that fails over between the nodes. */}}
+{{- define "qiang.servers" -}}
+{{- $servers := list -}}
+{{- range $dc, $site := .Values.dataCentres -}}
+{{- range until (int $site.replicas) -}}
+{{- $host := printf "%s-%s-%d.%s" (include "qiang.name" $) $dc . (include "qiang.domain" $) -}}
+{{- $servers = append $servers (printf "%s://%s:7400" (include "qiang.scheme" $) $host) -}}
+{{- end -}}
+{{- end -}}
+{{- join "," $servers -}}
+{{- end }}
+
+{{- define "qiang.secret" -}}
+{{ .Values.auth.existingSecret | default (include "qiang.name" .) }}
+{{- end }}
+
+{{/* The fields that all pods share. Takes a list of the root context and the values that place the pod. */}}
+{{- define "qiang.pod" -}}
+{{- $values := (first .).Values -}}
+enableServiceLinks: false
+securityContext: {{- toYaml $values.podSecurityContext | nindent 2 }}
+{{- with $values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
+{{- with $values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- with (last .).nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with (last .).tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "qiang.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+{{- end }}
+
+{{/* The spec of a PersistentVolumeClaim. Takes a `storage` value. */}}
+{{- define "qiang.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .className }}
+storageClassName: {{ . | quote }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .size | quote }}
+{{- end }}
+
+{{/* The sink and the archiver, as YAML, if they are enabled. */}}
+{{- define "qiang.readers" -}}
+{{- $readers := dict -}}
+{{- if .Values.sink.enabled }}{{ $_ := set $readers "sink" .Values.sink }}{{ end -}}
+{{- if .Values.archive.enabled }}{{ $_ := set $readers "archiver" .Values.archive }}{{ end -}}
+{{- toYaml $readers -}}
+{{- end }}

@@ -1,0 +1,102 @@
+{{- $name := include "qiang.name" . }}
+{{- range $component, $reader := include "qiang.readers" . | fromYaml }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-{{ $component }}
+  labels: {{- include "qiang.labels" (list $ $component) | nindent 4 }}
+spec:
+  # Only one process may write to a database or an archive.
+  replicas: 1
+  strategy:
+    type: Recreate
+  selector:
+    matchLabels: {{- include "qiang.selector" (list $ $component) | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "qiang.selector" (list $ $component) | nindent 8 }}
+    spec:
+      {{- include "qiang.pod" (list $ $reader) | nindent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - name: {{ $component }}
+          {{- include "qiang.container" $ | nindent 10 }}
+          args:
+            {{- if eq $component "sink" }}
+            - sink
+            - {{ required "sink.database is required, such as mysql://qiang@mariadb/qiang" $reader.database | quote }}
+            {{- else }}
+            - archive
+            - /var/lib/qiang/archive
+            {{- end }}
+            - --metrics=0.0.0.0:7410
+            {{- range $reader.args }}
+            - {{ . | quote }}
+            {{- end }}
+          env:
+            - {name: QIANG_SERVER, value: {{ include "qiang.servers" $ | quote }}}
+            - {name: QIANG_TOKEN, value: "@/etc/qiang/auth/feed-token"}
+            {{- if $.Values.tls.httpSecret }}
+            - {name: QIANG_CA, value: /etc/qiang/http-tls/ca.crt}
+            {{- end }}
+            {{- with $reader.passwordSecret }}
+            - name: QIANG_DATABASE_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ . | quote }}, key: password}
+            {{- end }}
+          ports:
+            - {name: metrics, containerPort: 7410}
+          resources: {{- toYaml $reader.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/qiang}
+            - {name: tmp, mountPath: /tmp}
+            - {name: auth, mountPath: /etc/qiang/auth, readOnly: true}
+            {{- if $.Values.tls.httpSecret }}
+            - {name: http-tls, mountPath: /etc/qiang/http-tls, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- if eq $component "sink" }}
+        - {name: data, emptyDir: {}}
+        {{- else }}
+        - name: data
+          persistentVolumeClaim:
+            claimName: {{ $reader.existingClaim | default (printf "%s-archive" $name) | quote }}
+        {{- end }}
+        - {name: tmp, emptyDir: {}}
+        - name: auth
+          secret:
+            secretName: {{ include "qiang.secret" $ | quote }}
+            defaultMode: 0440
+            items:
+              - {key: feed-token, path: feed-token}
+        {{- with $.Values.tls.httpSecret }}
+        - name: http-tls
+          secret:
+            secretName: {{ . | quote }}
+            items:
+              - {key: ca.crt, path: ca.crt}
+        {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $component }}
+  labels: {{- include "qiang.labels" (list $ $component) | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- include "qiang.selector" (list $ $component) | nindent 4 }}
+  ports:
+    - {name: metrics, port: 7410, targetPort: metrics}
+{{- end }}
+{{- if and .Values.archive.enabled (not .Values.archive.existingClaim) }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-archive
+  labels: {{- include "qiang.labels" (list . "archiver") | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec: {{- include "qiang.claim" .Values.archive.storage | nindent 2 }}
+{{- end }}

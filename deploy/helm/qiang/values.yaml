@@ -1,0 +1,134 @@
+# docs/operations/kubernetes.md in qiang's repository explains how to use this chart.
+
+image:
+  # A released chart names the released image. In a checkout, set the image that you built.
+  repository: qiang
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# One StatefulSet for each data centre. Set an entry to null to remove it.
+# Pin each one to its zone with nodeSelector. Otherwise all nodes may run in one zone.
+# An entry may also have its own tolerations, resources and storage.
+dataCentres:
+  a:
+    replicas: 2
+    nodeSelector: {}
+    # topology.kubernetes.io/zone: zone-a
+  b:
+    replicas: 2
+    nodeSelector: {}
+
+# A fifth voter in a third zone. With it, the cluster survives the loss of a data centre.
+# It stores all data, like any node. It takes the same keys as a data centre, except replicas.
+witness:
+  enabled: false
+  nodeSelector: {}
+
+# Whether the nodes found a new cluster when all their volumes are empty. Set it to false once the
+# cluster exists. After the loss of all volumes, the nodes then wait for a restore instead.
+foundCluster: true
+
+# "required" never puts two nodes on one machine. "preferred" allows it, for test clusters.
+antiAffinity: required
+
+# A node keeps all orders in memory, and is killed if it exceeds a memory limit.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+
+# The volume of each node. It must honour fsync. An empty className selects the default class.
+storage:
+  size: 20Gi
+  className: ""
+
+# Further node settings, by section and key, such as: {log: {format: json}}
+settings: {}
+
+auth:
+  # A Secret with the keys peer-secret and tokens, plus feed-token for the sink and the archiver,
+  # and monitor-token for the ServiceMonitor. If empty, the chart generates one.
+  existingSecret: ""
+  # More lines for the generated token file, as printed by `qiang token new`.
+  tokens: []
+
+# Names of Secrets with the keys tls.crt, tls.key and ca.crt. Empty means no TLS.
+tls:
+  httpSecret: ""
+  # Set it at the first installation: nodes with and without TLS cannot connect to each other.
+  peerSecret: ""
+
+# The Service for clients. It sends requests to ready nodes of the data centres.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Serve the Redis protocol on port 6379.
+redis:
+  enabled: false
+
+# Admit only this release's nodes to the peer port. Tokens do not protect that port.
+networkPolicy:
+  enabled: true
+
+# After an upgrade or a rollback, a Job restarts the outdated nodes one at a time.
+rollout:
+  # If false, a node keeps its old version and settings until you delete its pod.
+  enabled: true
+  # How long all nodes must have been ready before the next one is restarted.
+  settleSeconds: 10
+  timeoutSeconds: 1800
+
+# Copy all orders to MySQL, MariaDB or PostgreSQL.
+sink:
+  enabled: false
+  # Such as mysql://qiang@mariadb/qiang, without a password.
+  database: ""
+  # A Secret with the database password in the key "password".
+  passwordSecret: ""
+  args: [--create-tables]
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+  nodeSelector: {}
+  tolerations: []
+
+# Continuous backup to a volume of its own, which survives `helm uninstall`.
+archive:
+  enabled: false
+  args: [--keep, 7d]
+  # A PersistentVolumeClaim to use instead of a new one.
+  existingClaim: ""
+  storage:
+    size: 100Gi
+    className: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The dashboard needs 5 s or less.
+  interval: 5s
+  labels: {}
+
+# These apply to all pods. A platform that assigns user ids needs the three ids set to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 740
+  runAsGroup: 740
+  fsGroup: 740
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: {drop: [ALL]}
+priorityClassName: ""
+
+# These apply to the pods of the nodes.
+podAnnotations: {}
+podLabels: {}
+
+clusterDomain: cluster.local
