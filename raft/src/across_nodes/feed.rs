@@ -42,15 +42,17 @@ struct FeedLog {
     skipped_entries: Option<Vec<u64>>,
 }
 
+/// An entry that no node has sent.
+pub(crate) struct MissingEntry {
+    /// The next entry that a reachable node may have.
+    pub(crate) resumes_at: u64,
+    /// A node that may have the entry but did not send it.
+    pub(crate) unreachable: Option<u64>,
+}
+
 /// Why entries could not be read.
 enum ReadFailure {
-    /// No reachable node has the entry.
-    Missing {
-        /// The next entry that a reachable node may have.
-        resumes_at: u64,
-        /// A node that may have the entry but did not send it.
-        unreachable: Option<u64>,
-    },
+    Missing(MissingEntry),
     /// The entries before this index were deleted, and had no flows.
     NoFlowsBefore(u64),
     Failed(FlowError),
@@ -97,11 +99,11 @@ impl Node {
                 Ok(chunk) => break chunk,
                 Err(ReadFailure::Failed(error)) => return Err(error),
                 Err(ReadFailure::NoFlowsBefore(index)) => index,
-                Err(ReadFailure::Missing {
+                Err(ReadFailure::Missing(MissingEntry {
                     unreachable: Some(node),
                     ..
-                }) if after > 0 => return Err(FlowError::NodeUnreachable { node, oldest: None }),
-                Err(ReadFailure::Missing { resumes_at, .. }) => {
+                })) if after > 0 => return Err(FlowError::NodeUnreachable { node, oldest: None }),
+                Err(ReadFailure::Missing(MissingEntry { resumes_at, .. })) => {
                     has_lost_entries = true;
                     resumes_at
                 }
@@ -201,12 +203,19 @@ impl Node {
         }
         match self.find_entries(log.group, from..end).await {
             Some(found) if found.first_index == from => Ok(found.values),
-            _ => Err(self.missing(log.group, from, resumes_at).await),
+            _ => Err(ReadFailure::Missing(
+                self.missing(log.group, from, resumes_at).await,
+            )),
         }
     }
 
     /// Finds out why no other node sent the entry `from`, and where their logs continue.
-    async fn missing(&self, group: GroupId, from: u64, mut resumes_at: u64) -> ReadFailure {
+    pub(crate) async fn missing(
+        &self,
+        group: GroupId,
+        from: u64,
+        mut resumes_at: u64,
+    ) -> MissingEntry {
         let mut unreachable = None;
         for node in self.candidate_nodes() {
             let ranges = self.fetch_log_ranges(node, group).await;
@@ -221,7 +230,7 @@ impl Node {
                 None => unreachable = Some(node),
             }
         }
-        ReadFailure::Missing {
+        MissingEntry {
             resumes_at,
             unreachable,
         }
@@ -229,7 +238,7 @@ impl Node {
 }
 
 /// The first index after `from` at which a run of entries starts.
-fn next_run(log: &GroupLog, from: u64) -> Option<u64> {
+pub(crate) fn next_run(log: &GroupLog, from: u64) -> Option<u64> {
     let mut starts = log.runs().into_iter().map(|run| run.start);
     starts.find(|start| *start > from)
 }

@@ -64,7 +64,7 @@ pub struct Segment {
     pub after: LogPosition,
     /// The protocol of the cluster, which a reader of the change sets must support.
     pub protocol: u16,
-    /// Set if the segment reaches the end of the log: the time at which it did.
+    /// Set if the segment reaches the end of the leader's log: the time at which it did.
     pub current_at: Option<UnixMs>,
     /// The versions of the configuration after `after`, oldest first.
     pub configs: Vec<ConfigVersion>,

@@ -128,11 +128,9 @@ fn roll_forward(
             check_no_gap(previous, (&file.path, segment.after))?;
             Ok(segment)
         });
-        let segment = match next {
-            // The problem lies after the target.
-            Err(_) if is_covered(complete_until) => break,
-            next => next.map_err(|problem| with_advice(problem, previous.1.index))?,
-        };
+        // Only a later decision proves that a time target is reached. The unreadable segment may
+        // start with a decision that was made before the target and committed after it.
+        let segment = next.map_err(|problem| with_advice(problem, previous.1.index))?;
         let damaged = |error| unusable(&file.path, &error);
         state.apply(&segment).map_err(damaged)?;
         let until = segment.complete_until().map_err(damaged)?;

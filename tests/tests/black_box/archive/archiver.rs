@@ -1,7 +1,7 @@
 //! `qiang archive`: the lock, pruning, metrics, failover, and logs that cannot be continued.
 
-use super::{Archive, feed_end, has_order, sell, text};
-use qiang_tests::{Cluster, Node, run};
+use super::{Archive, WITHIN, feed_end, has_order, number, sell, text};
+use qiang_tests::{Cluster, Node, run, wait_until};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -121,6 +121,37 @@ fn a_node_that_returns_with_an_older_copy_of_its_data_starts_a_new_series() {
     assert_eq!(archive.series().len(), 2, "{}", archive.log());
     let latest = archive.restored("latest", &[]);
     assert!(has_order(&latest, "o-19") && !has_order(&latest, "lost"));
+}
+
+#[test]
+fn a_follower_without_its_leader_reports_neither_a_complete_log_nor_deleted_entries() {
+    // A restored cluster lacks the entries before its restore.
+    let mut original = Node::start();
+    original.promotion("A").quantity(10).create();
+    let mut archive = Archive::of(&original, &[]);
+    archive.kill();
+    original.kill();
+    let mut cluster = Cluster::from_node(archive.restored("restored", &[]));
+    cluster.add(2, "a");
+    cluster.settle();
+    let leader = cluster.leader_of(0);
+    let follower = cluster.detach(if leader == 1 { 2 } else { 1 });
+    let (history, cursor) = feed_end(&follower);
+    let log_after = |index: u64| {
+        let position = format!("after_index={index}&after_config_version={}", u64::MAX);
+        follower.get(&format!("/v1/cluster/log?history={history}&{position}"))
+    };
+    wait_until(WITHIN, "both nodes report the entry as deleted", || {
+        let response = log_after(0);
+        let is_deleted = response.status == 410;
+        is_deleted.then_some(()).ok_or_else(|| response.to_string())
+    });
+
+    // The follower's election timeout has not passed yet, so it still names this leader.
+    cluster.node_mut(leader).kill();
+    let beyond_the_end = (number(&cursor) >> 16) + 1000;
+    assert_eq!(log_after(beyond_the_end).status, 503);
+    assert_eq!(log_after(0).status, 503);
 }
 
 #[test]

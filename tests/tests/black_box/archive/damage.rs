@@ -1,6 +1,6 @@
 //! A gap or a damaged file is named by `verify` and by `restore`, and is never skipped.
 
-use super::{Archive, has_order, name_of, sell};
+use super::{Archive, has_order, name_of, sell, text};
 use qiang_tests::Node;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,6 +77,21 @@ fn damaged_and_missing_files_are_named_and_earlier_points_stay_restorable() {
     assert!(has_order(&restored, "o-1") && !has_order(&restored, "o-2"));
     fs::remove_file(&base).expect("a base backup");
     assert_refused(&archive, &["the base backup is missing"]);
+}
+
+#[test]
+fn a_time_target_does_not_skip_the_damaged_segment_that_follows_it() {
+    let node = Node::start();
+    let (archive, after_first) = three_orders(&node);
+    let granted = node.changes("");
+    let first = granted.iter().find(|change| change["order_id"] == "o-1");
+    let time = text(&first.expect("the first grant")["at"]);
+    let second = segment_of(&archive, "o-2");
+    replace(&second, |bytes| flip(bytes));
+    let refused = archive.restore("refused", &["--until", &time]);
+    refused.fails_naming(6, &[name_of(&second), "--until"]);
+    let restored = archive.restored("before", &["--until", &after_first]);
+    assert!(has_order(&restored, "o-1") && !has_order(&restored, "o-2"));
 }
 
 #[test]
