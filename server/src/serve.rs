@@ -14,7 +14,7 @@ use qiang_raft::{Node, StartError, StartMode};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use self::cluster_start::NodeStart;
+use self::cluster_start::{NodeStart, load_secrets};
 use crate::api::access_log::AccessLog;
 use crate::api::{ServerContext, ServerLimits, Workers};
 use crate::auth::{Auth, AuthError};
@@ -23,7 +23,6 @@ use crate::http;
 use crate::redis;
 use crate::service::Service;
 use crate::settings::node_config::NodeConfig;
-use crate::settings::tokens::TokenError;
 use crate::timeline::Timeline;
 
 /// How long a stopping node keeps serving while it reports not ready, so that load balancers can
@@ -70,7 +69,7 @@ pub enum ServeError {
     Tls(#[from] TlsError),
     /// The shared secret of the nodes cannot be used.
     #[error("peer.secret: {0}")]
-    Secret(TokenError),
+    Secret(String),
     /// The node cannot start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -269,7 +268,7 @@ fn open_peer_port(config: &NodeConfig) -> Option<String> {
 pub fn check_files(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
     let auth = Auth::load(&config.http)?;
     config.peer_tls().as_ref().map(Tls::load).transpose()?;
-    config.peer.secret.load().map_err(ServeError::Secret)?;
+    load_secrets(config)?;
     Ok(warnings(config, &auth))
 }
 

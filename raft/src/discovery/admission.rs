@@ -19,7 +19,7 @@ impl Node {
     pub(super) async fn admit(&self, candidate: NodeCandidate) -> Result<Admission, String> {
         if !self.options().discovery.may_admit {
             return Err(
-                "automatic admission over a network needs peer TLS or peer.secret on the members"
+                "it adds no nodes automatically: the members need peer TLS or peer.secret, or on loopback --peers"
                     .to_owned(),
             );
         }

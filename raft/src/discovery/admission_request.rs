@@ -1,6 +1,7 @@
 //! The request of a node without data to be added to the cluster that it has found.
 //!
-//! Invariant: the node never chooses between several clusters.
+//! Invariant: the node joins only a cluster that has a member at a listed address, and never
+//! chooses between several.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use qiang_storage::Identity;
 
 use super::messages::{Admission, DiscoveryRequest, NodeCandidate, Standing};
-use super::survey::{Contact, Survey};
+use super::survey::Survey;
 use super::transport::DiscoveryTransport;
 
 /// Timeout of an admission. The leader calls back, checks its members, and commits a change.
@@ -22,12 +23,20 @@ pub async fn request_admission(
     survey: &Survey,
     seen: &str,
 ) -> Result<Identity, String> {
-    // Other nodes may know outdated addresses that now belong to an unrelated cluster. So only
-    // the listed addresses decide which cluster to join, unless none of them has one.
-    let mut clusters = clusters_of(survey.listed_contacts().map(|(_, contact)| contact));
-    if clusters.is_empty() {
-        clusters = clusters_of(survey.contacts.values());
-    }
+    // Other addresses may be outdated, or belong to an unrelated cluster that calls an address of a
+    // former member. So only the listed addresses decide which cluster to join.
+    let greeted = survey
+        .listed_contacts()
+        .filter(|(_, contact)| contact.greeting.is_ok());
+    let clusters: BTreeSet<&str> = greeted
+        .filter_map(|(_, contact)| contact.cluster_id())
+        .collect();
+    let failures = survey.describe_failures();
+    let Some(cluster_id) = clusters.first() else {
+        return Err(format!(
+            "it has seen cluster {seen}, so it founds no other, but no address in --peers has a member that it can join{failures}. If that cluster is gone for good, stop all nodes together, empty their data directories, and start them again"
+        ));
+    };
     if clusters.len() > 1 {
         return Err(format!(
             "the peers belong to different clusters, {clusters:?}: stop the wrong one, or correct --peers"
@@ -40,9 +49,7 @@ pub async fn request_admission(
     });
     let Some(leader) = leader else {
         return Err(format!(
-            "cluster {} exists, but no leader that could add this node responds{}",
-            clusters.first().unwrap_or(&seen),
-            survey.describe_failures()
+            "cluster {cluster_id} exists, but no leader that could add this node responds{failures}"
         ));
     };
     let request = DiscoveryRequest::Admit(candidate.clone());
@@ -56,10 +63,4 @@ pub async fn request_admission(
         joined: true,
         ..Identity::new(admission.cluster_id, admission.node_id, 1)
     })
-}
-
-/// The clusters of the contacts that have sent an authentic greeting.
-fn clusters_of<'a>(contacts: impl Iterator<Item = &'a Contact>) -> BTreeSet<&'a str> {
-    let greeted = contacts.filter(|contact| contact.greeting.is_ok());
-    greeted.filter_map(Contact::cluster_id).collect()
 }

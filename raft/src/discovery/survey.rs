@@ -1,8 +1,8 @@
 //! One round of greetings: to every address in the list of peers, to recent callers, and to the
 //! addresses that those nodes know.
 //!
-//! Invariant: two sets of nodes that both [cover](Survey::covers_listed) the same list of peers
-//! have a node in common.
+//! Invariant: if each entry of the list stands for one node, any two sets of nodes that
+//! [cover](Survey::covers_listed) the list have a node in common.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! A node without data. It surveys its peers until it is admitted to their cluster, or has founded
 //! one with them.
 //!
-//! Invariant: a process that has seen a cluster takes part in no founding from then on.
+//! Invariant: a process that has been greeted by a node with data takes part in no founding from
+//! then on.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::acceptor::Acceptor;
 use super::admission_request::request_admission;
 use super::founding::{Electorate, Founding};
 use super::messages::{DiscoveryRequest, Greeting, NodeCandidate, Standing};
-use super::survey::{Contact, Survey};
+use super::survey::Survey;
 use super::transport::{CALL_TIMEOUT, DiscoveryTransport, response_body};
 use crate::options::{Environment, NodeOptions, StartError};
 use crate::peer::rpc::MessageKind;
@@ -50,12 +51,25 @@ struct WaitingState {
 struct Knowledge {
     /// Whether it has completed a survey. Before that, it could overlook a reachable cluster.
     has_surveyed: bool,
-    /// The first cluster that it has seen.
+    /// The first cluster of which it has authentic evidence.
     cluster_id: Option<String>,
-    /// The founding that it knows to be chosen.
+    /// A cluster that the latest survey saw at a listed address, authentic or not.
+    visible_cluster_id: Option<String>,
+    /// The chosen founding, if this node has proposed it or is one of its voters.
     chosen: Option<Founding>,
     /// Why it is still waiting.
     status: String,
+}
+
+impl Knowledge {
+    /// The cluster that rules out a founding, if any.
+    fn seen_cluster(&self) -> Option<String> {
+        let seen = self
+            .cluster_id
+            .as_ref()
+            .or(self.visible_cluster_id.as_ref());
+        seen.cloned()
+    }
 }
 
 impl WaitingNode {
@@ -88,6 +102,7 @@ impl WaitingNode {
             acceptor: Mutex::new(acceptor),
             knowledge: Mutex::new(Knowledge {
                 has_surveyed: false,
+                visible_cluster_id: None,
                 cluster_id: chosen.as_ref().map(|chosen| chosen.cluster_id.clone()),
                 chosen,
                 status: "it is looking for its peers".to_owned(),
@@ -142,10 +157,12 @@ impl WaitingNode {
     async fn advance(&self, survey: &Survey, deferred: &mut u32) -> Result<Identity, String> {
         self.learn_from(survey);
         self.knowledge().has_surveyed = true;
-        let has_seen_cluster = self.knowledge().cluster_id.is_some();
+        let has_seen_cluster = self.knowledge().seen_cluster().is_some();
         if !has_seen_cluster {
             let founding = self.found(survey, deferred).await?;
-            self.learn_chosen(&founding);
+            let mut knowledge = self.knowledge();
+            knowledge.cluster_id = Some(founding.cluster_id.clone());
+            knowledge.chosen = Some(founding);
         }
         let chosen = self.knowledge().chosen.clone();
         if let Some(founding) = chosen
@@ -155,34 +172,33 @@ impl WaitingNode {
                 .await?;
             return Ok(identity);
         }
-        let seen = self.knowledge().cluster_id.clone().unwrap_or_default();
+        let seen = self.knowledge().seen_cluster().unwrap_or_default();
         request_admission(&self.0.transport, &self.0.candidate, survey, &seen).await
     }
 
     fn learn_from(&self, survey: &Survey) {
-        for founding in survey
-            .greetings()
-            .filter_map(|greeting| greeting.chosen.as_ref())
-        {
-            self.learn_chosen(founding);
-        }
-        // Any node with data rules out a founding, even one that is too old to greet or has another
-        // secret.
-        if let Some(cluster_id) = survey.contacts.values().find_map(Contact::cluster_id) {
-            self.knowledge()
-                .cluster_id
-                .get_or_insert_with(|| cluster_id.to_owned());
-        }
-    }
-
-    fn learn_chosen(&self, founding: &Founding) {
         let mut knowledge = self.knowledge();
-        knowledge
-            .cluster_id
-            .get_or_insert_with(|| founding.cluster_id.clone());
-        if knowledge.chosen.is_none() || founding.identity_of(self.token()).is_some() {
-            knowledge.chosen = Some(founding.clone());
+        for contact in survey.contacts.values() {
+            let Ok(greeting) = &contact.greeting else {
+                continue;
+            };
+            let chosen = greeting.chosen.as_ref();
+            let cluster_id = chosen.map(|chosen| chosen.cluster_id.as_str());
+            if let Some(cluster_id) = contact.cluster_id().or(cluster_id) {
+                knowledge
+                    .cluster_id
+                    .get_or_insert_with(|| cluster_id.to_owned());
+            }
+            // Other nodes do not pass a founding on. It would outlive all nodes that have data.
+            if chosen.is_some_and(|chosen| chosen.identity_of(self.token()).is_some()) {
+                knowledge.chosen = chosen.cloned();
+            }
         }
+        // A listed node with data counts even if it is too old to greet, or has another secret.
+        let visible = survey
+            .listed_contacts()
+            .find_map(|(_, contact)| contact.cluster_id());
+        knowledge.visible_cluster_id = visible.map(str::to_owned);
     }
 
     /// Proposes a founding, if a quorum has met.
@@ -224,7 +240,7 @@ impl WaitingNode {
 
     async fn execute(&self, request: DiscoveryRequest) -> Vec<u8> {
         let has_surveyed = self.knowledge().has_surveyed;
-        let has_seen_cluster = self.knowledge().cluster_id.is_some();
+        let has_seen_cluster = self.knowledge().seen_cluster().is_some();
         match request {
             DiscoveryRequest::Hello { .. } => response_body(&self.greeting().await),
             DiscoveryRequest::Admit(_) => refusal("it has no cluster"),

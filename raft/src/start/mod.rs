@@ -68,7 +68,7 @@ impl Node {
         let known = known_state(&store, &options).await?;
         let founding = known_founding(&store).await?;
         let is_new = !store.identity().has_history;
-        let is_founder = founding.is_some()
+        let has_founded_alone = founding.as_ref().is_some_and(|it| it.voters.len() == 1)
             || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
         let policy = PolicyCell::new(policy);
         let read_view = ReadView::default();
@@ -158,7 +158,7 @@ impl Node {
             inner: Arc::new(inner),
         };
         node.spawn_tasks();
-        if is_founder && has_one_node(&known.cluster) {
+        if has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
         Ok(node)

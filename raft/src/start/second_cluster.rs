@@ -44,13 +44,13 @@ pub(super) fn has_one_node(cluster: &Cluster) -> bool {
     cluster.nodes.len() <= 1 && cluster.removed.is_empty()
 }
 
-/// Stops a founder if another cluster calls it as a member while its own cluster is new, or still
-/// has no other node. `is_new` says whether this process has founded the cluster.
+/// Stops a node that has founded its cluster alone, if another cluster calls it as a member while
+/// it still has no other node. `is_new` says whether this process has founded the cluster.
 pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
     let started_at = Instant::now();
     let is_for_this_node = |call: &ForeignCall| {
-        node_number(call.to) == node_number(node.node_id()) && has_one_node(&node.cluster())
-            || is_new && started_at.elapsed() < NEW_FOR
+        let is_own_number = node_number(call.to) == node_number(node.node_id());
+        (is_own_number || is_new && started_at.elapsed() < NEW_FOR) && has_one_node(&node.cluster())
     };
     let mut calls = node.groups().peers.credentials().foreign_calls();
     let call = loop {

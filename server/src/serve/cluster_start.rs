@@ -44,7 +44,7 @@ impl NodeStart {
             discovery: DiscoveryOptions {
                 peers: config.discovery.peers.0.clone(),
                 expect: config.discovery.expect,
-                secrets: config.peer.secret.load().map_err(ServeError::Secret)?,
+                secrets: load_secrets(config)?,
                 may_admit: config.allows_admission(),
             },
             environment: Environment::with_tls(tls),
@@ -118,6 +118,17 @@ impl NodeStart {
             storage: config.storage_options(),
         }
     }
+}
+
+/// Loads `peer.secret`. A file without a secret is an error, because it would turn authentication
+/// off.
+pub(super) fn load_secrets(config: &NodeConfig) -> Result<Vec<String>, ServeError> {
+    let secrets = config.peer.secret.load();
+    let secrets = secrets.map_err(|error| ServeError::Secret(error.to_string()))?;
+    if secrets.is_empty() && !config.peer.secret.is_empty() {
+        return Err(ServeError::Secret("its file holds no secret".to_owned()));
+    }
+    Ok(secrets)
 }
 
 fn has_data(config: &NodeConfig) -> Result<bool, StartError> {

@@ -368,11 +368,12 @@ impl NodeConfig {
         })
     }
 
-    /// Whether nodes may be added without an operator: only authenticated nodes, or only nodes on
-    /// this machine, can ask for that.
+    /// Whether nodes may be added without an operator. Nodes on a network must be authenticated. On
+    /// loopback, a node that requires tokens must have opted in, because admission needs no token.
     pub fn allows_admission(&self) -> bool {
-        let peer = &self.peer;
-        peer.listen.ip().is_loopback() || self.peer_tls().is_some() || !peer.secret.is_empty()
+        let is_open = !self.discovery.peers.0.is_empty() || !self.http.has_tokens();
+        let is_authenticated = self.peer_tls().is_some() || !self.peer.secret.is_empty();
+        is_authenticated || is_open && self.peer.listen.ip().is_loopback()
     }
 
     /// How many threads serve requests.

@@ -61,7 +61,13 @@ fn wait_for_cluster(nodes: &[Node]) -> Vec<Value> {
             Some(member["id"].clone())
         };
         let ids: Vec<Value> = nodes.iter().filter_map(id_of).collect();
-        let voters = shown["shards"][0]["voters"].as_array().map(Vec::len);
+        let groups = [&shown["shards"][0], &shown["meta"]];
+        if groups[0]["voters"] != groups[1]["voters"]
+            || groups.iter().any(|it| it["changing"] != false)
+        {
+            return Err(format!("the voters are changing: {groups:?}"));
+        }
+        let voters = groups[0]["voters"].as_array().map(Vec::len);
         let is_complete = [Some(ids.len()), Some(members.len()), voters] == [Some(nodes.len()); 3];
         is_complete
             .then_some(ids)
@@ -144,7 +150,7 @@ fn a_node_with_another_secret_neither_joins_nor_founds() {
         node.set_flags(&["--peers", &peers, "--expect", "1"]);
         node.launch(false);
         wait_for_reason(&node, "requires another peer.secret");
-        wait_for_reason(&node, "exists, but no leader");
+        wait_for_reason(&node, "so it founds no other");
     }
     wait_for_cluster(&[member]);
 }
@@ -166,6 +172,41 @@ fn unusable_discovery_settings_are_named() {
         run(command.args(flags.split(' '))).fails_naming(2, &[named]);
     }
     assert!(!node.data_dir().exists(), "nothing was created");
+
+    let file = node.scratch("secret");
+    std::fs::write(&file, "\n").expect("written");
+    let node = Node::builder().env("QIANG_PEER__SECRET", &format!("@{}", file.display()));
+    node.prepare()
+        .serve_and_fail(true)
+        .fails_naming(2, &["peer.secret"]);
+}
+
+#[test]
+fn a_member_that_requires_tokens_adds_no_node_unless_it_has_opted_in() {
+    let member = Node::builder()
+        .env("QIANG_HTTP__ADMIN_TOKENS", SECRET)
+        .start();
+    let node = Node::builder()
+        .without_node_id()
+        .flags(&["--peers", &member.peer_address()]);
+    let mut node = node.prepare();
+    node.launch(false);
+    wait_for_reason(&node, "adds no nodes automatically");
+}
+
+#[test]
+fn a_node_does_not_join_a_cluster_that_only_calls_its_address() {
+    let mut nodes = prepare(&["a", "a"], 2, |node| node);
+    for node in &mut nodes {
+        node.launch(false);
+    }
+    wait_for_cluster(&nodes);
+    nodes[1].kill();
+    std::fs::remove_dir_all(nodes[1].data_dir()).expect("deleted");
+    let own = nodes[1].peer_address();
+    nodes[1].set_flags(&["--peers", &own, "--expect", "2"]);
+    nodes[1].launch(false);
+    wait_for_reason(&nodes[1], "no address in --peers has a member");
 }
 
 #[test]
