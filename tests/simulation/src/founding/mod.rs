@@ -72,7 +72,7 @@ impl Deployment {
         let (peers, expect) = if Random.random_range(0..2) == 0 {
             (
                 numbers.clone().map(Net::name).collect(),
-                Random.random_range(2..=count),
+                [2, Random.random_range(2..=count)][Random.random_range(0..2)],
             )
         } else {
             (
@@ -132,6 +132,10 @@ impl Deployment {
         if Random.random_range(0..2) == 0 {
             self.partition_randomly();
         }
+        if Random.random_range(0..2) == 0 {
+            self.start_all().await;
+        }
+        let mut isolates_first_founder = Random.random_range(0..3) > 0;
         let until = Instant::now() + FAULTS_LAST;
         while Instant::now() < until {
             sleep(FAULT_TICK).await;
@@ -141,6 +145,13 @@ impl Deployment {
             for (place, known) in files.iter_mut().enumerate() {
                 let file = self.hosts[place].founding_file();
                 let has_stepped = std::mem::replace(known, file) != *known;
+                // The others may not know yet that a founding is chosen, and propose again.
+                if has_stepped
+                    && self.site.cluster_id.get().is_some()
+                    && std::mem::take(&mut isolates_first_founder)
+                {
+                    self.partition(&[self.hosts[place].number]);
+                }
                 if !has_stepped || Random.random_range(0..STEP_FAULT_ONE_IN) > 0 {
                     continue;
                 }
@@ -306,7 +317,7 @@ mod tests {
     use crate::run_founding;
 
     /// The number of seeds. `simulate --founding` runs more.
-    const SEEDS: u64 = 40;
+    const SEEDS: u64 = 30;
 
     #[test]
     fn no_schedule_of_faults_founds_two_clusters() {
