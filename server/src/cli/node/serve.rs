@@ -20,7 +20,7 @@ use crate::settings::peer_list::PeerList;
 /// Arguments of `qiang serve`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap    # the first start of a single node\n  \
+    after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  \
     qiang serve --config node.toml --dc a --peers qiang.internal:7500 --expect 4\n  \
     QIANG_HTTP__LISTEN=127.0.0.1:7401 qiang serve --config node.toml --print-config\n\n\
     Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults."
