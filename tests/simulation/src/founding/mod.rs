@@ -151,6 +151,8 @@ impl Deployment {
                     && std::mem::take(&mut isolates_first_founder)
                 {
                     self.partition(&[self.hosts[place].number]);
+                    self.start_all().await;
+                    sleep(SECOND_FOUNDING_WITHIN).await;
                 }
                 if !has_stepped || Random.random_range(0..STEP_FAULT_ONE_IN) > 0 {
                     continue;
