@@ -139,8 +139,8 @@ fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
     }
 }
 
-/// Adds the record at `position` to the first of an order's decisions that can take it, or to a new
-/// one.
+/// Groups an order's records by decision. Adds the record at `position` to the first compatible
+/// group, or starts a new group.
 fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[StoredRecord]) {
     let stored = &records[position];
     let has_shard = |members: &Positions| {

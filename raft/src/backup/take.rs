@@ -109,7 +109,7 @@ pub struct Backup {
 }
 
 impl Node {
-    /// Chooses the cut of every group and opens the backup's inputs.
+    /// Chooses the last log entry to back up for each Raft group, and opens the backup's inputs.
     ///
     /// # Errors
     /// See [`TakeError`].

@@ -36,11 +36,11 @@ pub(super) struct Pipeline<'a> {
     /// The sequence number of the first request, counted from 0.
     first_sequence: u64,
     /// `None` while all requests have their results.
-    in_flight: Option<InFlight>,
+    in_flight: Option<CommandsInFlight>,
 }
 
 /// The commands that are waiting for their results.
-struct InFlight {
+struct CommandsInFlight {
     count: usize,
     only_grabs: bool,
     /// Whether some of them belong to an earlier submission.
@@ -54,10 +54,10 @@ struct InFlight {
 struct PendingRequest<'a> {
     started_at: Instant,
     format: ResponseFormat,
-    progress: Progress<'a>,
+    progress: RequestProgress<'a>,
 }
 
-enum Progress<'a> {
+enum RequestProgress<'a> {
     InFlight {
         kind: CommandKind,
         _permit: Option<GrabPermit<'a>>,
@@ -119,7 +119,7 @@ impl<'a> Pipeline<'a> {
         self.requests.push_back(PendingRequest {
             started_at: submission.started_at,
             format,
-            progress: progress.unwrap_or_else(|problem| Progress::Done(Err(problem))),
+            progress: progress.unwrap_or_else(|problem| RequestProgress::Done(Err(problem))),
         });
         true
     }
@@ -129,7 +129,7 @@ impl<'a> Pipeline<'a> {
         &mut self,
         command: Command,
         submission: &mut Submission<'a>,
-    ) -> Result<Progress<'a>, Problem> {
+    ) -> Result<RequestProgress<'a>, Problem> {
         let kind = CommandKind::of(&command);
         let is_grab = kind == CommandKind::Grab;
         let permit = is_grab.then(|| admit(self.context, 1)).transpose()?;
@@ -141,14 +141,14 @@ impl<'a> Pipeline<'a> {
             self.in_flight.is_some()
         };
         if !overtakes && let Some(result) = self.context.service.answer_early(&command) {
-            return Ok(Progress::Done(result.map_err(Problem::from)));
+            return Ok(RequestProgress::Done(result.map_err(Problem::from)));
         }
         let reply_to = ReplyTo {
             connection: self.connection,
             sequence: self.first_sequence + self.requests.len() as u64,
         };
         submission.add(command, reply_to);
-        let in_flight = self.in_flight.get_or_insert_with(|| InFlight {
+        let in_flight = self.in_flight.get_or_insert_with(|| CommandsInFlight {
             count: 0,
             only_grabs: true,
             is_submitted: false,
@@ -157,7 +157,7 @@ impl<'a> Pipeline<'a> {
         });
         in_flight.count += 1;
         in_flight.only_grabs &= is_grab;
-        Ok(Progress::InFlight {
+        Ok(RequestProgress::InFlight {
             kind,
             _permit: permit,
         })
@@ -197,8 +197,8 @@ impl<'a> Pipeline<'a> {
         let Some(request) = self.requests.get_mut(at) else {
             return;
         };
-        if let Progress::InFlight { kind, .. } = request.progress {
-            request.progress = Progress::Done(result(kind).map_err(Problem::from));
+        if let RequestProgress::InFlight { kind, .. } = request.progress {
+            request.progress = RequestProgress::Done(result(kind).map_err(Problem::from));
             self.in_flight.take_if(|in_flight| {
                 in_flight.count -= 1;
                 in_flight.count == 0
@@ -210,7 +210,7 @@ impl<'a> Pipeline<'a> {
     pub(super) fn take_completed(&mut self) -> Option<CompletedRequest> {
         let request = self.requests.pop_front_if(|request| request.is_done())?;
         self.first_sequence += 1;
-        let Progress::Done(outcome) = request.progress else {
+        let RequestProgress::Done(outcome) = request.progress else {
             unreachable!("the request is done");
         };
         Some(CompletedRequest {
@@ -223,6 +223,6 @@ impl<'a> Pipeline<'a> {
 
 impl PendingRequest<'_> {
     fn is_done(&self) -> bool {
-        matches!(self.progress, Progress::Done(_))
+        matches!(self.progress, RequestProgress::Done(_))
     }
 }

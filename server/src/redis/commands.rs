@@ -13,7 +13,7 @@ use super::reply::{Protocol, Replies};
 use super::sale::{self, RedisFormat, SaleCommand, SaleName};
 use super::script::{self, Script};
 use super::session::{self, Session};
-use super::subscriptions::Topic::{self, Channel, Pattern};
+use super::subscriptions::SubscriptionKind::{self, Channel, Pattern};
 use super::topology;
 use super::transaction::{self, Transaction};
 use crate::api::{Problem, ServerContext};
@@ -49,8 +49,8 @@ enum TopologyName {
     Role,
     /// `READONLY` and `READWRITE`, which change nothing, because every node serves every command.
     ReadMode,
-    Subscribe(Topic),
-    Unsubscribe(Topic),
+    Subscribe(SubscriptionKind),
+    Unsubscribe(SubscriptionKind),
 }
 
 /// A command's entry in the reply to `COMMAND`.
@@ -332,8 +332,8 @@ fn run_topology(
         TopologyName::Sentinel => topology::sentinel(args, &nodes, replies),
         TopologyName::Role => topology::role(&nodes, replies),
         TopologyName::ReadMode => replies.ok(),
-        Subscribe(topic) => subscriptions.subscribe(topic, &args[1..], nodes.master, replies),
-        Unsubscribe(topic) => subscriptions.unsubscribe(topic, &args[1..], replies),
+        Subscribe(kind) => subscriptions.subscribe(kind, &args[1..], nodes.master, replies),
+        Unsubscribe(kind) => subscriptions.unsubscribe(kind, &args[1..], replies),
     }
 }
 

@@ -20,10 +20,10 @@ const FIELDS: [u8; 3] = *b"obc";
 const KEY_STARTS_MAX: usize = 4;
 
 /// A promotion that a key may name, with its kind if the key has one.
-type Candidate = (PromotionId, Option<u32>);
+type KeyTarget = (PromotionId, Option<u32>);
 
 /// A read of the hash with some key.
-pub(super) struct CounterRead(SmallVec<[Candidate; 1]>);
+pub(super) struct CounterRead(SmallVec<[KeyTarget; 1]>);
 
 impl CounterRead {
     pub(super) fn parse(key: &[u8]) -> Result<Self, Problem> {
@@ -153,7 +153,7 @@ fn write_value(hash: Option<&PromotionView>, field: Option<u8>, replies: &mut Re
 
 /// The promotions that a key may name. There can be several, because a client's prefix may itself
 /// contain `C_`.
-fn promotions_of_key(key: &[u8]) -> SmallVec<[Candidate; 1]> {
+fn promotions_of_key(key: &[u8]) -> SmallVec<[KeyTarget; 1]> {
     let key = str::from_utf8(key).unwrap_or_default();
     let parse = |(start, _): (usize, &str)| {
         let key = &key[start..];

@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// Whether a subscription names a channel or a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Topic {
+pub(super) enum SubscriptionKind {
     Channel,
     Pattern,
 }
@@ -25,7 +25,7 @@ pub(super) enum Topic {
 /// The subscriptions of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    names: BTreeSet<(Topic, Vec<u8>)>,
+    names: BTreeSet<(SubscriptionKind, Vec<u8>)>,
     /// The master at the last check.
     master: Option<RedisNode>,
 }
@@ -38,7 +38,7 @@ impl Subscriptions {
     /// `SUBSCRIBE channel [channel …]`, `PSUBSCRIBE pattern [pattern …]`
     pub(super) fn subscribe(
         &mut self,
-        topic: Topic,
+        kind: SubscriptionKind,
         names: &[&[u8]],
         master: RedisNode,
         replies: &mut Replies,
@@ -54,29 +54,44 @@ impl Subscriptions {
             self.master = Some(master);
         }
         for name in names {
-            self.names.insert((topic, name.to_vec()));
-            self.acknowledge(topic, "subscribe", Some(name), replies);
+            self.names.insert((kind, name.to_vec()));
+            self.acknowledge(kind, "subscribe", Some(name), replies);
         }
     }
 
     /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`. Without names, it ends all.
-    pub(super) fn unsubscribe(&mut self, topic: Topic, names: &[&[u8]], replies: &mut Replies) {
+    pub(super) fn unsubscribe(
+        &mut self,
+        kind: SubscriptionKind,
+        names: &[&[u8]],
+        replies: &mut Replies,
+    ) {
         let mut names: Vec<Vec<u8>> = names.iter().map(|name| name.to_vec()).collect();
         if names.is_empty() {
-            let all = self.names.iter().filter(|(known, _)| *known == topic);
+            let all = self.names.iter().filter(|(known, _)| *known == kind);
             names.extend(all.map(|(_, name)| name.clone()));
         }
         if names.is_empty() {
-            self.acknowledge(topic, "unsubscribe", None, replies);
+            self.acknowledge(kind, "unsubscribe", None, replies);
         }
         for name in names {
-            self.names.remove(&(topic, name.clone()));
-            self.acknowledge(topic, "unsubscribe", Some(&name), replies);
+            self.names.remove(&(kind, name.clone()));
+            self.acknowledge(kind, "unsubscribe", Some(&name), replies);
         }
     }
 
-    fn acknowledge(&self, topic: Topic, action: &str, name: Option<&[u8]>, replies: &mut Replies) {
-        let prefix = if topic == Topic::Pattern { "p" } else { "" };
+    fn acknowledge(
+        &self,
+        kind: SubscriptionKind,
+        action: &str,
+        name: Option<&[u8]>,
+        replies: &mut Replies,
+    ) {
+        let prefix = if kind == SubscriptionKind::Pattern {
+            "p"
+        } else {
+            ""
+        };
         replies.push(3);
         replies.bulk(format!("{prefix}{action}").as_bytes());
         match name {
@@ -96,10 +111,10 @@ impl Subscriptions {
         }
         let RedisNode { host, port, .. } = master;
         let message = format!("{MASTER_NAME} {} {} {host} {port}", old.host, old.port);
-        for (topic, name) in &self.names {
-            let parts: &[&[u8]] = match topic {
-                Topic::Channel if name == SWITCH_MASTER => &[b"message"],
-                Topic::Pattern if matches(name, SWITCH_MASTER) => &[b"pmessage", name],
+        for (kind, name) in &self.names {
+            let parts: &[&[u8]] = match kind {
+                SubscriptionKind::Channel if name == SWITCH_MASTER => &[b"message"],
+                SubscriptionKind::Pattern if matches(name, SWITCH_MASTER) => &[b"pmessage", name],
                 _ => continue,
             };
             replies.push(parts.len() + 2);
