@@ -24,6 +24,7 @@ use super::redis::{RedisState, RedisStep};
 use super::submission::Submission;
 use crate::api::connection::client::ClientInfo;
 use crate::api::connection::idle::ConnectionEnd;
+use crate::api::connection::linger::{LINGER_AFTER_INPUT, LINGER_IDLE};
 use crate::api::connection::stream::ClientStream;
 use crate::api::{Phase, ServerContext};
 use crate::auth::TokenCache;
@@ -37,9 +38,6 @@ const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
 /// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// How long a closing connection stays open so that the client can read the last response.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the event loop should do next with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +61,7 @@ enum ConnectionState {
     Closing,
     /// The sending side is shut down, and further input is discarded. Closing with unread bytes
     /// would reset the connection, and the client could lose the last response.
-    Lingering { since: Instant },
+    Lingering { until: Instant },
     /// Must be closed immediately.
     Broken,
 }
@@ -146,7 +144,11 @@ impl<'a> Connection<'a> {
     /// Reads available input and adds its commands to `submission`.
     pub(super) fn read_requests(&mut self, submission: &mut Submission<'a>, buffer: &mut [u8]) {
         if matches!(self.state, ConnectionState::Lingering { .. }) {
-            self.receive(buffer);
+            // At shutdown, the drain timeout limits how long a client can extend this.
+            if self.receive(buffer).is_some() && *self.context.phase.borrow() > Phase::Serving {
+                let until = submission.started_at + LINGER_AFTER_INPUT;
+                self.state = ConnectionState::Lingering { until };
+            }
             return;
         }
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
@@ -262,10 +264,7 @@ impl<'a> Connection<'a> {
             _ if !self.is_idle() => NextAction::Wait,
             ConnectionState::OtherRequest if is_http => NextAction::HandOverToHyper,
             ConnectionState::Closing => {
-                // Errors are ignored, because the connection is about to close.
-                let _ = self.stream.close_tls();
-                let _ = self.stream.socket.shutdown(Shutdown::Write);
-                self.state = ConnectionState::Lingering { since: now };
+                self.state = self.end_output(now + LINGER_AFTER_INPUT);
                 NextAction::Continue
             }
             ConnectionState::Lingering { .. } if self.is_readable() => NextAction::Continue,
@@ -277,6 +276,14 @@ impl<'a> Connection<'a> {
                 NextAction::Close
             }
         }
+    }
+
+    /// Shuts down the sending side, and returns the state that waits for the client to close.
+    fn end_output(&mut self, until: Instant) -> ConnectionState {
+        // Errors are ignored, because the connection is about to close.
+        let _ = self.stream.close_tls();
+        let _ = self.stream.socket.shutdown(Shutdown::Write);
+        ConnectionState::Lingering { until }
     }
 
     /// Whether all started requests are complete and their responses are sent.
@@ -387,21 +394,18 @@ impl<'a> Connection<'a> {
             let stalled_since = stalled_since.into_iter().flatten().min();
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();
+            let is_busy = redis.is_busy();
             let must_close = is_stopping || redis.is_revoked(self.context);
             self.state = match self.state {
-                ConnectionState::Lingering { since }
-                    if has_elapsed(Some(since), LINGER_TIMEOUT) =>
-                {
-                    ConnectionState::Broken
-                }
+                ConnectionState::Lingering { until } if now > until => ConnectionState::Broken,
                 _ if has_elapsed(stalled_since, self.context.settings.header_timeout) => {
                     ConnectionState::Broken
                 }
                 ConnectionState::Pipelining if must_close && self.is_idle() => {
-                    ConnectionState::Broken
+                    self.end_output(now + LINGER_IDLE)
                 }
                 ConnectionState::Pipelining | ConnectionState::OtherRequest
-                    if must_close && !redis.is_busy() =>
+                    if must_close && !is_busy =>
                 {
                     ConnectionState::Closing
                 }

@@ -31,6 +31,7 @@ use super::socket::Socket;
 use crate::api::accept::{accept, after_handshake};
 use crate::api::connection::client::ClientInfo;
 use crate::api::connection::idle::{ConnectionEnd, TrackedBody};
+use crate::api::connection::linger::linger;
 use crate::api::connection::stream::ClientStream;
 use crate::api::sale::{is_sale_request, needs_hyper};
 use crate::api::{Phase, Problem, Route, ServerContext, wait_past_phase};
@@ -134,10 +135,18 @@ pub(crate) fn serve_by_hyper(
         };
         let read = std::mem::take(&mut client.read);
         let socket = Socket::new(stream, read, client.tracker.clone());
-        let Some(unparsed) = serve_requests(&socket, &own, &client).await else {
+        let unparsed = serve_requests(&socket, &own, &client).await;
+        let (stream, unread) = socket.into_parts();
+        let Some(unparsed) = unparsed else {
+            if own.service.draining() {
+                let mut phase = own.phase.clone();
+                tokio::select! {
+                    () = linger(stream) => {}
+                    () = wait_past_phase(&mut phase, Phase::Draining) => {}
+                }
+            }
             return;
         };
-        let (stream, unread) = socket.into_parts();
         client.read = [unparsed, unread].concat().into();
         client.has_sent_request = true;
         if let Some(stream) = stream.deregister() {

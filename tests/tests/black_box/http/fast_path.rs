@@ -375,3 +375,39 @@ fn a_connection_returns_to_the_fast_path_after_another_route() {
         }
     }
 }
+
+/// Closing a socket with unread input would reset the connection, and discard the responses that
+/// the client has not read yet.
+#[test]
+fn a_shutdown_delivers_every_response_to_a_slow_reader_that_keeps_sending() {
+    const QUANTITY: i64 = 1_000_000;
+    let mut node = Node::start();
+    node.promotion("A")
+        .quantity(QUANTITY.cast_unsigned())
+        .create();
+    let mut raw = RawConnection::connect(node.address());
+    let mut orders = 0..;
+    let mut send_grabs = |raw: &mut RawConnection, count| {
+        for order in orders.by_ref().take(count) {
+            raw.send(post("", &format!(
+                r#"{{"order_id":"o-{order}","pin":"p","ip":"203.0.113.9","channel":"app","items":[{{"promotion_id":"A","quantity":1}}]}}"#
+            )));
+        }
+    };
+    send_grabs(&mut raw, 1_000);
+    let mut granted = 0;
+    while let RawRead::Response(response) = raw.read(RESPONSE_WITHIN) {
+        assert_eq!(response.status, 200, "{response:?}");
+        granted += 1;
+        if granted == 10 {
+            node.send_sigterm();
+        }
+        send_grabs(&mut raw, 1);
+        // This makes the reader slower than the node.
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    drop(raw);
+    assert!(node.wait_exit().success());
+    node.restart();
+    assert_eq!(node.promotion_by_id("A").remaining(), QUANTITY - granted);
+}
