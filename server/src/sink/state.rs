@@ -109,7 +109,10 @@ impl StateFile {
         let atomic_file = AtomicFile::create(&self.path)?;
         let text = serde_json::to_string(state);
         let text = text.map_err(|error| Failure::Server(error.to_string()))?;
-        atomic_file.file().write_all(text.as_bytes())?;
+        let written = atomic_file.file().write_all(text.as_bytes());
+        written.map_err(|error| {
+            Failure::Server(format!("cannot write {}: {error}", self.path.display()))
+        })?;
         atomic_file.replace(&self.path)?;
         self.written = Some(state.clone());
         Ok(())

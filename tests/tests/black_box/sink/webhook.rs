@@ -218,6 +218,23 @@ fn a_webhook_with_an_invalid_secret_does_not_start() {
     run(hook.env("QIANG_WEBHOOK_SECRET", "short")).fails_naming(2, &["QIANG_WEBHOOK_SECRET"]);
 }
 
+#[test]
+fn a_state_file_that_cannot_be_written_is_named() {
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    let service = Service::start(0);
+    let hook = hook(&node, &service, &node.scratch("webhook.json"));
+    // With this file size limit, every write fails as it does on a full disk. The limit does not
+    // apply to a pipe, so the message goes through `cat`.
+    let script = r#"(trap '' XFSZ; ulimit -f 0; exec "$@") 2>&1 | cat >&2"#;
+    let mut limited = Command::new("bash");
+    limited.args(["-o", "pipefail", "-c", script, "bash"]);
+    limited.arg(hook.get_program()).args(hook.get_args());
+    limited.env("QIANG_SERVER", node.http_address());
+    limited.env("QIANG_WEBHOOK_SECRET", SECRET);
+    run(&mut limited).fails_naming(5, &["cannot write", "webhook.json"]);
+}
+
 fn json_of(requests: &[Received]) -> Vec<Value> {
     let parse = |request: &Received| serde_json::from_str(&request.body).expect("JSON");
     requests.iter().map(parse).collect()
