@@ -236,15 +236,9 @@ fn concurrent_admin_operations_each_get_a_definite_result_and_the_cluster_settle
             (4, &["rebalance"]),
         ],
     );
-    let mut codes = [runs[0].code, runs[1].code];
-    codes.sort_unstable();
-    assert_eq!(
-        codes,
-        [Some(0), Some(1)],
-        "exactly one must succeed: {} {}",
-        runs[0],
-        runs[1]
-    );
+    // Adding a node is idempotent, so both operators succeed.
+    runs[0].ok();
+    runs[1].ok();
     runs[2].ok();
     runs.iter().for_each(assert_definite);
     cluster.adopt(five);
