@@ -301,6 +301,12 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
 
 /// A one-line description of the backup.
 fn describe_backup(header: &Header) -> String {
+    if header.cluster_id.is_empty() {
+        return format!(
+            "backup that was rebuilt from SQL tables, dated {}",
+            time(header.at)
+        );
+    }
     format!(
         "backup of cluster {}, incarnation {}, taken {} from node {}",
         printable(&header.cluster_id),

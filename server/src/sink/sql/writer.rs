@@ -164,7 +164,12 @@ impl SqlWriter {
                     print_stderr("another sink has written to these tables");
                 }
                 Err(SessionEnd::Unreachable(failure)) => {
-                    print_stderr(format_args!("{failure}; trying again"));
+                    let hint = if failure.to_string().contains("not_found") {
+                        " (this sink needs GET /v1/changes: upgrade the nodes)"
+                    } else {
+                        ""
+                    };
+                    print_stderr(format_args!("{failure}{hint}; trying again"));
                 }
                 Err(SessionEnd::Database(error)) => {
                     // Errors during startup are not retried, so that the operator sees them. A
