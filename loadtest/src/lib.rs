@@ -1,7 +1,7 @@
 //! A load generator for qiang, with an audit of every order and benchmarks against Redis.
 //!
-//! Invariant: this crate uses only qiang's public interfaces, and reports results of qiang, Redis and
-//! Valkey only for runs that were audited.
+//! Invariant: this crate uses only qiang's public interfaces, and reports results of qiang, Redis
+//! and Valkey only for runs that were audited.
 //!
 //! - [`workload`] defines the requests, [`client`] encodes them, [`drive`] schedules and sends
 //!   them, and [`record`] measures them.

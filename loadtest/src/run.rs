@@ -81,8 +81,8 @@ pub fn measure(
     Ok((load, client_cpu_seconds, used))
 }
 
-/// Checks the nodes, creates the promotions, runs the plan, and audits the result. The load uses the
-/// protocol of the plan's targets. All other requests go to `nodes`.
+/// Checks the nodes, creates the promotions, runs the plan, and audits the result. The load uses
+/// the protocol of the plan's targets. All other requests go to `nodes`.
 ///
 /// # Errors
 /// A target is unreachable or not ready, a promotion cannot be created, or the flows cannot be

@@ -43,8 +43,8 @@ pub(super) struct RunArgs {
     /// The workload to run
     #[arg(value_enum)]
     workload: WorkloadKind,
-    /// Address of a node, host:port or `https://host:port`; repeat it to spread the connections over
-    /// several nodes
+    /// Address of a node, host:port or `https://host:port`; repeat it to spread the connections
+    /// over several nodes
     #[arg(
         long = "target",
         value_name = "ADDRESS",

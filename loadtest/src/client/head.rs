@@ -1,7 +1,7 @@
 //! Parses the head of an HTTP response: its status line and headers.
 //!
-//! Most heads on a connection repeat an earlier one byte for byte, until the date changes. Comparing
-//! with the last few heads is cheaper than parsing.
+//! Most heads on a connection repeat an earlier one byte for byte, until the date changes.
+//! Comparing with the last few heads is cheaper than parsing.
 
 use super::BadResponse;
 

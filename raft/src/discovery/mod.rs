@@ -6,7 +6,7 @@
 //! | `waiting` | a node without data, until it has a cluster; start reading here |
 //! | `survey` | greets every known address, and decides which sets of nodes are a quorum |
 //! | `founding`, `acceptor` | the two sides of single-decree Paxos, which chooses one founding |
-//! | `admission_request`, `admission` | a waiting node asks to be added, and the meta leader adds it |
+//! | `admission_request`, `admission` | a waiting node asks to join, and the meta leader adds it |
 //! | `member` | a running node responds to greetings, and looks for members that have moved |
 //! | `messages`, `transport` | the requests, and their authentication |
 //!

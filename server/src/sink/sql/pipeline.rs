@@ -183,7 +183,9 @@ impl BatchWriter<'_> {
             self.database.execute("COMMIT")?;
         }
         self.writer.written.send_modify(|written| {
-            written.iter_mut().for_each(|start| start.cursor = cursor);
+            if let Some(start) = written {
+                start.cursor = cursor;
+            }
         });
         self.writer.progress.on_written(flows, last_at.as_deref());
         Ok(())
