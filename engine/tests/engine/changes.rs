@@ -211,16 +211,20 @@ proptest! {
         let before = leader.sequencer.replica().clone();
         let Some(change_set) = leader.decide(&commands) else { return Ok(()) };
         let events = events_in(&change_set).unwrap();
+        let mut previous_bytes = 0;
         for (position, count) in (0..).zip(1..=events.len()) {
-            let mut replica = before.clone();
-            replica.apply_change_set(3, &change_set_until(&change_set, position).unwrap()).unwrap();
+            let (mut replica, cut) = (before.clone(), change_set_until(&change_set, position).unwrap());
+            replica.apply_change_set(3, &cut).unwrap();
+            // Each event adds records. The states need not differ: an order can be handed back.
+            prop_assert!(cut.encode().len() > previous_bytes);
+            previous_bytes = cut.encode().len();
             for id in PROMOTIONS.map(promotion_id) {
                 let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
                 let remaining = i64::try_from(promotion.counters.remaining).unwrap();
                 prop_assert_eq!(remaining, remaining_after(&events[..count], &id));
             }
             let is_whole = replica.shards().eq(leader.sequencer.replica().shards());
-            prop_assert_eq!(is_whole, count == events.len());
+            prop_assert!(is_whole || count < events.len());
         }
     }
 }
