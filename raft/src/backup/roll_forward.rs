@@ -80,7 +80,7 @@ fn read_groups<T, E: std::fmt::Display>(
     Ok((reader.header().clone(), shards, meta))
 }
 
-/// A state on its way from a backup to a target.
+/// The state during replay from a backup to the restore target.
 #[derive(Debug)]
 pub struct RollForward {
     target: RestoreTarget,

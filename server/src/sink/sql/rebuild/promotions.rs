@@ -1,6 +1,6 @@
 //! Converts the row of a promotion to the engine's promotion.
 //!
-//! Invariant: the counters agree with the orders that are rebuilt, and no sold unit goes on sale.
+//! Invariant: the counters match the rebuilt orders, and sold units are never restocked.
 
 use std::collections::HashMap;
 use std::sync::Arc;
