@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Answer, Command};
 use crate::ids::Pin;
-use crate::order::{GrantedItem, Item, Items, Prices, ReturnReason};
+use crate::order::{Items, OrderExtras, Prices, ReturnReason, items_of};
 use crate::record::FlowRecord;
 
 /// The protocol that a cluster must use before details may be written.
@@ -25,8 +25,16 @@ pub(crate) struct OrderDetails {
     pub(crate) items: Items,
     /// The unit prices of the whole order's items. Empty if no item has a price.
     pub(crate) prices: Prices,
-    /// How a change of the order releases units.
-    pub(crate) release: Option<Release>,
+    more: MoreDetails,
+}
+
+/// The details that few decisions have. The first two variants are encoded like an `Option`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+enum MoreDetails {
+    #[default]
+    Nothing,
+    Release(Release),
+    WithExtras(Option<Release>, Box<OrderExtras>),
 }
 
 /// Why a change of an order released units, and whether they are on sale again.
@@ -39,6 +47,28 @@ pub struct Release {
 }
 
 impl OrderDetails {
+    /// How a change of the order releases units.
+    pub(crate) fn release(&self) -> Option<Release> {
+        match self.more {
+            MoreDetails::Nothing => None,
+            MoreDetails::Release(release) => Some(release),
+            MoreDetails::WithExtras(release, _) => release,
+        }
+    }
+
+    /// The number of order items that take as many bytes as its optional parts.
+    pub(crate) fn item_count(&self) -> usize {
+        self.extras().map_or(0, OrderExtras::item_count)
+    }
+
+    /// The order's optional parts after the decision. Those of a grant are in its record.
+    pub(crate) fn extras(&self) -> Option<&OrderExtras> {
+        match &self.more {
+            MoreDetails::WithExtras(_, extras) => Some(extras),
+            _ => None,
+        }
+    }
+
     /// The details of a decision, from its first record, its response and its command. `None` if
     /// the records need no details, as for a grant without prices.
     pub(crate) fn of(
@@ -52,28 +82,28 @@ impl OrderDetails {
                 ..Self::default()
             }),
             Answer::Order(order) => {
-                let is_change = matches!(first, FlowRecord::OrderChanged(_));
-                let items = if is_change || order.cart.is_some() {
-                    order.all_items().iter().map(item_of).collect()
+                let is_change = matches!(
+                    first,
+                    FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_)
+                );
+                let items = if is_change || order.cart.is_some() || order.extras.is_some() {
+                    items_of(order.all_items())
                 } else {
                     Items::new()
                 };
+                let release = command.filter(|_| is_change).and_then(release_of);
                 Some(OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
                     items,
                     prices: order.prices.clone(),
-                    release: command.filter(|_| is_change).and_then(release_of),
+                    more: match &order.extras {
+                        Some(extras) => MoreDetails::WithExtras(release, extras.clone()),
+                        None => release.map_or(MoreDetails::Nothing, MoreDetails::Release),
+                    },
                 })
             }
             _ => None,
         }
-    }
-}
-
-fn item_of(item: &GrantedItem) -> Item {
-    Item {
-        promotion_id: item.promotion_id.clone(),
-        quantity: item.quantity,
     }
 }
 

@@ -53,6 +53,12 @@ pub fn refuse(
     if let Some(code) = published.sale_rejection(grab.channel, context.now) {
         return refused(code, false);
     }
+    if terms.pending_draw().is_some() && !grab.waits() {
+        return refused(Code::DrawPending, false);
+    }
+    if grab.waits() && terms.waiting_list.is_some() || !terms.limits.per_key.is_empty() {
+        return None;
+    }
     if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {
         return refused(Code::RateLimited { retry_after_ms }, false);
     }

@@ -15,6 +15,15 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// part of the API.
 pub const ITEMS_MAX: usize = 32;
 
+/// The most pools of one promotion. Each pool of each item counts towards [`ITEMS_MAX`].
+pub const POOLS_MAX: usize = 4;
+
+/// The most keys in one request, and the most kinds of key that a promotion limits.
+pub const KEYS_MAX: usize = 4;
+
+/// The most entries that a waiting list may allow. A shard has capacity for several such lists.
+pub const WAITING_ENTRIES_MAX: u32 = 10_000_000;
+
 /// The most units in one item, one promotion or one change of quantity. 2³¹ fits every client's
 /// integer type, and the sum of two such values does not overflow.
 pub const QUANTITY_MAX: u64 = 1 << 31;
@@ -56,6 +65,10 @@ pub const EXPIRY_BUDGET: usize = 1024;
 /// The most expiry records in any batch, reached when there are no commands. Such a batch takes a
 /// few milliseconds, which is the longest that a new command waits for it.
 pub const EXPIRY_BUDGET_IDLE: usize = 6144;
+
+/// The most items in the records that serve or dismiss waiting entries in one batch. A typical
+/// entry counts as six. One list gets at most half, so that a large draw does not delay the others.
+pub const WAITING_BUDGET: usize = 8192;
 
 /// Order slots that the purge scans in one tick.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
@@ -129,8 +142,9 @@ pub const CHUNK_COMMANDS_MAX: usize = 16;
 /// each item's units from sale.
 pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
 
-/// The most items in the records of one command.
-pub const COMMAND_ITEMS_MAX: usize = 4 * ITEMS_MAX + 1;
+/// The most items in the records of one command. The worst case is an exchange, whose records hold
+/// the whole order twice.
+pub const COMMAND_ITEMS_MAX: usize = 16 * ITEMS_MAX;
 
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
@@ -144,14 +158,20 @@ pub const BATCH_TERMS_BYTES: usize = 256 << 10;
 
 /// The most bytes of promotion terms in one record. A record holds two copies: the original or
 /// previous terms, and the current ones.
-pub const TERMS_BYTES_MAX: usize =
-    2 * (SKUS_MAX * (ID_BYTES_MAX + SKU_OVERHEAD_BYTES) + TITLE_BYTES_MAX + TERMS_OVERHEAD_BYTES);
+pub const TERMS_BYTES_MAX: usize = 2
+    * (SKUS_MAX * (ID_BYTES_MAX + SKU_OVERHEAD_BYTES)
+        + TITLE_BYTES_MAX
+        + TERMS_OVERHEAD_BYTES
+        + TERMS_EXTRAS_BYTES_MAX);
 
 /// The encoding overhead of a SKU id in a record, in bytes.
 pub const SKU_OVERHEAD_BYTES: usize = 2;
 
 /// The bytes that promotion terms take in a record, not counting their strings.
 pub const TERMS_OVERHEAD_BYTES: usize = 256;
+
+/// The most bytes of a promotion's waiting list, draw, pools, key limits and channel names.
+pub const TERMS_EXTRAS_BYTES_MAX: usize = 2048;
 
 /// The most bytes of one item in a record: an id, numbers and a unit price.
 const ITEM_BYTES_MAX: usize = ID_BYTES_MAX + 32;
@@ -172,16 +192,18 @@ const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET + SHARDS as usize) * ITEMS_MAX
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
     + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
-    + 3 * CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX * ITEM_BYTES_MAX
+    + 3 * ((CHUNK_COMMANDS_MAX + 1) * COMMAND_ITEMS_MAX + WAITING_BUDGET) * ITEM_BYTES_MAX
     + ENTRY_RECORDS_MAX * DETAILS_BYTES_MAX
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 
 /// The most records in one log entry. They come from a full batch, the chunk that overfilled it,
-/// and expiry. Each shard adds ended promotions, purges, the last expired order and a checkpoint.
+/// expiry and waiting lists. Each shard adds ended promotions, purges, the last expired order and
+/// a checkpoint.
 pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
     + CHUNK_COMMANDS_MAX * COMMAND_RECORDS_MAX
     + EXPIRY_BUDGET_IDLE
+    + WAITING_BUDGET / 2
     + SHARDS as usize * (PROMOTION_END_BUDGET + SHARDS as usize + 5);
 
 /// If the leader's clock goes back by at most this many milliseconds, engine time pauses until the

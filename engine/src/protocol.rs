@@ -9,3 +9,6 @@ pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
 pub const NEWEST: u16 = 14;
+
+/// The protocol that added waiting lists, draws, pools, exchanges and the limits by key and period.
+pub const FAIR_SALES: u16 = 14;

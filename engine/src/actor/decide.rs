@@ -181,6 +181,7 @@ impl DecideJob {
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
         {
             owner.describe(records, &details);
+            owner.accepted.size.items += details.item_count();
         }
         Ok(Ok(answer))
     }

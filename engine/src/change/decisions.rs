@@ -1,7 +1,8 @@
 //! Finds the decisions in a change set, which stores each shard's records separately.
 //!
 //! A decision about an order writes a record on each of the order's shards. So the n-th record
-//! about an order on one shard belongs to the n-th record about it on the others.
+//! about an order on one shard belongs to the n-th record about it on the others. An exchange can
+//! add shards, so the count starts again wherever the number of sub-orders changes.
 //!
 //! Invariant: every record is in exactly one decision, and the decisions keep the order of each
 //! shard's records. Applying them one after the other therefore passes only through valid states.
@@ -98,10 +99,22 @@ fn is_ready(members: &Positions, records: &[StoredRecord], unvisited: &[Range<us
 
 /// For each record, the records of its decision.
 fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
-    let mut by_order: BTreeMap<&OrderId, SmallVec<[Positions; 1]>> = BTreeMap::new();
+    let mut by_order: BTreeMap<(&OrderId, u8), SmallVec<[Positions; 1]>> = BTreeMap::new();
+    // By section and order: the number of sub-orders since the order was last replaced.
+    let mut sub_orders: BTreeMap<(usize, &OrderId), u8> = BTreeMap::new();
     for (position, stored) in records.iter().enumerate() {
         if let Some(order_id) = order_to_join(&stored.record) {
-            join(by_order.entry(order_id).or_default(), position, records);
+            if let FlowRecord::OrderReplaced(replaced) = &stored.record {
+                sub_orders.insert((stored.section, order_id), replaced.sub_orders);
+            }
+            let count = sub_orders
+                .get(&(stored.section, order_id))
+                .map_or(0, |count| *count);
+            join(
+                by_order.entry((order_id, count)).or_default(),
+                position,
+                records,
+            );
         }
     }
     let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
@@ -128,6 +141,8 @@ fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
     match record {
         FlowRecord::GrantedTogether(granted) => Some(&granted.order_id),
         FlowRecord::OrderChanged(changed) => Some(&changed.order_id),
+        FlowRecord::Placed(placed) => Some(&placed.grant.order_id),
+        FlowRecord::OrderReplaced(replaced) => Some(&replaced.after.order_id),
         FlowRecord::Returned {
             from: ReturnedFrom::Unknown { .. },
             ..

@@ -8,6 +8,7 @@
 
 mod decisions;
 mod order_event;
+mod whole_order_event;
 
 pub use order_event::{EventItem, OrderEvent, OrderEventKind};
 
@@ -25,7 +26,7 @@ const LAST: u16 = u16::MAX;
 /// One decision, as readers of the change feed see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeEvent {
-    /// An order was granted, paid, changed or returned.
+    /// An order joined a waiting list, or was granted, paid, changed or returned.
     Order(OrderEvent),
     /// A promotion was created.
     PromotionCreated(Box<Promotion>),
@@ -44,7 +45,7 @@ pub enum ChangeEvent {
 
 impl ChangeEvent {
     /// The names of all types of event.
-    pub const TYPE_NAMES: [&str; 7] = [
+    pub const TYPE_NAMES: [&str; 8] = [
         "order.granted",
         "order.confirmed",
         "order.returned",
@@ -52,6 +53,7 @@ impl ChangeEvent {
         "promotion.created",
         "promotion.changed",
         "promotion.closed",
+        "order.waiting",
     ];
 
     /// The event's type in the API.
@@ -59,6 +61,7 @@ impl ChangeEvent {
         match self {
             ChangeEvent::Order(order) => match order.kind {
                 OrderEventKind::Granted { .. } => "order.granted",
+                OrderEventKind::Waiting { .. } => "order.waiting",
                 OrderEventKind::Confirmed => "order.confirmed",
                 OrderEventKind::Returned { .. } => "order.returned",
                 OrderEventKind::Changed { .. } => "order.changed",
@@ -79,10 +82,13 @@ impl ChangeEvent {
         }
     }
 
-    /// Whether it is about this promotion, or about an order with an item of it.
+    /// Whether it is about this promotion, or about an order with an item or a pool of it.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
-            ChangeEvent::Order(order) => order.items.iter().any(|item| item.promotion_id == *id),
+            ChangeEvent::Order(order) => {
+                let mut lines = order.items.iter().chain(&order.pools);
+                lines.any(|line| line.promotion_id == *id)
+            }
             ChangeEvent::PromotionCreated(promotion) => promotion.id == *id,
             ChangeEvent::PromotionChanged(changed) => changed.promotion_id == *id,
             ChangeEvent::PromotionClosed { promotion_id, .. } => promotion_id == id,

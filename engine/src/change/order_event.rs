@@ -7,11 +7,14 @@ use std::net::IpAddr;
 use smallvec::SmallVec;
 
 use super::decisions::StoredRecord;
+use super::whole_order_event;
 use crate::details::{OrderDetails, Release};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::order::{CartRole, GrantedItem, Item, OrderState, ReturnReason, UnitPrice};
+use crate::order::{CartRole, GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice};
+use crate::pool::units_from;
 use crate::promotion::Channel;
 use crate::record::{FlowRecord, GrantRecord, OrderChanged, ReturnedFrom};
+use crate::waiting_list::Ticket;
 
 /// One decision about an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,8 +23,13 @@ pub struct OrderEvent {
     pub order_id: OrderId,
     /// The buyer after the decision.
     pub pin: Option<Pin>,
-    /// The items that had units before the decision, on all shards.
+    /// The requested items that have units before or after the decision, on all shards.
     pub items: SmallVec<[EventItem; 1]>,
+    /// The units that these items take from each pool. A pool has no price.
+    pub pools: Vec<EventItem>,
+    /// The order's optional parts after the decision. They include the keys only if the order was
+    /// placed, served or exchanged.
+    pub extras: Option<Box<OrderExtras>>,
     /// What was decided.
     pub kind: OrderEventKind,
     /// The time of the decision.
@@ -37,6 +45,8 @@ pub struct EventItem {
     pub quantity: Option<u32>,
     /// The units that the decision released.
     pub released: u32,
+    /// The units that an exchange added.
+    pub taken: u32,
     /// The unit price at the time of the grant.
     pub price: Option<UnitPrice>,
 }
@@ -53,6 +63,15 @@ pub enum OrderEventKind {
         /// The payment deadline.
         pay_by: UnixMs,
     },
+    /// The order joined a waiting list. Its items hold no units.
+    Waiting {
+        /// The buyer's address.
+        ip: IpAddr,
+        /// The sales channel.
+        channel: Channel,
+        /// Its ticket.
+        ticket: Ticket,
+    },
     /// The order was paid.
     Confirmed,
     /// The order was cancelled or expired.
@@ -64,7 +83,7 @@ pub enum OrderEventKind {
         /// Whether the cancel arrived before the grab.
         before_grab: bool,
     },
-    /// The order keeps some units, and has fewer units, another deadline or another buyer.
+    /// The order keeps some units, and has other units, another deadline or another buyer.
     Changed {
         /// Set if units were released.
         release: Option<Release>,
@@ -116,6 +135,8 @@ impl OrderEvent {
                 ..
             } => Some(decision.returned(order_id, *reason, from)),
             FlowRecord::OrderChanged(changed) => Some(decision.changed(changed)),
+            FlowRecord::Placed(_) => whole_order_event::placed(all, decision.details),
+            FlowRecord::OrderReplaced(_) => whole_order_event::replaced(all, decision.details),
             _ => None,
         }
     }
@@ -158,7 +179,8 @@ impl<'a> DecisionRecords<'a> {
         let before_grab = matches!(from, ReturnedFrom::Unknown { .. });
         let mut items = self.items();
         items.retain(|item| before_grab || item.quantity != Some(0));
-        for item in &mut items {
+        let held_units = !matches!(from, ReturnedFrom::Waiting { .. });
+        for item in items.iter_mut().filter(|_| held_units) {
             item.released = item.quantity.unwrap_or_default();
         }
         let kind = OrderEventKind::Returned {
@@ -174,11 +196,20 @@ impl<'a> DecisionRecords<'a> {
 
     fn changed(self, changed: &OrderChanged) -> OrderEvent {
         let mut items = self.items();
+        let released = |id: &PromotionId| {
+            let line = self.lines().find(|line| line.promotion_id == *id);
+            line.map_or(0, |line| line.quantity)
+        };
+        let links = self.extras().map_or(&[][..], |extras| &extras.pools);
+        // The details omit a pool once the buyer has no units of it directly.
+        for link in links {
+            if items.iter().all(|item| item.promotion_id != link.pool) {
+                items.push(EventItem::of(link.pool.clone(), 0, None));
+            }
+        }
         for item in &mut items {
-            let line = self
-                .lines()
-                .find(|line| line.promotion_id == item.promotion_id);
-            item.released = line.map_or(0, |line| line.quantity);
+            let pooled = units_from(links, &item.promotion_id, released);
+            item.released = released(&item.promotion_id).saturating_sub(pooled);
             // Without details, the quantities are those of the records: the released units.
             item.quantity = item.quantity.filter(|_| self.details.is_some());
         }
@@ -189,7 +220,7 @@ impl<'a> DecisionRecords<'a> {
         }
         items.retain(|item| item.released > 0 || item.quantity != Some(0));
         let has_released = items.iter().any(|item| item.released > 0);
-        let release = self.details.and_then(|details| details.release);
+        let release = self.details.and_then(OrderDetails::release);
         let (previous_pin, pin) = changed.pin.clone().unzip();
         let kind = OrderEventKind::Changed {
             release: release.filter(|_| has_released),
@@ -234,10 +265,16 @@ impl<'a> DecisionRecords<'a> {
         OrderEvent {
             order_id: order_id.clone(),
             pin: self.details.and_then(|details| details.pin.clone()),
+            pools: pools_of(&items, self.extras()),
+            extras: self.extras().cloned().map(Box::new),
             items,
             kind,
             at: self.main.at(),
         }
+    }
+
+    fn extras(self) -> Option<&'a OrderExtras> {
+        self.details?.extras()
     }
 
     /// The items of the whole order.
@@ -266,14 +303,54 @@ impl<'a> DecisionRecords<'a> {
         units: impl Iterator<Item = (&'i PromotionId, u32)>,
     ) -> SmallVec<[EventItem; 1]> {
         let prices = self.details.map_or(&[][..], |details| &details.prices);
-        let item = |(at, (promotion_id, quantity)): (usize, (&PromotionId, u32))| EventItem {
-            promotion_id: promotion_id.clone(),
-            quantity: Some(quantity),
-            released: 0,
-            price: prices.get(at).copied().flatten(),
+        let item = |(at, (promotion_id, quantity)): (usize, (&PromotionId, u32))| {
+            EventItem::of(
+                promotion_id.clone(),
+                quantity,
+                prices.get(at).copied().flatten(),
+            )
         };
         units.enumerate().map(item).collect()
     }
+}
+
+impl EventItem {
+    /// An item that the decision neither releases nor adds to.
+    pub(super) fn of(promotion_id: PromotionId, quantity: u32, price: Option<UnitPrice>) -> Self {
+        EventItem {
+            promotion_id,
+            quantity: Some(quantity),
+            released: 0,
+            taken: 0,
+            price,
+        }
+    }
+}
+
+/// What the items of an event take from each of their pools.
+pub(super) fn pools_of(items: &[EventItem], extras: Option<&OrderExtras>) -> Vec<EventItem> {
+    let mut pools: Vec<EventItem> = Vec::new();
+    for link in extras.iter().flat_map(|extras| &extras.pools) {
+        let Some(member) = items.iter().find(|item| item.promotion_id == link.member) else {
+            continue;
+        };
+        match pools.iter_mut().find(|pool| pool.promotion_id == link.pool) {
+            Some(pool) => {
+                pool.quantity = pool
+                    .quantity
+                    .zip(member.quantity)
+                    .map(|(a, b)| a.saturating_add(b));
+                pool.released = pool.released.saturating_add(member.released);
+                pool.taken = pool.taken.saturating_add(member.taken);
+            }
+            None => pools.push(EventItem {
+                promotion_id: link.pool.clone(),
+                price: None,
+                ..member.clone()
+            }),
+        }
+    }
+    pools
 }
 
 fn units_of(item: &Item) -> (&PromotionId, u32) {

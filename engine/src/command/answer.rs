@@ -23,6 +23,17 @@ pub struct Granted {
     pub prices: Prices,
 }
 
+/// The response to a grab whose order is on a waiting list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The order.
+    pub order_id: OrderId,
+    /// Whether this is an idempotent replay of an earlier grab of the same order.
+    pub replayed: bool,
+    /// The current position, from 1. `None` before a draw.
+    pub position: Option<u32>,
+}
+
 /// The response to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
@@ -58,6 +69,8 @@ pub enum Answer {
         /// positions.
         state: u16,
     },
+    /// The grab is on a waiting list.
+    Waiting(Waiting),
 }
 
 /// A command was refused by a business rule.
@@ -82,7 +95,7 @@ impl Rejection {
     }
 }
 
-/// The orders that caused a rejection.
+/// The orders or the key that caused a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Basis {
     /// No order caused it, or the orders are not reported.
@@ -91,6 +104,8 @@ pub enum Basis {
     Order(Box<Order>),
     /// Up to ten of the orders whose units count towards the limit.
     Holders(Vec<OrderId>),
+    /// The kind of key that is missing or has reached its limit.
+    Key(String),
 }
 
 /// The business rule that refused a command.
@@ -164,6 +179,24 @@ pub enum Code {
     PayByOutOfBounds,
     /// The pin has reached the limit of orders that expired unpaid.
     UnpaidLimit,
+    /// The waiting list has as many entries as it allows.
+    WaitingListFull,
+    /// The promotion grants nothing before its draw.
+    DrawPending,
+    /// The order is on a waiting list, so it cannot be paid or changed.
+    OrderWaiting,
+    /// More units than one key may take.
+    KeyLimit,
+    /// The promotion limits a key that the request lacks.
+    MissingKey,
+    /// The promotion has had an order, so its pools cannot be changed.
+    PoolsFixed,
+    /// The named promotion would be a pool and also have pools.
+    NestedPool,
+    /// The draw would have no waiting list, or the change moves a draw that is not pending.
+    InvalidDraw,
+    /// The order would have too many items, counting their pools and earlier exchanges.
+    TooManyItems,
 }
 
 /// Why a command did not succeed.

@@ -13,7 +13,8 @@ use super::{Answer, Command, Refusal};
 use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
-    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, SHARDS, TERMS_BYTES_MAX,
+    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, POOLS_MAX, SHARDS,
+    TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
@@ -105,10 +106,16 @@ impl fmt::Debug for CommandChunk {
 /// The most that a command can add to a log entry.
 fn size_max_of(command: &Command) -> ChangeSetSize {
     let (records, items, terms_bytes) = match command {
-        Command::Grab(grab) => (grab.items.len(), grab.items.len(), 0),
+        // Each item may have pools. Their links and the keys count as further items.
+        Command::Grab(grab) => {
+            let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
+            let items_per_line = 2 + grab.keys().len().div_ceil(2);
+            (lines.min(SHARDS.into()), lines * items_per_line, 0)
+        }
         // One record for each shard, plus one if the former two-phase commit created the order.
+        // The order's pools and additions count as further items.
         Command::Confirm { .. } | Command::Cancel { .. } => {
-            (usize::from(SHARDS) + 1, ITEMS_MAX + 1, 0)
+            (usize::from(SHARDS) + 1, 3 * ITEMS_MAX + 1, 0)
         }
         Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         Command::CreatePromotion { .. }

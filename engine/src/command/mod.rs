@@ -9,11 +9,15 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::keys::RequestKey;
 use crate::order::{Items, ReturnReason};
-use crate::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
+use crate::promotion::{CallerRate, Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
+use crate::protocol;
+use crate::waiting_list::WaitingList;
 
-pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection};
+pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection, Waiting};
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
 
@@ -32,6 +36,31 @@ pub struct Grab {
     pub items: Items,
     /// Stricter limits that the caller sets for this grab.
     pub caller_limits: CallerLimits,
+    /// Set only if the grab uses one of these options.
+    pub options: Since<14, Box<GrabOptions>>,
+}
+
+/// The optional parts of a grab.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GrabOptions {
+    /// Whether to join the waiting list if no units are free. It needs a grab of one item.
+    pub wait: bool,
+    /// The buyer's keys, each name once.
+    pub keys: Vec<RequestKey>,
+}
+
+impl Grab {
+    /// Whether the buyer wants to join a waiting list.
+    pub fn waits(&self) -> bool {
+        let options = self.options.0.as_deref();
+        options.is_some_and(|options| options.wait && self.items.len() == 1)
+    }
+
+    /// The buyer's keys.
+    pub fn keys(&self) -> &[RequestKey] {
+        let options = self.options.0.as_deref();
+        options.map_or(&[], |options| &options.keys)
+    }
 }
 
 /// Limits that a caller sends with a grab, for clients that manage their own limits. Each applies
@@ -100,6 +129,21 @@ pub struct PromotionChange {
     pub channels: Option<Channels>,
     /// New price; `Some(None)` removes it.
     pub price: Option<Option<Price>>,
+    /// Set only if one of these terms changes.
+    pub extras: Since<14, ExtraTermsChange>,
+}
+
+/// A change of the terms that need [`protocol::FAIR_SALES`]. Fields that are `None` stay unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ExtraTermsChange {
+    /// New waiting list. `Some(None)` removes it and returns its entries.
+    pub waiting_list: Option<Option<WaitingList>>,
+    /// New time of the draw, if it has not taken place.
+    pub draw_at: Option<UnixMs>,
+    /// New pools, if the promotion has never had an order.
+    pub pools: Option<Vec<PromotionId>>,
+    /// New rate limit for each caller. `Some(None)` removes it.
+    pub caller_rate: Option<Option<CallerRate>>,
 }
 
 /// The desired state of an order. Fields that are `None` stay unchanged.
@@ -121,6 +165,18 @@ pub struct OrderChange {
     pub pay_by: Option<UnixMs>,
     /// The new owner.
     pub pin: Option<Pin>,
+    /// Set only if the order may get more units.
+    pub exchange: Since<14, Exchange>,
+}
+
+/// The part of an [`OrderChange`] that may add units.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Exchange {
+    /// Target quantities, which may be larger or new. No promotion is also in
+    /// [`OrderChange::items`].
+    pub take: Items,
+    /// The buyer's keys, for promotions that limit a key that the order's line lacks.
+    pub keys: Vec<RequestKey>,
 }
 
 /// A request to the engine.
@@ -239,6 +295,25 @@ impl Command {
             | Command::GetOrder { promotion_hint, .. } => promotion_hint.as_ref(),
             Command::ChangeOrder(change) => change.promotion_hint.as_ref(),
             _ => None,
+        }
+    }
+
+    /// The protocol version that a cluster must use before this command may be sent to the leader.
+    pub fn min_protocol_version(&self) -> u16 {
+        let has_extras = match self {
+            Command::Grab(grab) => grab.options.0.is_some(),
+            Command::ChangeOrder(change) => change.exchange.0.is_some(),
+            Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
+            Command::ChangePromotion { change, .. } => {
+                change.extras.0.is_some() || change.limits.as_ref().is_some_and(Limits::has_extras)
+            }
+            Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),
+            _ => false,
+        };
+        if has_extras {
+            protocol::FAIR_SALES
+        } else {
+            protocol::OLDEST
         }
     }
 

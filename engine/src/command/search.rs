@@ -14,14 +14,17 @@ pub enum OrderStage {
     Confirmed,
     /// Its units were released.
     Returned,
+    /// On a waiting list.
+    Waiting,
 }
 
 impl OrderStage {
     /// All states.
-    pub const ALL: [OrderStage; 3] = [
+    pub const ALL: [OrderStage; 4] = [
         OrderStage::Held,
         OrderStage::Confirmed,
         OrderStage::Returned,
+        OrderStage::Waiting,
     ];
 
     /// The state's name in the API.
@@ -30,6 +33,7 @@ impl OrderStage {
             OrderStage::Held => "held",
             OrderStage::Confirmed => "confirmed",
             OrderStage::Returned => "returned",
+            OrderStage::Waiting => "waiting",
         }
     }
 }
@@ -66,7 +70,7 @@ pub enum Position {
         /// The next order's slot, or `None` at the start of the shard's bucket.
         slot: Option<u32>,
     },
-    /// In the scan of all slots, which finds the closed orders.
+    /// In the scan of all slots, which finds the closed and the waiting orders.
     Slot {
         /// The shard.
         shard_index: ShardIndex,

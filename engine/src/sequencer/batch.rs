@@ -145,6 +145,13 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
+    /// Like [`Sequencer::accept`], and returns the number of items that it added to the change set.
+    pub(super) fn accept_items(&mut self, records: &Records) -> Result<usize, Fatal> {
+        let before = self.batch.size.items;
+        self.accept(records)?;
+        Ok(self.batch.size.items - before)
+    }
+
     /// Adds the order details of a change that was just accepted, if it closes an order.
     fn describe(&mut self, records: &Records) {
         let (context, (shard, first)) = (&self.batch.context, &records[0]);
@@ -156,6 +163,7 @@ impl<R> Sequencer<R> {
             let answer = self.shard_set().answer_to(records, context);
             if let Some(details) = OrderDetails::of(first, &answer, None) {
                 self.replica.actors[shard.index()].describe(records, &details);
+                self.batch.size.items += details.item_count();
             }
         }
     }

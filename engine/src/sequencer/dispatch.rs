@@ -113,12 +113,21 @@ impl<R> Sequencer<R> {
             barriers: Vec::new(),
         };
         let mut earlier = EarlierCommands::with_capacity(commands);
+        let mut tied = ShardMask::NONE;
         for unit in routed.work_units() {
             for &RoutedCommand {
                 mut task,
                 order_key,
+                ties_shards,
             } in unit
             {
+                // The shards were found before the earlier commands could set up pools or entries.
+                if tied.intersects(task.required) {
+                    task.required |= tied;
+                }
+                if ties_shards {
+                    tied |= task.required;
+                }
                 if let Some(key) = order_key {
                     // The shards were found before any submitted command was decided. An earlier
                     // submitted command may still create this order, on any shard that it requires.

@@ -24,6 +24,8 @@ pub(super) struct RoutedCommand {
     pub(super) task: Task,
     /// The hash of its order id, if it is about an order.
     pub(super) order_key: Option<Key>,
+    /// Whether later commands on one of its shards may need its other shards too.
+    pub(super) ties_shards: bool,
 }
 
 /// The job that finds the shards for the submitted commands.
@@ -88,7 +90,12 @@ impl FindShardsJob {
                     barrier: 0,
                 };
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
-                routed.push(RoutedCommand { task, order_key });
+                let ties_shards = !required.is_single() && ShardSet::may_tie_shards(command);
+                routed.push(RoutedCommand {
+                    task,
+                    order_key,
+                    ties_shards,
+                });
             }
         }
         self.locate_orders(&shards, &mut routed);

@@ -9,6 +9,7 @@ use smallvec::smallvec;
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET};
+use crate::order::Order;
 use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ShardSet};
 
@@ -53,9 +54,7 @@ impl<R> Sequencer<R> {
                 && let Some(slot) = self.replica.shard(shard).first_due(due_by)
             {
                 let records = self.shard_set().expiry_records(shard, slot, now);
-                let items = records.iter().map(|(_, record)| record.item_count());
-                budget = budget.saturating_sub(items.sum::<usize>().max(1));
-                self.accept(&records)?;
+                budget = budget.saturating_sub(self.accept_items(&records)?.max(1));
             }
         }
         self.first_to_expire = (self.first_to_expire + 1) % self.replica.actors.len();
@@ -121,7 +120,7 @@ impl<R> Sequencer<R> {
         self.replica.actors[shard.index()].purge_cursor = next;
         self.accept(&records)?;
         let orders = records.iter().map(|(_, record)| match record {
-            FlowRecord::Forgotten { orders, .. } => orders.len(),
+            FlowRecord::Forgotten { orders, .. } => orders.iter().map(Order::purge_weight).sum(),
             _ => 0,
         });
         Ok(orders.sum())

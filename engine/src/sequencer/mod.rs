@@ -22,6 +22,7 @@ mod filters;
 mod find_shards;
 mod log;
 mod maintenance;
+mod waiting_lists;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -24,6 +24,10 @@ impl ShardMask {
         self.0.is_power_of_two()
     }
 
+    pub(crate) fn intersects(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
     pub(crate) fn len(self) -> u8 {
         self.0.count_ones() as u8
     }

@@ -4,3 +4,4 @@ mod change_order;
 pub(super) mod error;
 pub(super) mod moves;
 pub(super) mod records;
+mod replace_order;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use fxhash::FxHashMap;
 
 use crate::ids::{OrderId, Pin, UnixMs};
-use crate::order::{Order, OrderState, ReturnReason, SubOrderLink};
+use crate::order::{Order, OrderExtras, OrderState, ReturnReason, SubOrderLink};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
 use crate::shard::read::digest;
@@ -27,6 +27,7 @@ pub(crate) struct NewOrder<'a> {
     pub(crate) pay_within_ms: u32,
     pub(crate) state: OrderState,
     pub(crate) cart: Option<&'a SubOrderLink>,
+    pub(crate) extras: Option<&'a OrderExtras>,
 }
 
 /// Where the units of an order are counted.
@@ -48,6 +49,7 @@ impl Units {
             OrderState::Tentative | OrderState::Held => Units::Held,
             OrderState::Confirmed { .. } => Units::Confirmed,
             OrderState::Returned { .. } => Units::Returned,
+            OrderState::Waiting { .. } => Units::Remaining,
         }
     }
 }
@@ -80,6 +82,7 @@ impl Shard {
                 .unwrap_or(u32::MAX),
             state: order.state,
             cart: order.cart.as_deref(),
+            extras: order.extras.as_deref(),
         };
         let slot = self.put_order(new, &mut lines);
         if let Some(as_granted) = &order.as_granted {
@@ -128,6 +131,13 @@ impl Shard {
         let (first, more) = lines.split_first().expect("an order has an item");
         let mut order = OrderSlot::new(id, new.granted_at, new.pay_within_ms, channel, *first);
         order.mark(new.cart.is_some(), !more.is_empty());
+        if let Some(extras) = new.extras {
+            let has_extras = extras.item_count() > 0;
+            order.mark_extras(has_extras, extras.listing);
+            if has_extras {
+                self.extras.insert(slot, extras.clone());
+            }
+        }
         self.orders.insert(order);
         if !more.is_empty() {
             self.more_lines.insert(slot, more.into());
@@ -171,6 +181,9 @@ impl Shard {
         remove_and_shrink(&mut self.more_lines, slot);
         remove_and_shrink(&mut self.carts, slot);
         remove_and_shrink(&mut self.as_granted, slot);
+        if order.has_extras() {
+            self.extras.remove(&slot);
+        }
         self.unsettled.remove(&slot);
         self.orders.remove(slot);
     }
@@ -192,7 +205,9 @@ impl Shard {
     pub(crate) fn move_order(&mut self, slot: u32, to: OrderState) -> Result<(), ApplyError> {
         let from = self.orders.get(slot).state();
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
-        for line in lines {
+        // A waiting order is returned without ever having held its units.
+        let moves_units = from.holds_units() || to.holds_units();
+        for line in lines.iter().filter(|_| moves_units) {
             self.move_units(
                 line.promotion,
                 line.quantity,
@@ -208,14 +223,16 @@ impl Shard {
         Ok(())
     }
 
-    /// Removes the order from the digest and from its deadline list.
+    /// Removes the order from the digest and from its deadline list or waiting list.
     pub(crate) fn leave_state(&mut self, slot: u32, state: OrderState) {
         let order_id = self.texts.get(self.orders.get(slot).id);
         self.digest = self
             .digest
             .wrapping_sub(digest::order_term(order_id, state));
-        if state.closed_at().is_none() {
+        if state.has_deadline() {
             self.deadlines.unlink(&mut self.orders, slot);
+        } else if let OrderState::Waiting { ticket } = state {
+            self.index_waiting(slot, ticket, false);
         }
         if has_expired(state) {
             self.count_unpaid(slot, false);
@@ -230,9 +247,11 @@ impl Shard {
         self.digest = self
             .digest
             .wrapping_add(digest::order_term(order_id, state));
-        if state.closed_at().is_none() {
+        if state.has_deadline() {
             let due = self.orders.get(slot).pay_by();
             self.deadlines.link(&mut self.orders, slot, due);
+        } else if let OrderState::Waiting { ticket } = state {
+            self.index_waiting(slot, ticket, true);
         }
         if has_expired(state) {
             self.count_unpaid(slot, true);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{GrantedItem, Order, OrderState, ReturnReason};
+use crate::order::{GrantedItem, Order, OrderExtras, OrderState, ReturnReason};
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
@@ -29,8 +29,12 @@ impl Shard {
                 promotion.version += 1;
                 true
             }),
-            FlowRecord::Granted(granted) => self.grant(granted, granted.cart.is_some()),
-            FlowRecord::GrantedTogether(granted) => self.grant(granted, false),
+            FlowRecord::Granted(granted) => self.place(granted, state_of(granted), None),
+            FlowRecord::GrantedTogether(granted) => self.place(granted, OrderState::Held, None),
+            FlowRecord::Placed(placed) => {
+                self.place(&placed.grant, placed.state(), Some(&placed.extras()))
+            }
+            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, true),
             FlowRecord::Sealed {
                 order_id,
                 pay_by,
@@ -82,8 +86,10 @@ impl Shard {
                 promotion.version -= 1;
                 true
             }),
-            FlowRecord::Granted(granted) => self.ungrant(granted, granted.cart.is_some()),
-            FlowRecord::GrantedTogether(granted) => self.ungrant(granted, false),
+            FlowRecord::Granted(granted) => self.unplace(granted, state_of(granted)),
+            FlowRecord::GrantedTogether(granted) => self.unplace(granted, OrderState::Held),
+            FlowRecord::Placed(placed) => self.unplace(&placed.grant, placed.state()),
+            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, false),
             FlowRecord::Sealed {
                 order_id,
                 pay_by_before,
@@ -112,6 +118,9 @@ impl Shard {
                     ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
                     ReturnedFrom::Confirmed { at } => {
                         self.move_order(slot, OrderState::Confirmed { at: *at })
+                    }
+                    ReturnedFrom::Waiting { ticket } => {
+                        self.move_order(slot, OrderState::Waiting { ticket: *ticket })
                     }
                     ReturnedFrom::Unknown { .. } => {
                         self.take_order(slot);
@@ -272,14 +281,21 @@ impl Shard {
         Ok(())
     }
 
-    // Orders: a grant and its inverse.
+    // Orders: a new order and its inverse.
 
-    fn grant(&mut self, granted: &GrantRecord, is_tentative: bool) -> Result<(), ApplyError> {
+    fn place(
+        &mut self,
+        granted: &GrantRecord,
+        state: OrderState,
+        extras: Option<&OrderExtras>,
+    ) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&granted.order_id)?;
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &granted.items {
             let number = self.number(&item.promotion_id)?;
-            self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
+            if state.holds_units() {
+                self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
+            }
             let remaining = self.promotions[number as usize].counters.remaining;
             lines.push(Line {
                 promotion: number,
@@ -295,25 +311,19 @@ impl Shard {
             buyer: Some((&granted.pin, granted.ip, granted.channel)),
             granted_at: granted.at,
             pay_within_ms: granted.pay_within_ms,
-            state: if is_tentative {
-                OrderState::Tentative
-            } else {
-                OrderState::Held
-            },
+            state,
             cart: granted.cart.as_deref(),
+            extras,
         };
         self.put_order(order, &mut lines);
         Ok(())
     }
 
-    fn ungrant(&mut self, granted: &GrantRecord, is_tentative: bool) -> Result<(), ApplyError> {
-        let state = if is_tentative {
-            OrderState::Tentative
-        } else {
-            OrderState::Held
-        };
+    fn unplace(&mut self, granted: &GrantRecord, state: OrderState) -> Result<(), ApplyError> {
         let slot = self.slot_in(&granted.order_id, state)?;
-        self.return_granted_units(slot)?;
+        if state.holds_units() {
+            self.return_granted_units(slot)?;
+        }
         self.take_order(slot);
         Ok(())
     }
@@ -344,6 +354,7 @@ impl Shard {
             ReturnedFrom::Held => OrderState::Held,
             ReturnedFrom::Tentative => OrderState::Tentative,
             ReturnedFrom::Confirmed { at } => OrderState::Confirmed { at: *at },
+            ReturnedFrom::Waiting { ticket } => OrderState::Waiting { ticket: *ticket },
             ReturnedFrom::Unknown { promotion_id } => {
                 let vacancy = self.vacancy(order_id)?;
                 let line = Line {
@@ -358,6 +369,7 @@ impl Shard {
                     pay_within_ms: 0,
                     state: returned,
                     cart: None,
+                    extras: None,
                 };
                 self.put_order(tombstone, &mut [line]);
                 return Ok(());
@@ -378,5 +390,13 @@ impl Shard {
     fn restore_orders(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
         let mut orders = orders.iter();
         orders.try_for_each(|order| self.restore_order(order))
+    }
+}
+
+/// The state in which a [`FlowRecord::Granted`] leaves its order.
+fn state_of(granted: &GrantRecord) -> OrderState {
+    match granted.cart {
+        Some(_) => OrderState::Tentative,
+        None => OrderState::Held,
     }
 }

@@ -177,6 +177,7 @@ impl ShardSet<'_> {
             let shard = self.shard(sub_order.shard_index);
             let record = match order.state() {
                 OrderState::Tentative => shard.undone(sub_order.slot, now),
+                OrderState::Waiting { .. } => None,
                 OrderState::Held => shard.sealed(sub_order.slot, order.pay_by(), now),
                 OrderState::Confirmed { .. } => {
                     shard.closing_record(sub_order.slot, Closing::Confirmed, now)

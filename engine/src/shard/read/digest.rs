@@ -37,6 +37,7 @@ pub(crate) fn order_term(order_id: &[u8], state: OrderState) -> u64 {
         OrderState::Held => 2,
         OrderState::Confirmed { .. } => 3,
         OrderState::Returned { .. } => 4,
+        OrderState::Waiting { .. } => 5,
     };
     murmur_hash_64a(order_id, state)
 }

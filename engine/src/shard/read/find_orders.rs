@@ -2,7 +2,7 @@
 //! scans a limited number of positions and returns the position at which the next one continues.
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
-//! bucket. Closed orders are found by scanning the slots.
+//! bucket. Closed and waiting orders are found by scanning the slots.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -18,7 +18,7 @@ impl ShardSet<'_> {
         let mut orders = Vec::new();
         let shard_index = self.first_shard_index(&search.filter);
         let start = || match search.filter.state {
-            Some(OrderStage::Confirmed | OrderStage::Returned)
+            Some(OrderStage::Confirmed | OrderStage::Returned | OrderStage::Waiting)
                 if search.filter.pay_before.is_none() =>
             {
                 Position::Slot {
@@ -187,10 +187,10 @@ impl ShardSet<'_> {
         let filter = &search.filter;
         let shard = self.shard(sub_order.shard_index);
         let order = shard.orders.get(sub_order.slot);
-        let is_held = order.state().closed_at().is_none();
+        let is_held = order.state().has_deadline();
         let in_state = match filter.state {
             Some(state) => order.state().as_str() == state.as_str(),
-            // Held orders are found in the buckets, and closed orders in the slots.
+            // Held orders are found in the buckets, and all others in the slots.
             None => is_held == matches!(position, Position::Due { .. }),
         };
         let is_later = |(pay_by, order_id): &(UnixMs, Option<OrderId>)| {
@@ -223,7 +223,7 @@ impl ShardSet<'_> {
     /// The complete order that a sub-order belongs to.
     pub(crate) fn order_of(&self, sub_order: SubOrderRef) -> Order {
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        match self.with_prices(self.shard(first.shard_index).order_answer(first.slot)) {
+        match self.complete(self.shard(first.shard_index).order_answer(first.slot)) {
             Answer::Order(order) => *order,
             _ => unreachable!("`order_answer` returns an order"),
         }

@@ -32,6 +32,8 @@ pub struct PublishedPromotion {
     /// The promotion. Its counters are stale, so use `counters` instead.
     promotion: Promotion,
     counters: AtomicCell<Counters>,
+    /// The number of entries on its waiting list.
+    waiting: AtomicU32,
     /// Distinguishes promotions that reused the same number on the shard.
     generation: u32,
     shared: Arc<SharedCounters>,
@@ -83,8 +85,8 @@ pub struct ViewUpdate {
 
 #[derive(Debug)]
 enum UpdateKind {
-    /// Only the counters have changed.
-    Counters(Counters),
+    /// Only the counters and the number of waiting entries have changed.
+    Counters(Counters, u32),
     /// A new promotion, or a new version that replaces the one given here.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
@@ -103,7 +105,7 @@ impl ViewUpdate {
     /// The promotion, and the counters that it will have.
     pub fn promotion(&self) -> (&Arc<PublishedPromotion>, Counters) {
         match self.kind {
-            UpdateKind::Counters(counters) => (&self.published, counters),
+            UpdateKind::Counters(counters, _) => (&self.published, counters),
             _ => (&self.published, self.published.counters()),
         }
     }
@@ -111,7 +113,10 @@ impl ViewUpdate {
     /// Publishes the update. `change_view` inserts a promotion into the read view or removes it.
     pub fn publish(self, change_view: impl FnOnce(&Arc<PublishedPromotion>, Visibility)) {
         match self.kind {
-            UpdateKind::Counters(counters) => self.published.counters.store(counters),
+            UpdateKind::Counters(counters, waiting) => {
+                self.published.counters.store(counters);
+                self.published.waiting.store(waiting, Ordering::Release);
+            }
             UpdateKind::Put(_) => change_view(&self.published, Visibility::Begins),
             UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
         }
@@ -153,6 +158,12 @@ impl PublishedPromotion {
     /// The committed counters.
     pub fn counters(&self) -> Counters {
         self.counters.load()
+    }
+
+    /// The committed number of waiting entries, if the promotion has a waiting list.
+    pub fn waiting(&self) -> Option<u32> {
+        let list = self.promotion.terms.waiting_list;
+        list.map(|_| self.waiting.load(Ordering::Acquire))
     }
 
     /// Whether an unpublished change set changes the promotion's version or remaining units. Call
@@ -203,7 +214,7 @@ impl Shard {
         }
         let newest = &mut self.published[update.number as usize];
         match update.kind {
-            UpdateKind::Counters(_) => {}
+            UpdateKind::Counters(..) => {}
             UpdateKind::Put(replaced) => *newest = replaced,
             UpdateKind::Remove => *newest = Some(update.published),
         }
@@ -254,11 +265,15 @@ impl Shard {
             &self.shared[number as usize],
         );
         let generation = self.promotions.generation(number);
+        let waiting = self.waiting.len_of(number);
         let (published, kind) = match (self.promotions.get(number), &*newest) {
             (Some(promotion), Some(old))
                 if old.generation == generation && old.promotion.version == promotion.version =>
             {
-                (old.clone(), UpdateKind::Counters(promotion.counters))
+                (
+                    old.clone(),
+                    UpdateKind::Counters(promotion.counters, waiting),
+                )
             }
             (Some(promotion), _) => {
                 // The number may have belonged to another promotion, which was purged.
@@ -266,6 +281,7 @@ impl Shard {
                 updates.extend(other.map(|other| ViewUpdate::remove(number, other, false)));
                 let new = Arc::new(PublishedPromotion {
                     counters: AtomicCell::new(promotion.counters),
+                    waiting: AtomicU32::new(waiting),
                     promotion: promotion.clone(),
                     generation,
                     shared: shared.clone(),

@@ -1,5 +1,5 @@
-//! Decides a change of a held or paid order: return some units, move the payment deadline, or
-//! transfer it to another pin. All changes in one command are atomic, and an immediate retry
+//! Decides a change of a held or paid order: return or add some units, move the payment deadline,
+//! or transfer it to another pin. All changes in one command are atomic, and an immediate retry
 //! changes nothing.
 //!
 //! Invariant: a returned order lists the quantities that it last had. The exception is units that
@@ -7,12 +7,15 @@
 
 use super::checks::reject;
 use super::close_order::Closing;
+use super::exchange::TargetLines;
+use super::pools::links_of;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};
-use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
+use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::{Item, Items, OrderState};
+use crate::pool::{PoolLink, units_in, with_pools};
 use crate::record::{FlowRecord, OrderChanged};
 use crate::shard::{DecisionContext, Shard};
 
@@ -33,11 +36,26 @@ impl ShardSet<'_> {
                 reject(Code::OrderReturned, None)
             };
         }
-        let mut kept = shard.order_items(first.slot);
-        let back = reduce_items(&mut kept, &change.items)?;
+        if !state.holds_units() {
+            return reject(Code::OrderWaiting, None);
+        }
+        let mut kept = shard.requested_items(first.slot);
+        let mut pools = shard.pool_links(first.slot).to_vec();
+        let mut back = reduce_items(&mut kept, &change.items)?;
+        let grows = self.take_items(change, &mut kept, &mut back, &mut pools)?;
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {
             return reject(Code::OrderConfirmed, None);
+        }
+        let (kept, mut back) = (with_pools(&kept, &pools), with_pools(&back, &pools));
+        back.retain(|line| line.quantity > 0);
+        let is_emptied = !back.is_empty() && kept.iter().all(|item| item.quantity == 0);
+        let returned = || {
+            let returned = Closing::Returned(change.reason);
+            self.close_sub_orders(&self.sub_orders_of(first), returned, context.now)
+        };
+        if is_emptied && change.restock {
+            return Ok(Decision::Records(returned()));
         }
         let mut changed = OrderChanged {
             order_id: change.order_id.clone(),
@@ -48,43 +66,76 @@ impl ShardSet<'_> {
             pin: None,
             at: context.now,
         };
-        let mut records = if !back.is_empty() && kept.iter().all(|item| item.quantity == 0) {
-            let returned = Closing::Returned(change.reason);
-            let returned = self.close_sub_orders(&self.sub_orders_of(first), returned, context.now);
-            if change.restock {
-                returned
-            } else {
-                // Set the order's quantities to 0 before returning it, so that a retry of this
-                // change can be recognised.
-                let mut records = self.change_sub_orders(first, &changed);
-                records.extend(returned.into_iter().map(without_units));
-                records
-            }
-        } else {
+        if !is_emptied {
             let pay_by = change.pay_by.filter(|_| !is_paid);
-            let pay_by = pay_by.filter(|pay_by| *pay_by != order.pay_by());
-            if let Some(pay_by) = pay_by {
+            if let Some(pay_by) = pay_by.filter(|pay_by| *pay_by != order.pay_by()) {
                 check_pay_by(pay_by, order.granted_at(), context.now)?;
+                changed.pay_by = Some((order.pay_by(), pay_by));
             }
             let before = shard.pin_of(first.slot);
-            let pin = change.pin.as_ref().filter(|pin| **pin != before);
-            if let Some(pin) = pin {
+            if let Some(pin) = change.pin.as_ref().filter(|pin| **pin != before) {
                 self.check_new_pin(&kept, pin)?;
+                changed.pin = Some((before, pin.clone()));
             }
-            if back.is_empty() && pay_by.is_none() && pin.is_none() {
+            if !grows && back.is_empty() && changed.pay_by.is_none() && changed.pin.is_none() {
                 return Ok(self.answer(first));
             }
-            changed.pay_by = pay_by.map(|pay_by| (order.pay_by(), pay_by));
-            changed.pin = pin.map(|pin| (before, pin.clone()));
-            self.change_sub_orders(first, &changed)
-        };
-        if !change.restock {
-            records.extend(
-                back.iter()
-                    .map(|item| self.withdrawal_record(item, context.now)),
-            );
         }
+        let withdrawn = if change.restock { &[] } else { &back[..] };
+        let extras = shard.extras_at(first.slot);
+        let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
+        let mut records = if grows || has_additions && !back.is_empty() {
+            let target = TargetLines {
+                lines: &kept,
+                pools,
+                withdrawn,
+            };
+            self.exchange_records(first, change, target, context.now)?
+        } else {
+            // An emptied order's quantities are set to 0 before it is returned, so that a retry of
+            // this change can be recognised.
+            let mut records = self.change_sub_orders(first, &changed);
+            if is_emptied {
+                records.extend(returned().into_iter().map(without_units));
+            }
+            records
+        };
+        let withdraw = |item: &Item| self.withdrawal_record(item, context.now);
+        records.extend(withdrawn.iter().map(withdraw));
         Ok(Decision::Records(records))
+    }
+
+    /// Sets the target quantities of an exchange in `kept`. Adds released units to `back`, and the
+    /// pools of new items to `pools`. Returns whether an item grows.
+    fn take_items(
+        &self,
+        change: &OrderChange,
+        kept: &mut Items,
+        back: &mut Items,
+        pools: &mut Vec<PoolLink>,
+    ) -> Result<bool, Rejection> {
+        let mut grows = false;
+        for target in change.exchange.0.iter().flat_map(|exchange| &exchange.take) {
+            let id = &target.promotion_id;
+            let had = units_in(kept, id);
+            if target.quantity < had {
+                back.extend(reduce_items(kept, std::slice::from_ref(target))?);
+            } else if target.quantity > had {
+                grows = true;
+                if let Some(item) = kept.iter_mut().find(|item| item.promotion_id == *id) {
+                    item.quantity = target.quantity;
+                } else {
+                    let shard = self.shard_of(id);
+                    pools.extend(links_of(shard.promotion_at(shard.known_promotion(id)?)));
+                    kept.push(target.clone());
+                }
+            }
+        }
+        let is_pool = |item: &&Item| pools.iter().any(|link| link.pool == item.promotion_id);
+        if grows && kept.iter().filter(|item| !is_pool(item)).count() + pools.len() > ITEMS_MAX {
+            return reject(Code::TooManyItems, None);
+        }
+        Ok(grows)
     }
 
     /// The records that change all sub-orders of an order, starting with the first shard's. The
@@ -128,7 +179,7 @@ impl ShardSet<'_> {
         for item in items.iter().filter(|item| item.quantity > 0) {
             let shard = self.shard(self.shard_index_of(&item.promotion_id));
             let number = shard.known_promotion(&item.promotion_id)?;
-            shard.check_pin(number, item, pin, None)?;
+            shard.check_pin(number, item.quantity, pin, None)?;
             shard.check_capacity()?;
         }
         Ok(())
@@ -154,7 +205,7 @@ fn without_units((shard_index, mut record): (ShardIndex, FlowRecord)) -> (ShardI
 }
 
 /// Reduces `items` to the quantities in `remaining`, and returns the removed units.
-fn reduce_items(items: &mut Items, remaining: &Items) -> Result<Items, Rejection> {
+fn reduce_items(items: &mut Items, remaining: &[Item]) -> Result<Items, Rejection> {
     let mut back = Items::new();
     for Item {
         promotion_id,
@@ -192,14 +243,16 @@ impl Shard {
     /// Whether a returned order already satisfies `change`, so that the change is a retry. That is
     /// only possible for a change that keeps no units.
     fn is_retry(&self, slot: u32, change: &OrderChange) -> bool {
-        let items = self.order_items(slot);
+        let items = self.requested_items(slot);
+        let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
+        let targets = change.items.iter().chain(take);
         let is_named = |item: &Item| {
-            let mut named = change.items.iter();
+            let mut named = targets.clone();
             named.any(|named| named.promotion_id == item.promotion_id)
         };
         // If the change keeps no units, its new pin and deadline had no effect.
         let mut had_units = items.iter().filter(|item| item.quantity > 0);
-        let keeps_nothing = !change.items.is_empty() && had_units.all(is_named);
+        let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
         let wants_more = change.pay_by.is_some() || change.pin.is_some();
         // Units that were returned with the whole order are still listed, and were restocked. The
         // items of a tombstone are unknown.
@@ -212,6 +265,6 @@ impl Shard {
                 && (is_tombstone || item.is_some())
                 && (change.restock || is_not_sold_again())
         };
-        change.items.iter().all(is_returned) && (keeps_nothing || !wants_more)
+        targets.clone().all(is_returned) && (keeps_nothing || !wants_more)
     }
 }

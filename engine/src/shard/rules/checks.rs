@@ -1,16 +1,17 @@
 //! The checks on one shard, for promotion commands and for each item of a grab, and the responses.
 //! Nothing here changes replicated state.
 
-use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, lower_of};
-use crate::ids::{Pin, PromotionId};
+use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
+use crate::ids::{PromotionId, UnixMs};
 use crate::limits::ORDERS_MAX;
+use crate::order::OrderState;
 use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, Prices, SubOrderLink};
-use crate::promotion::{CloseReason, Promotion};
+use crate::order::{items_of, listed_prices};
+use crate::pool::without_pools;
+use crate::promotion::{Channel, CloseReason, Promotion};
 use crate::record::{self, FlowRecord};
 use crate::shard::read::published::sale_rejection;
-use crate::shard::state::holders::UsageKind;
 use crate::shard::state::orders::{Line, stored_remaining};
-use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
 /// The decision on a promotion command.
@@ -38,6 +39,10 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     let mut items = grab.items.iter();
     let failing =
         items.position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
+    // Pools are checked after all items.
+    if failing.is_none() && rejection.promotion_id.is_some() {
+        return grab.items.len();
+    }
     let failing = failing.unwrap_or(0);
     match rejection.code {
         Code::OrderMismatch
@@ -48,9 +53,10 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
         | Code::Stopped
         | Code::Deleted
         | Code::ChannelClosed
+        | Code::DrawPending
         | Code::RateLimited { .. } => failing,
         // All items had passed all checks.
-        Code::ShardFull => grab.items.len(),
+        Code::ShardFull | Code::TooManyItems => grab.items.len(),
         _ => failing + 1,
     }
 }
@@ -118,20 +124,15 @@ impl Shard {
                 let answer = self.promotion_answer(number, false, context);
                 Ok(PromotionDecision::Answer(answer))
             }
-            Command::ListPromotions {
-                state,
-                after,
-                limit,
-            } => {
-                let promotions = self.list_promotions(*state, after.as_ref(), *limit, context);
-                Ok(PromotionDecision::Answer(promotions))
-            }
             Command::Grab(_)
+            | Command::ListPromotions { .. }
             | Command::ChangeOrder(_)
             | Command::Confirm { .. }
             | Command::Cancel { .. }
             | Command::FindOrders(_)
-            | Command::GetOrder { .. } => unreachable!("an order is decided over all shards"),
+            | Command::GetOrder { .. } => {
+                unreachable!("this command is decided over several shards")
+            }
         }
     }
 
@@ -152,6 +153,12 @@ impl Shard {
             FlowRecord::GrantedTogether(record::GrantRecord { order_id, .. }) => self
                 .order_slot(order_id)
                 .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
+            FlowRecord::Placed(placed) => self
+                .order_slot(&placed.grant.order_id)
+                .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
+            FlowRecord::OrderReplaced(replaced) => self
+                .order_slot(&replaced.after.order_id)
+                .map_or(Answer::Done, |slot| self.order_answer(slot)),
             FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => self
                 .order_slot(order_id)
                 .map_or(Answer::Done, |slot| self.order_answer(slot)),
@@ -175,23 +182,6 @@ impl Shard {
         }
     }
 
-    /// Checks the purchase limits and the stock for an item. Returns the promotion's payment
-    /// timeout in milliseconds.
-    pub(crate) fn check_units(
-        &self,
-        number: u32,
-        item: &Item,
-        grab: &Grab,
-    ) -> Result<u64, Rejection> {
-        self.check_limits(number, item, grab)?;
-        let promotion = &self.promotions[number as usize];
-        let remaining = promotion.counters.remaining;
-        if remaining < u64::from(item.quantity) {
-            return reject(Code::SoldOut { remaining }, Some(&item.promotion_id));
-        }
-        Ok(promotion.terms.payment_timeout_ms)
-    }
-
     /// Whether the shard has capacity for one more order.
     pub(crate) fn has_capacity(&self) -> bool {
         self.orders.len() < ORDERS_MAX && self.texts.has_capacity()
@@ -206,6 +196,27 @@ impl Shard {
         }
     }
 
+    /// Checks that the promotion exists and is on sale on this channel. Before its draw, it accepts
+    /// only a buyer who waits. Returns its number.
+    #[inline]
+    pub(crate) fn check_on_sale(
+        &self,
+        promotion_id: &PromotionId,
+        channel: Channel,
+        waits: bool,
+        now: UnixMs,
+    ) -> Result<u32, Rejection> {
+        let number = self.known_promotion(promotion_id)?;
+        let promotion = self.promotion_at(number);
+        if let Some(code) = sale_rejection(promotion, channel, now) {
+            return reject(code, Some(promotion_id));
+        }
+        if promotion.terms.pending_draw().is_some() && !waits {
+            return reject(Code::DrawPending, Some(promotion_id));
+        }
+        Ok(number)
+    }
+
     /// Checks that the promotion exists, is on sale on the grab's channel and is within its rate
     /// limit. Returns its number.
     pub(crate) fn check_open(
@@ -214,11 +225,9 @@ impl Shard {
         grab: &Grab,
         context: &DecisionContext,
     ) -> Result<u32, Rejection> {
-        let number = self.known_promotion(&item.promotion_id)?;
+        let number =
+            self.check_on_sale(&item.promotion_id, grab.channel, grab.waits(), context.now)?;
         let promotion = &self.promotions[number as usize];
-        if let Some(code) = sale_rejection(promotion, grab.channel, context.now) {
-            return reject(code, Some(&item.promotion_id));
-        }
         let attempts = self.attempts_of(number);
         let used_up = attempts.used_up(&promotion.terms, grab.caller_limits.attempts, context);
         if let Some(retry_after_ms) = used_up {
@@ -234,68 +243,25 @@ impl Shard {
     /// the same items, in any order. The IP address and the channel may differ, because a buyer may
     /// retry from another network or device.
     pub(crate) fn is_same_grab(&self, slot: u32, grab: &Grab) -> bool {
-        let is_same = |pin: &[u8], items: &Items| {
-            pin == grab.pin.as_bytes()
-                && items.len() == grab.items.len()
-                && items.iter().all(|item| grab.items.contains(item))
+        let pin = match self.as_granted.get(&slot) {
+            Some(granted) => granted.pin.as_bytes(),
+            None => self.pins.key(&self.texts, self.orders.get(slot).line.pin),
         };
-        if let Some(granted) = self.as_granted.get(&slot) {
-            return is_same(granted.pin.as_bytes(), &items_of(&granted.items));
-        }
-        let pin = self.orders.get(slot).line.pin;
-        is_same(self.pins.key(&self.texts, pin), &self.order_items(slot))
+        let items = items_of(&self.items_as_granted(slot));
+        pin == grab.pin.as_bytes()
+            && items.len() == grab.items.len()
+            && items.iter().all(|item| grab.items.contains(item))
     }
 
-    /// Checks the limits per order, per pin and per IP address, in that order.
-    fn check_limits(&self, number: u32, item: &Item, grab: &Grab) -> Result<(), Rejection> {
-        let limits = &self.promotions[number as usize].terms.limits;
-        let is_over =
-            |limit: u32, used: u32| u64::from(used) + u64::from(item.quantity) > u64::from(limit);
-        if limits.per_order.is_some_and(|limit| is_over(limit, 0)) {
-            return reject(Code::OrderLimit, Some(&item.promotion_id));
+    /// The items that the grab of the order at `slot` requested, before any later change.
+    fn items_as_granted(&self, slot: u32) -> GrantedItems {
+        let granted = self.as_granted.get(&slot);
+        let lines =
+            granted.map_or_else(|| self.granted_items(slot), |granted| granted.items.clone());
+        match self.pool_links(slot) {
+            [] => lines,
+            links => without_pools(&lines, &lines, links),
         }
-        self.check_pin(number, item, &grab.pin, grab.caller_limits.per_pin)?;
-        if let Some(limit) = lower_of(limits.per_ip, grab.caller_limits.per_ip)
-            && is_over(limit, self.units_from(number, grab.ip))
-        {
-            let entries = self.entries_from(number, grab.ip);
-            return Err(Rejection {
-                basis: self.holders(number, entries, UsageKind::Ip),
-                ..Rejection::new(Code::IpLimit, Some(item.promotion_id.clone()))
-            });
-        }
-        Ok(())
-    }
-
-    /// Checks the pin's limits for an item: the promotion's and the caller's limit on units, then
-    /// the limit on unpaid orders.
-    pub(crate) fn check_pin(
-        &self,
-        number: u32,
-        item: &Item,
-        pin: &Pin,
-        caller_limit: Option<u32>,
-    ) -> Result<(), Rejection> {
-        let limits = &self.promotions[number as usize].terms.limits;
-        let per_pin = lower_of(limits.per_pin, caller_limit);
-        if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
-            return Ok(());
-        }
-        let entry = self
-            .pins
-            .entry(&self.hasher, &self.texts, number, pin.as_bytes());
-        let (units, unpaid) = self.pins.used(entry);
-        let units = u64::from(units) + u64::from(item.quantity);
-        if per_pin.is_some_and(|limit| units > u64::from(limit)) {
-            return Err(Rejection {
-                basis: self.holders(number, entry, UsageKind::Pin),
-                ..Rejection::new(Code::PinLimit, Some(item.promotion_id.clone()))
-            });
-        }
-        if limits.unpaid_per_pin.is_some_and(|limit| unpaid >= limit) {
-            return reject(Code::UnpaidLimit, Some(&item.promotion_id));
-        }
-        Ok(())
     }
 
     pub(crate) fn known_promotion(&self, promotion_id: &PromotionId) -> Result<u32, Rejection> {
@@ -305,8 +271,14 @@ impl Shard {
         }
     }
 
+    /// The response with the order whose first sub-order is at `slot`, as its buyer sees it.
     pub(crate) fn order_answer(&self, slot: u32) -> Answer {
-        Answer::Order(Box::new(self.order_at(slot)))
+        let mut order = Box::new(self.order_at(slot));
+        if let Some(extras) = &mut order.extras {
+            extras.position = self.position_at(slot);
+            *order = order.as_requested();
+        }
+        Answer::Order(order)
     }
 
     /// The response to the grab that was just applied. It matches what [`Shard::granted_answer`]
@@ -329,7 +301,7 @@ impl Shard {
             (GrantedItems::from_buf([item]), prices)
         } else {
             let (items, prices): (_, Prices) = granted.items.iter().map(granted_item).unzip();
-            (items, prices::listed(prices.into_iter()))
+            (items, listed_prices(prices.into_iter()))
         };
         Granted {
             order_id: granted.order_id.clone(),
@@ -340,16 +312,21 @@ impl Shard {
         }
     }
 
-    /// The response to a grab: the whole order as it was granted, read from its first sub-order.
-    /// The caller adds the prices, which are spread over the order's shards.
+    /// The response to a grab: the whole order as it was granted, or its position on a waiting
+    /// list. The caller adds the prices, which are spread over the order's shards.
     pub(crate) fn granted_answer(&self, slot: u32, replayed: bool) -> Answer {
-        let granted = self.as_granted.get(&slot);
+        if matches!(self.orders.get(slot).state(), OrderState::Waiting { .. }) {
+            return Answer::Waiting(Waiting {
+                order_id: self.order_id_at(slot),
+                replayed,
+                position: self.position_at(slot),
+            });
+        }
         Answer::Granted(Granted {
             order_id: self.order_id_at(slot),
             replayed,
             pay_by: self.orders.get(slot).pay_by(),
-            items: granted
-                .map_or_else(|| self.granted_items(slot), |granted| granted.items.clone()),
+            items: self.items_as_granted(slot),
             prices: Prices::new(),
         })
     }
@@ -406,13 +383,4 @@ impl Shard {
             _ => self.lines_of(slot),
         }
     }
-}
-
-/// Converts granted items to items, dropping the remaining stock.
-fn items_of(granted: &GrantedItems) -> Items {
-    let item = |item: &GrantedItem| Item {
-        promotion_id: item.promotion_id.clone(),
-        quantity: item.quantity,
-    };
-    granted.iter().map(item).collect()
 }

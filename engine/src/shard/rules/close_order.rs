@@ -44,8 +44,12 @@ impl Shard {
                     OrderState::Held => ReturnedFrom::Held,
                     OrderState::Confirmed { at } => ReturnedFrom::Confirmed { at },
                     OrderState::Returned { .. } => return None,
+                    OrderState::Waiting { ticket } => ReturnedFrom::Waiting { ticket },
                 };
-                let (order_id, lines) = (self.order_id_at(slot), self.lines_of(slot));
+                let (order_id, mut lines) = (self.order_id_at(slot), self.lines_of(slot));
+                if !state.holds_units() {
+                    lines.iter_mut().for_each(|line| line.quantity = 0);
+                }
                 Some(FlowRecord::Returned {
                     order_id,
                     lines,
@@ -72,7 +76,7 @@ impl ShardSet<'_> {
                 self.close_sub_orders(&[sub_order], Closing::Confirmed, now)
             }
             OrderState::Returned { .. } => self.close_sub_orders(&[sub_order], expired, now),
-            OrderState::Held | OrderState::Tentative => {
+            OrderState::Held | OrderState::Tentative | OrderState::Waiting { .. } => {
                 self.close_sub_orders(&self.sub_orders_of(first), expired, now)
             }
         }
@@ -93,6 +97,7 @@ impl ShardSet<'_> {
         {
             OrderState::Confirmed { .. } => Ok(self.answer(sub_order)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
+            OrderState::Waiting { .. } => reject(Code::OrderWaiting, None),
             OrderState::Held | OrderState::Tentative => {
                 let sub_orders = self.sub_orders_of(sub_order);
                 let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
@@ -116,7 +121,7 @@ impl ShardSet<'_> {
             |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
             && !promotion_ids.is_empty()
-            && !shard.order_items(sub_order.slot).iter().all(is_named)
+            && !shard.requested_items(sub_order.slot).iter().all(is_named)
         {
             return Err(self.mismatch(sub_order));
         }

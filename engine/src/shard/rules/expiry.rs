@@ -1,8 +1,10 @@
-//! Time-driven changes on one shard: payment deadlines and the ends of promotions.
+//! Time-driven changes on one shard: payment deadlines, draws and the ends of promotions.
+
+use std::sync::Arc;
 
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
-use crate::promotion::CloseReason;
+use crate::promotion::{CloseReason, Terms};
 use crate::record::{FlowRecord, PromotionChanged};
 use crate::shard::Shard;
 use crate::shard::state::promotions::PromotionStage;
@@ -26,6 +28,23 @@ impl Shard {
         over.take(limit)
             .map(|promotion| close(&promotion.id))
             .collect()
+    }
+
+    /// The record that performs a draw that is due. After the record is applied, the next call
+    /// returns another.
+    pub fn due_draw(&self, now: UnixMs) -> Option<FlowRecord> {
+        let promotion = self.promotions.due_draw(now)?;
+        let mut terms = Terms::clone(&promotion.terms);
+        terms.draw.as_mut()?.drawn = true;
+        Some(FlowRecord::PromotionChanged(Box::new(PromotionChanged {
+            promotion_id: promotion.id.clone(),
+            terms_before: Some(promotion.terms.clone()),
+            terms_after: Some(Arc::new(terms)),
+            add_quantity: 0,
+            stopped_before: promotion.stopped,
+            stopped_after: promotion.stopped,
+            at: now,
+        })))
     }
 
     /// The record that reopens a promotion that was ended too early because a clock was ahead. Such

@@ -2,19 +2,50 @@
 //!
 //! The order id is checked first. A retry of a granted grab gets the original response, even if the
 //! promotions have changed since. The other checks run item by item, in the documented order: the
-//! promotion's state, the channel, the rate limit, the purchase limits, then the stock.
+//! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
+//! of the items are checked last. A grab that waits joins the waiting list if only stock is lacking.
 
 use super::checks::{attempts_of, grant_record, reject};
+use super::pools::links_of;
+use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, Grab, Rejection};
-use crate::ids::ShardIndex;
-use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
+use crate::command::{CallerLimits, Code, Grab, Rejection};
+use crate::ids::{ShardIndex, UnixMs};
+use crate::keys::OrderKey;
+use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::{
     ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, Told, copy_of,
 };
-use crate::record::FlowRecord;
-use crate::shard::DecisionContext;
+use crate::pool::{PoolLink, units_in, with_pools};
+use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
+use crate::shard::{DecisionContext, ShardMask};
+
+/// What the checks of a grab have found so far.
+#[derive(Default)]
+struct Placement {
+    /// The shards of its lines.
+    shards: ShardMask,
+    lacks_capacity: bool,
+    /// The number of the promotion whose waiting list the grab may join.
+    list: Option<u32>,
+    /// Whether it cannot be granted now, and joins that list.
+    must_wait: bool,
+    pools: Vec<PoolLink>,
+    keys: Vec<OrderKey>,
+}
+
+fn purchase_of<'a>(grab: &'a Grab, line: &Item, now: UnixMs) -> Purchase<'a> {
+    Purchase {
+        pin: &grab.pin,
+        ip: grab.ip,
+        keys: grab.keys(),
+        caller_limits: grab.caller_limits,
+        order_units: line.quantity,
+        new_units: line.quantity,
+        now,
+    }
+}
 
 impl ShardSet<'_> {
     /// Counts the attempts of a grab that was decided.
@@ -42,7 +73,15 @@ impl ShardSet<'_> {
         first_shard: ShardIndex,
         grab: &'g Grab,
     ) -> impl Iterator<Item = (ShardIndex, &'g Item)> {
-        grab.items.iter().enumerate().map(move |(position, item)| {
+        self.lines_with_shards(first_shard, &grab.items)
+    }
+
+    fn lines_with_shards<'g>(
+        &self,
+        first_shard: ShardIndex,
+        lines: &'g [Item],
+    ) -> impl Iterator<Item = (ShardIndex, &'g Item)> {
+        lines.iter().enumerate().map(move |(position, item)| {
             let shard_index = match position {
                 0 => first_shard,
                 _ => self.shard_index_of(&item.promotion_id),
@@ -60,41 +99,131 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         if let Some(SubOrderRef { shard_index, slot }) = self.check_order_id(grab)? {
             let answer = self.shard(shard_index).granted_answer(slot, true);
-            return Ok(Decision::Answer(self.with_prices(answer)));
+            return Ok(Decision::Answer(self.complete(answer)));
         }
+        let mut placement = Placement::default();
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
-        let mut is_on_one_shard = true;
-        let mut has_capacity = true;
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
             let shard = self.shard(shard_index);
             let number = shard.check_open(item, grab, context)?;
-            pay_within_ms = pay_within_ms.min(shard.check_units(number, item, grab)?);
-            is_on_one_shard &= shard_index == first_shard;
-            has_capacity &= shard.has_capacity();
+            let promotion = shard.promotion_at(number);
+            if grab.waits() && promotion.terms.waiting_list.is_some() {
+                placement.list = Some(number);
+                placement.must_wait = promotion.terms.pending_draw().is_some();
+            }
+            let purchase = purchase_of(grab, item, context.now);
+            self.check_line(shard_index, number, &purchase, &mut placement)?;
+            if !promotion.terms.pools.is_empty() {
+                placement.pools.extend(links_of(promotion));
+            }
+            pay_within_ms = pay_within_ms.min(promotion.terms.payment_timeout_ms);
         }
-        if !has_capacity {
+        let is_plain =
+            !placement.must_wait && placement.pools.is_empty() && placement.keys.is_empty();
+        if !is_plain {
+            let records = self.place(first_shard, grab, placement, pay_within_ms, context)?;
+            return Ok(Decision::Records(records));
+        }
+        if placement.lacks_capacity {
             return reject(Code::ShardFull, None);
         }
-        if !is_on_one_shard {
-            let records = self.grant(first_shard, grab, pay_within_ms, context);
-            return Ok(Decision::Records(records));
+        if !placement.shards.is_single() {
+            let grants = self.divide(first_shard, grab, &grab.items, pay_within_ms, context);
+            let record =
+                |(shard_index, granted)| (shard_index, FlowRecord::GrantedTogether(granted));
+            return Ok(Decision::Records(grants.map(record).collect()));
         }
         let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, context);
         let record = (first_shard, FlowRecord::Granted(granted));
         Ok(Decision::Records(Records::from_buf([record])))
     }
 
-    /// The records that grant an order over several shards, in the order of their first items.
-    fn grant(
+    /// Checks the purchase limits and the stock for an item or a pool.
+    #[inline]
+    fn check_line(
+        &self,
+        shard_index: ShardIndex,
+        number: u32,
+        purchase: &Purchase<'_>,
+        placement: &mut Placement,
+    ) -> Result<(), Rejection> {
+        let shard = self.shard(shard_index);
+        shard.check_limits(number, purchase, &mut placement.keys)?;
+        if let Err(sold_out) = self.check_stock(shard, number, purchase.new_units, purchase.now) {
+            placement.list.ok_or(sold_out)?;
+            placement.must_wait = true;
+        }
+        placement.shards |= ShardMask::of(shard_index);
+        placement.lacks_capacity |= !shard.has_capacity();
+        Ok(())
+    }
+
+    /// Finishes a grab that has pools or keys, or that waits. Its items have passed their checks.
+    #[inline(never)]
+    fn place(
         &self,
         first_shard: ShardIndex,
         grab: &Grab,
+        mut placement: Placement,
         pay_within_ms: u64,
         context: &DecisionContext,
-    ) -> Records {
-        let mut whole = GrantedItems::with_capacity(grab.items.len());
-        let mut sub_orders: Vec<(ShardIndex, Items)> = Vec::with_capacity(grab.items.len());
-        for (shard_index, item) in self.items_with_shards(first_shard, grab) {
+    ) -> Result<Records, Rejection> {
+        let (mut pools, now) = (std::mem::take(&mut placement.pools), context.now);
+        if grab.items.len() + pools.len() > ITEMS_MAX {
+            return reject(Code::TooManyItems, None);
+        }
+        let lines = with_pools(&grab.items, &pools);
+        for line in lines
+            .iter()
+            .filter(|line| pools.iter().any(|link| link.pool == line.promotion_id))
+        {
+            let shard_index = self.shard_index_of(&line.promotion_id);
+            let shard = self.shard(shard_index);
+            let number = shard.check_on_sale(&line.promotion_id, grab.channel, false, now)?;
+            let purchase = Purchase {
+                caller_limits: CallerLimits::default(),
+                ..purchase_of(grab, line, now)
+            };
+            self.check_line(shard_index, number, &purchase, &mut placement)?;
+        }
+        let list = placement.list.filter(|_| placement.must_wait);
+        let ticket = list.map(|number| self.next_ticket(self.shard(first_shard), number, now));
+        let ticket = ticket.transpose()?;
+        if placement.lacks_capacity {
+            return reject(Code::ShardFull, None);
+        }
+        let pay_within_ms = if ticket.is_some() { 0 } else { pay_within_ms };
+        let mut record = |(shard_index, grant): (ShardIndex, GrantRecord)| {
+            let is_here = |key: &mut OrderKey| units_in(&grant.items, &key.promotion_id) > 0;
+            let placed = PlacedOrder {
+                keys: placement.keys.extract_if(.., is_here).collect(),
+                // The first sub-order keeps the pools.
+                pools: std::mem::take(&mut pools),
+                grant,
+                ticket,
+            };
+            (shard_index, FlowRecord::Placed(Box::new(placed)))
+        };
+        if placement.shards.is_single() {
+            let grant = grant_record(grab, lines, None, pay_within_ms, context);
+            return Ok(Records::from_buf([record((first_shard, grant))]));
+        }
+        let grants = self.divide(first_shard, grab, &lines, pay_within_ms, context);
+        Ok(grants.map(record).collect())
+    }
+
+    /// Divides the lines of an order among their shards, in the order of their first lines.
+    fn divide(
+        &self,
+        first_shard: ShardIndex,
+        grab: &Grab,
+        lines: &[Item],
+        pay_within_ms: u64,
+        context: &DecisionContext,
+    ) -> impl Iterator<Item = (ShardIndex, GrantRecord)> {
+        let mut whole = GrantedItems::with_capacity(lines.len());
+        let mut sub_orders: Vec<(ShardIndex, Items)> = Vec::with_capacity(lines.len());
+        for (shard_index, item) in self.lines_with_shards(first_shard, lines) {
             let promotion = self.shard(shard_index).promotion(&item.promotion_id);
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
             whole.push(GrantedItem {
@@ -111,7 +240,7 @@ impl ShardSet<'_> {
             }
         }
         let mut whole = Some(whole);
-        let sub_order = |(shard_index, items): (ShardIndex, Items)| {
+        sub_orders.into_iter().map(move |(shard_index, items)| {
             // The first sub-order keeps the list of all items.
             let role = match whole.take() {
                 Some(items) => CartRole::First {
@@ -128,9 +257,8 @@ impl ShardSet<'_> {
                 role,
             });
             let granted = grant_record(grab, items, Some(cart), pay_within_ms, context);
-            (shard_index, FlowRecord::GrantedTogether(granted))
-        };
-        Records::from_vec(sub_orders.into_iter().map(sub_order).collect())
+            (shard_index, granted)
+        })
     }
 
     /// Returns `None` for a new order id, and the existing order for a retry. Otherwise rejects the

@@ -4,10 +4,14 @@
 pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;
+mod exchange;
 pub(super) mod expiry;
 pub(super) mod grab;
+mod pools;
 pub(super) mod promotions;
+mod purchase_limits;
 mod required_shards;
 pub(super) mod retention;
 pub(super) mod shard_set;
 pub(super) mod sub_orders;
+pub(super) mod waiting;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::checks::{PromotionDecision, reject};
+use super::shard_set::ShardSet;
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, QUANTITY_MAX};
@@ -22,6 +23,12 @@ impl Shard {
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
         let Some(number) = self.promotion_number(promotion_id) else {
+            if terms
+                .draw
+                .is_some_and(|draw| draw.drawn || terms.waiting_list.is_none())
+            {
+                return reject(Code::InvalidDraw, Some(promotion_id));
+            }
             let terms = Arc::new(terms.clone());
             let promotion = Promotion {
                 id: promotion_id.clone(),
@@ -64,6 +71,10 @@ impl Shard {
             && end <= start
         {
             return reject(Code::EndBeforeStart, Some(promotion_id));
+        }
+        let has_sold = self.promotions.has_orders(number) || promotion.counters.granted > 0;
+        if has_sold && terms.pools != promotion.terms.pools {
+            return reject(Code::PoolsFixed, Some(promotion_id));
         }
         let add = change.add_quantity.unwrap_or(0);
         let counters = &promotion.counters;
@@ -181,13 +192,17 @@ impl Shard {
 
     pub(crate) fn list_promotions(
         &self,
+        shards: &ShardSet<'_>,
         state: Option<PromotionState>,
         after: Option<&PromotionId>,
         limit: usize,
         context: &DecisionContext,
     ) -> Answer {
         let in_state = |number: &u32| {
-            state.is_none_or(|state| self.promotion_at(*number).state(context.now) == state)
+            let promotion = self.promotion_at(*number);
+            state.is_none_or(|state| {
+                promotion.state_with_pools(shards.pool_remaining(promotion), context.now) == state
+            })
         };
         let first_of = |stage: &PromotionStage| {
             let numbers = self.promotions.after(*stage, after);
@@ -217,7 +232,7 @@ impl Shard {
             let holds = order.taken()
                 && match order.state() {
                     OrderState::Confirmed { .. } => paid,
-                    state => state.live(),
+                    state => state.holds_units(),
                 };
             let has_it = |line: Line| line.promotion == number && line.quantity > 0;
             if holds && self.lines(slot).any(has_it) {
@@ -258,6 +273,7 @@ fn check_change(
     let state = promotion.state(now);
     let reopens = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
     let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
+    let draw_at = change.extras.0.as_ref().and_then(|extras| extras.draw_at);
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
     } else if change
@@ -269,6 +285,10 @@ fn check_change(
         Err(Code::Ended)
     } else if has_started && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)
+    } else if draw_at.is_some_and(|at| terms.draw.is_none_or(|draw| draw.at != at))
+        || terms.pending_draw().is_some() && terms.waiting_list.is_none()
+    {
+        Err(Code::InvalidDraw)
     } else {
         Ok(())
     }
@@ -285,8 +305,8 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     if let Some(ends_at) = change.ends_at {
         terms.ends_at = ends_at;
     }
-    if let Some(limits) = change.limits {
-        terms.limits = limits;
+    if let Some(limits) = &change.limits {
+        terms.limits.clone_from(limits);
     }
     if let Some(rate) = change.rate {
         terms.rate = rate;
@@ -299,6 +319,21 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     }
     if let Some(price) = &change.price {
         terms.price.clone_from(price);
+    }
+    let Some(extras) = &change.extras.0 else {
+        return terms;
+    };
+    if let Some(waiting_list) = extras.waiting_list {
+        terms.waiting_list = waiting_list;
+    }
+    if let Some(draw) = terms.draw.as_mut().filter(|draw| !draw.drawn) {
+        draw.at = extras.draw_at.unwrap_or(draw.at);
+    }
+    if let Some(pools) = &extras.pools {
+        terms.pools.clone_from(pools);
+    }
+    if let Some(caller_rate) = extras.caller_rate {
+        terms.caller_rate = caller_rate;
     }
     terms
 }

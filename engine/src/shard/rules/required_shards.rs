@@ -1,11 +1,13 @@
 //! Finds the shards that a command requires, before it is decided.
 //!
-//! A command requires the shards that it names and the shards that hold its order.
+//! A command requires the shards that it names, the shards that pools tie to those, and the shards
+//! that hold its order.
 //!
 //! Invariant: deciding a command over its required shards gives the same result as deciding it
 //! over all shards. A rule that reads any other shard panics, except for the lookup of an order id,
 //! which covers only the shards found here. `tests/engine/required_shards.rs` checks that lookup.
 
+use super::pools::new_pools;
 use super::shard_set::ShardSet;
 use crate::command::Command;
 use crate::ids::{OrderId, PromotionId, ShardIndex};
@@ -20,16 +22,23 @@ impl<'a> ShardSet<'a> {
         sent_to: Option<ShardIndex>,
         command: &Command,
     ) -> (ShardIndex, ShardMask) {
+        let all = || self.shard_indexes().collect();
         let named = match command {
             Command::Grab(grab) => {
-                let mut shards = grab
-                    .items
-                    .iter()
-                    .map(|item| self.shard_index_of(&item.promotion_id));
-                let first = shards.next().unwrap_or_default();
-                let first_shard = sent_to.unwrap_or(first);
-                return (first_shard, shards.chain([first, first_shard]).collect());
+                let mut named = sent_to.map_or(ShardMask::NONE, ShardMask::of);
+                let mut first_shard = sent_to;
+                for item in &grab.items {
+                    let shard = self.shard_index_of(&item.promotion_id);
+                    first_shard.get_or_insert(shard);
+                    named |= ShardMask::of(shard);
+                    if self.shard(shard).has_pool_relations() {
+                        named |= self.related_shards(shard, &item.promotion_id);
+                    }
+                }
+                return (first_shard.unwrap_or_default(), named);
             }
+            // An exchange is rare, and what it reads depends on the order's lines.
+            Command::ChangeOrder(change) if change.exchange.0.is_some() => all(),
             Command::Cancel {
                 promotion_ids,
                 promotion_hint,
@@ -38,14 +47,41 @@ impl<'a> ShardSet<'a> {
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }
-            Command::FindOrders(_) => self.shard_indexes().collect(),
+            Command::FindOrders(_) => all(),
+            _ if new_pools(command).is_some() => all(),
+            Command::ListPromotions { .. } => {
+                let shard = sent_to.unwrap_or_default();
+                let has_pools = self.shard(shard).promotions.has_members();
+                if has_pools {
+                    all()
+                } else {
+                    ShardMask::of(shard)
+                }
+            }
             Command::GetPromotion { promotion_id } if sent_to.is_none() => {
-                let shard = self.shard_index_of(promotion_id);
-                return (shard, ShardMask::of(shard));
+                return self.named_shards(Some(self.shard_index_of(promotion_id)), command);
+            }
+            Command::CreatePromotion { promotion_id, .. }
+            | Command::ChangePromotion { promotion_id, .. }
+            | Command::StopPromotion { promotion_id, .. }
+            | Command::DeletePromotion { promotion_id }
+            | Command::EndPromotion { promotion_id }
+            | Command::GetPromotion { promotion_id } => {
+                let shard = sent_to.unwrap_or_default();
+                ShardMask::of(shard) | self.shards_of_pools(shard, promotion_id)
             }
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
         (sent_to.unwrap_or_default(), named)
+    }
+
+    /// Whether a command may tie its shards together for later commands, by giving a promotion
+    /// pools or by joining the waiting list of a pool's member.
+    pub(crate) fn may_tie_shards(command: &Command) -> bool {
+        match command {
+            Command::Grab(grab) => grab.waits(),
+            _ => new_pools(command).is_some(),
+        }
     }
 
     /// The shards that hold a command's order, and the shards that the order's sub-orders refer to.
@@ -96,7 +132,10 @@ impl<'a> ShardSet<'a> {
         ShardMask::of(shard) | others
     }
 
-    fn shards_of<'p>(&self, ids: impl IntoIterator<Item = &'p PromotionId>) -> ShardMask {
+    pub(crate) fn shards_of<'p>(
+        &self,
+        ids: impl IntoIterator<Item = &'p PromotionId>,
+    ) -> ShardMask {
         ids.into_iter().map(|id| self.shard_index_of(id)).collect()
     }
 }

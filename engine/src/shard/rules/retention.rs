@@ -78,8 +78,8 @@ impl ShardSet<'_> {
                 && self.first_sub_order(sub_order).is_none()
             {
                 for sub_order in self.sub_orders_of(sub_order) {
-                    orders += 1;
                     let order = self.shard(sub_order.shard_index).order_at(sub_order.slot);
+                    orders += order.purge_weight();
                     match purged
                         .iter_mut()
                         .find(|(shard_index, _)| *shard_index == sub_order.shard_index)

@@ -14,15 +14,17 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::checks::PromotionDecision;
+use super::pools::new_pools;
 use super::sub_orders::SubOrderRef;
+use crate::codec::Since;
 use crate::command::{Answer, Basis, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
+use crate::order::listed_prices;
 use crate::order::{GrantedItem, GrantedItems};
 use crate::record::FlowRecord;
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::ShardMask;
 use crate::shard::state::prefetch::Prefetcher;
-use crate::shard::state::prices;
 use crate::shard::{DecisionContext, Shard};
 
 /// The records of one decision, usually just one. For an order, they start with the record of its
@@ -114,14 +116,26 @@ impl<'a> ShardSet<'a> {
                 let sub_order = self.find(order_id, promotion_hint.as_ref());
                 sub_order.map(|sub_order| self.answer(sub_order))
             }
+            Command::ListPromotions {
+                state,
+                after,
+                limit,
+            } => {
+                let shard = self.shard(shard_index);
+                let listed = shard.list_promotions(self, *state, after.as_ref(), *limit, context);
+                Ok(Decision::Answer(self.complete(listed)))
+            }
             _ => match self
                 .shard(shard_index)
                 .decide_about_promotions(command, context)?
             {
                 PromotionDecision::Record(record) => {
+                    if let Some((member, pools)) = new_pools(command) {
+                        self.check_pools(member, pools)?;
+                    }
                     Ok(Decision::Records(smallvec![(shard_index, record)]))
                 }
-                PromotionDecision::Answer(answer) => Ok(Decision::Answer(answer)),
+                PromotionDecision::Answer(answer) => Ok(Decision::Answer(self.complete(answer))),
             },
         }
     }
@@ -169,7 +183,7 @@ impl<'a> ShardSet<'a> {
         let answer = self
             .shard(sub_order.shard_index)
             .order_answer(sub_order.slot);
-        Decision::Answer(self.with_prices(answer))
+        Decision::Answer(self.complete(answer))
     }
 
     /// The response for these records, which must be applied already. They start with the first
@@ -184,17 +198,17 @@ impl<'a> ShardSet<'a> {
         if matches!(record, FlowRecord::Granted(_)) {
             return answer;
         }
-        self.with_prices(answer)
+        self.complete(answer)
     }
 
-    /// Adds the unit prices to a response. Each shard knows the prices of its own promotions.
-    pub(crate) fn with_prices(&self, mut answer: Answer) -> Answer {
+    /// Adds to a response what other shards know: an order's prices, and the remainder of pools.
+    pub(crate) fn complete(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
                 let shard = self.shard(self.shard_index_of(&item.promotion_id));
                 shard.price_in(shard.order_slot(order_id)?, item)
             };
-            prices::listed(items.iter().map(price))
+            listed_prices(items.iter().map(price))
         };
         match &mut answer {
             Answer::Granted(granted) => {
@@ -202,6 +216,14 @@ impl<'a> ShardSet<'a> {
             }
             Answer::Order(order) if order.cart.is_some() => {
                 order.prices = prices(&order.order_id, order.all_items());
+            }
+            Answer::Promotion { view, .. } => {
+                view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+            }
+            Answer::Promotions(views) => {
+                for view in views {
+                    view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+                }
             }
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 pub(super) mod attempts;
 pub(super) mod chunk;
+pub(super) mod entry_tree;
 pub(super) mod holders;
 pub(super) mod index;
 pub(super) mod known_keys;
@@ -13,3 +14,4 @@ pub(super) mod promotions;
 pub(super) mod slab;
 pub(super) mod texts;
 pub(super) mod usage;
+pub(super) mod waiting_lists;

@@ -107,7 +107,7 @@ impl Shard {
     /// on the shard, which is acceptable for a rare operator action.
     pub(crate) fn recount_networks(&mut self, promotion: u32) {
         self.networks.retain(|(of, _), _| *of != promotion);
-        let limits = self.promotions[promotion as usize].terms.limits;
+        let limits = &self.promotions[promotion as usize].terms.limits;
         if limits.ipv6_prefix.is_none() || !self.promotions.has_orders(promotion) {
             return;
         }

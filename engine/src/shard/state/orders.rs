@@ -1,7 +1,7 @@
 //! Order slots of 56 bytes each, and the intrusive linked lists that group them by deadline.
 //!
 //! An order is in exactly one deadline list while it is tentative or held, and in none otherwise.
-//! Once it is closed, its two link words store the closing time.
+//! Its two link words store the ticket of a waiting order, and the closing time of a closed one.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,6 +12,7 @@ use crate::ids::UnixMs;
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
 use crate::order::{OrderState, ReturnReason};
 use crate::promotion::Channel;
+use crate::waiting_list::{Listing, Ticket};
 
 /// No slot.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -51,8 +52,8 @@ pub(crate) fn stored_remaining(remaining: u64) -> u32 {
 pub(crate) struct OrderSlot {
     /// Time of the grant (upper 48 bits), then flags: see the accessors.
     stamp: u64,
-    /// While the order is open, its links in the deadline list. Once it is closed, the low and high
-    /// halves of its closing time.
+    /// While the order has a deadline, its links in the deadline list. Otherwise the low and high
+    /// halves of its ticket or its closing time.
     links: [u32; 2],
     /// The order id.
     pub(crate) id: TextAddress,
@@ -64,17 +65,23 @@ pub(crate) struct OrderSlot {
 
 const _: () = assert!(size_of::<OrderSlot>() == 56);
 
-const STATE: u64 = 0b11;
-const CHANNEL_SHIFT: u32 = 2;
-const REASON_SHIFT: u32 = 4;
-const CART: u64 = 1 << 6;
-const MORE_LINES: u64 = 1 << 7;
+/// The mask of each three-bit field: the state, the channel and the return reason.
+const FIELD: u64 = 0b111;
+const CHANNEL_SHIFT: u32 = 3;
+const REASON_SHIFT: u32 = 6;
+const CART: u64 = 1 << 9;
+const MORE_LINES: u64 = 1 << 10;
+const EXTRAS: u64 = 1 << 11;
+const LISTED: u64 = 1 << 12;
+const IN_DRAW: u64 = 1 << 13;
+const SERVED: u64 = 1 << 14;
 
-const REASONS: [ReturnReason; 4] = [
+const REASONS: [ReturnReason; 5] = [
     ReturnReason::User,
     ReturnReason::Stock,
     ReturnReason::Downstream,
     ReturnReason::Expired,
+    ReturnReason::NotServed,
 ];
 
 impl OrderSlot {
@@ -108,7 +115,7 @@ impl OrderSlot {
     }
 
     pub(crate) fn channel(&self) -> Channel {
-        Channel::ALL[(self.stamp >> CHANNEL_SHIFT & 0b11) as usize]
+        Channel::ALL[(self.stamp >> CHANNEL_SHIFT & FIELD) as usize]
     }
 
     pub(crate) fn tombstone(&self) -> bool {
@@ -128,15 +135,38 @@ impl OrderSlot {
         self.stamp |= marks;
     }
 
+    /// Whether the order has an entry in `Shard::extras`.
+    pub(crate) fn has_extras(&self) -> bool {
+        self.stamp & EXTRAS != 0
+    }
+
+    pub(crate) fn listing(&self) -> Option<Listing> {
+        (self.stamp & LISTED != 0).then_some(Listing {
+            in_draw: self.stamp & IN_DRAW != 0,
+            served: self.stamp & SERVED != 0,
+        })
+    }
+
+    pub(crate) fn mark_extras(&mut self, has_extras: bool, listing: Option<Listing>) {
+        let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
+        self.stamp |= flag(has_extras, EXTRAS);
+        if let Some(Listing { in_draw, served }) = listing {
+            self.stamp |= LISTED | flag(in_draw, IN_DRAW) | flag(served, SERVED);
+        }
+    }
+
     pub(crate) fn state(&self) -> OrderState {
         let closed_at = || UnixMs(joined(self.links));
-        match self.stamp & STATE {
+        match self.stamp & FIELD {
             0 => OrderState::Tentative,
             1 => OrderState::Held,
             2 => OrderState::Confirmed { at: closed_at() },
+            4 => OrderState::Waiting {
+                ticket: Ticket(joined(self.links)),
+            },
             _ => OrderState::Returned {
                 at: closed_at(),
-                reason: REASONS[(self.stamp >> REASON_SHIFT & 0b11) as usize],
+                reason: REASONS[(self.stamp >> REASON_SHIFT & FIELD) as usize],
             },
         }
     }
@@ -148,8 +178,12 @@ impl OrderSlot {
             OrderState::Held => 1,
             OrderState::Confirmed { .. } => 2,
             OrderState::Returned { reason, .. } => 3 | (reason as u64) << REASON_SHIFT,
+            OrderState::Waiting { ticket } => {
+                self.links = halves(ticket.0);
+                4
+            }
         };
-        self.stamp = self.stamp & !(STATE | 0b11 << REASON_SHIFT) | flags;
+        self.stamp = self.stamp & !(FIELD | FIELD << REASON_SHIFT) | flags;
         if let Some(UnixMs(at)) = state.closed_at() {
             self.links = halves(at);
         }
@@ -262,7 +296,7 @@ impl Deadlines {
     pub(crate) fn has(orders: &Slab<OrderSlot>, number: u64, slot: u32) -> bool {
         slot < orders.end() && {
             let order = orders.get(slot);
-            let is_open = order.taken() && order.state().closed_at().is_none();
+            let is_open = order.taken() && order.state().has_deadline();
             is_open && bucket_number(order.pay_by()) == number
         }
     }

@@ -62,6 +62,17 @@ impl<'a> Prefetcher<'a> {
                 self.order(shard, order_id);
             }
             FlowRecord::OrderChanged(changed) => self.order(shard, &changed.order_id),
+            FlowRecord::Placed(placed) => {
+                let granted = &placed.grant;
+                let promotions = granted.items.iter().map(|item| &item.promotion_id);
+                self.grab(
+                    shard,
+                    &granted.order_id,
+                    &granted.pin,
+                    granted.ip,
+                    promotions,
+                );
+            }
             _ => {}
         }
     }

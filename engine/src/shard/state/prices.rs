@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::orders::Line;
+use crate::ids::PromotionId;
 use crate::order::{GrantedItem, UnitPrice};
 use crate::promotion::Terms;
 use crate::shard::Shard;
@@ -53,17 +54,13 @@ impl PriceTable {
     }
 }
 
-/// Collects prices for a response or a stored order. The list is empty if no item has a price.
-pub(crate) fn listed(prices: impl Iterator<Item = Option<UnitPrice>>) -> crate::order::Prices {
-    let prices: crate::order::Prices = prices.collect();
-    if prices.iter().any(Option::is_some) {
-        prices
-    } else {
-        crate::order::Prices::new()
-    }
-}
-
 impl Shard {
+    /// The current unit price of a promotion, if it is on this shard and has a price.
+    pub(crate) fn price_now(&self, promotion_id: &PromotionId) -> Option<UnitPrice> {
+        let number = self.promotion_number(promotion_id)?;
+        self.prices.get(self.prices.now(number))
+    }
+
     /// The unit price of an order's item, if the item is on this shard and has a price.
     pub(crate) fn price_in(&self, slot: u32, item: &GrantedItem) -> Option<UnitPrice> {
         let is_it = |line: &Line| {

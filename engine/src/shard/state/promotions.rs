@@ -37,7 +37,7 @@ impl PromotionStage {
     }
 }
 
-/// All promotions of a shard. To change a promotion's end time, or to close or reopen it, call
+/// All promotions of a shard. To change a promotion's terms, or to close or reopen it, call
 /// [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
@@ -47,6 +47,10 @@ pub(crate) struct Promotions {
     lists: [Lists; 3],
     /// Promotions that were closed because they reached their end time, sorted by that time.
     timed_out: BTreeSet<(UnixMs, u32)>,
+    /// Open promotions with a pending draw, sorted by its time.
+    draws: BTreeSet<(UnixMs, u32)>,
+    /// Promotions that have pools.
+    members: BTreeSet<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -118,6 +122,22 @@ impl Promotions {
         after.map(|(_, number)| &self[*number as usize])
     }
 
+    /// An open promotion whose draw is due.
+    pub(crate) fn due_draw(&self, now: UnixMs) -> Option<&Promotion> {
+        let (_, number) = self.draws.first().filter(|(at, _)| *at <= now)?;
+        Some(&self[*number as usize])
+    }
+
+    /// The promotions that have pools.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Promotion> {
+        self.members.iter().map(|number| &self[*number as usize])
+    }
+
+    /// Whether any promotion has pools.
+    pub(crate) fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
     /// Inserts a promotion and returns its number.
     pub(crate) fn insert(&mut self, promotion: Promotion) -> u32 {
         let number = self.free.pop().unwrap_or_else(|| {
@@ -162,6 +182,10 @@ impl Promotions {
         lists.by_id.insert(id, number);
         lists.by_time.extend(time.map(|time| (time, number)));
         self.timed_out.extend(self.timed_out_key(number));
+        self.draws.extend(self.draw_key(number));
+        if !self[number as usize].terms.pools.is_empty() {
+            self.members.insert(number);
+        }
     }
 
     /// Removes a promotion from its lists.
@@ -174,6 +198,16 @@ impl Promotions {
         if let Some(timed_out_key) = self.timed_out_key(number) {
             self.timed_out.remove(&timed_out_key);
         }
+        if let Some(draw_key) = self.draw_key(number) {
+            self.draws.remove(&draw_key);
+        }
+        self.members.remove(&number);
+    }
+
+    fn draw_key(&self, number: u32) -> Option<(UnixMs, u32)> {
+        let promotion = &self[number as usize];
+        let draw = promotion.terms.pending_draw()?;
+        promotion.closed.is_none().then_some((draw.at, number))
     }
 
     /// The promotion's key in `timed_out`. `None` unless it was closed at or after its end time.

@@ -1,5 +1,5 @@
-//! Runs one batch on the leader: decides the commands in the mailbox, expires orders and runs
-//! maintenance. Its changes become one log entry.
+//! Runs one batch on the leader: decides the commands in the mailbox, expires orders, runs
+//! maintenance and serves the waiting lists. Its changes become one log entry.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -52,6 +52,7 @@ impl SequencerTask {
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
+        sequencer.serve_waiting_lists()?;
         // Check the lease only after all commands of the batch have arrived. An earlier check would
         // not cover a later command, whose client may already have seen a newer leader's state.
         sequencer.end_batch(self.has_lease());

@@ -1,17 +1,20 @@
 //! Records: the accepted changes of a shard, which clients read as flows. The meaning of a record
 //! never changes, and each holds enough data to be reverted exactly.
 
+mod flows;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
 
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
-use crate::order::{CartRole, GrantedItems, Items, Order, OrderState, ReturnReason, Told};
+use crate::keys::OrderKey;
+use crate::order::{GrantedItems, Items, Order, OrderExtras, OrderState, ReturnReason, Told};
+use crate::pool::PoolLink;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::protocol;
-use crate::routing::murmur_hash_64a;
+use crate::waiting_list::{Listing, Ticket};
 
 /// One accepted change: a flow, in its stored form.
 ///
@@ -135,6 +138,83 @@ pub enum FlowRecord {
         /// The time of the decision.
         at: UnixMs,
     },
+    /// An order with pools or keys was granted, or an order joined a waiting list. Each of its
+    /// shards has such a record in the same log entry.
+    Placed(Box<PlacedOrder>),
+    /// A waiting order was served, or an order was exchanged. Each of its shards has such a record
+    /// in the same log entry.
+    OrderReplaced(Box<OrderReplaced>),
+}
+
+/// A new sub-order that a [`GrantRecord`] alone cannot describe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacedOrder {
+    /// The buyer and the lines on this shard, including those of pools.
+    pub grant: GrantRecord,
+    /// Set if the order joins a waiting list. It then takes no units.
+    pub ticket: Option<Ticket>,
+    /// On the first shard, the pools of the order's items.
+    pub pools: Vec<PoolLink>,
+    /// The keys of the lines on this shard.
+    pub keys: Vec<OrderKey>,
+}
+
+impl PlacedOrder {
+    /// The state in which the order starts.
+    pub fn state(&self) -> OrderState {
+        let waiting = |ticket| OrderState::Waiting { ticket };
+        self.ticket.map_or(OrderState::Held, waiting)
+    }
+
+    /// The optional parts of the sub-order.
+    pub fn extras(&self) -> OrderExtras {
+        let listing = |ticket| Listing {
+            in_draw: ticket == Ticket::DRAW,
+            served: false,
+        };
+        OrderExtras {
+            listing: self.ticket.map(listing),
+            pools: self.pools.clone(),
+            keys: self.keys.clone(),
+            ..OrderExtras::default()
+        }
+    }
+}
+
+/// A sub-order before and after a decision. The difference between the units that they hold is
+/// granted or returned.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderReplaced {
+    /// The sub-order before. `None` if an exchange brings the order to this shard.
+    pub before: Option<Order>,
+    /// The sub-order after. It has a line for every line of `before`.
+    pub after: Order,
+    /// How many sub-orders the order has afterwards.
+    pub sub_orders: u8,
+    /// The time of the decision.
+    pub at: UnixMs,
+}
+
+impl OrderReplaced {
+    /// Whether a waiting order was served.
+    pub fn is_grant(&self) -> bool {
+        let before = self.before.as_ref();
+        before.is_some_and(|before| matches!(before.state, OrderState::Waiting { .. }))
+    }
+
+    /// For each line, its promotion and the units that the sub-order holds before and after.
+    pub fn units(&self) -> impl Iterator<Item = (&PromotionId, u32, u32)> {
+        let held = |order: &Order, id: &PromotionId| {
+            let item = order.items.iter().find(|item| item.promotion_id == *id);
+            let item = item.filter(|_| order.state.holds_units());
+            item.map_or(0, |item| item.quantity)
+        };
+        self.after.items.iter().map(move |item| {
+            let id = &item.promotion_id;
+            let before = self.before.as_ref().map_or(0, |before| held(before, id));
+            (id, before, held(&self.after, id))
+        })
+    }
 }
 
 /// A change of a held or paid order. Each of the order's shards has such a record in the same log
@@ -216,50 +296,27 @@ pub enum ReturnedFrom {
         /// A promotion of this shard that the order names.
         promotion_id: PromotionId,
     },
-}
-
-impl GrantRecord {
-    /// The two flows that represent a multi-shard grant: `granted`, then `sealed`. Consumers may
-    /// group the sub-orders of an order by attempt id. So all sub-orders get the same id, and other
-    /// orders get different ids.
-    fn granted_and_sealed(mut self) -> [FlowRecord; 2] {
-        if let Some(cart) = &mut self.cart {
-            cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
-        }
-        let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
-        let items = match self.cart.as_deref().map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => items.clone(),
-            _ => GrantedItems::new(),
-        };
-        let sealed = FlowRecord::Sealed {
-            order_id: self.order_id.clone(),
-            lines: self.items.clone(),
-            pay_by,
-            pay_by_before: pay_by,
-            items,
-            at: self.at,
-        };
-        [FlowRecord::Granted(self), sealed]
-    }
+    /// On a waiting list. The order held no units, so the record's lines have none.
+    Waiting {
+        /// Its ticket.
+        ticket: Ticket,
+    },
 }
 
 impl FlowRecord {
-    /// The flows that consumers see for this record. In most cases that is the record itself.
-    pub fn into_flows(self) -> SmallVec<[FlowRecord; 1]> {
-        match self {
-            FlowRecord::GrantedTogether(granted) => {
-                granted.granted_and_sealed().into_iter().collect()
-            }
-            record => smallvec![record],
-        }
-    }
-
     /// The protocol version that a cluster must use before this record may be written.
     pub fn min_protocol_version(&self) -> u16 {
         match self {
-            FlowRecord::PromotionCreated { .. }
-            | FlowRecord::PromotionChanged(_)
-            | FlowRecord::PromotionClosed { .. }
+            FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => {
+                let terms = changed.terms_after.as_deref();
+                terms.map_or(protocol::OLDEST, Terms::min_protocol_version)
+            }
+            // Other records can hold later values too. But those stem from the terms or from these
+            // records, so the cluster uses their protocol already.
+            FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => protocol::FAIR_SALES,
+            FlowRecord::PromotionClosed { .. }
             | FlowRecord::Granted(_)
             | FlowRecord::Sealed { .. }
             | FlowRecord::Confirmed { .. }
@@ -269,8 +326,7 @@ impl FlowRecord {
             | FlowRecord::Forgotten { .. }
             | FlowRecord::Checkpoint { .. }
             | FlowRecord::GrantedTogether(_)
-            | FlowRecord::OrderChanged(_)
-            | FlowRecord::PromotionReopened { .. } => protocol::OLDEST,
+            | FlowRecord::OrderChanged(_) => protocol::OLDEST,
             FlowRecord::PromotionForgotten { .. } => 13,
         }
     }
@@ -283,6 +339,8 @@ impl FlowRecord {
             | FlowRecord::PromotionReopened { changed, .. } => changed.at,
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => granted.at,
             FlowRecord::OrderChanged(changed) => changed.at,
+            FlowRecord::Placed(placed) => placed.grant.at,
+            FlowRecord::OrderReplaced(replaced) => replaced.at,
             FlowRecord::PromotionClosed { at, .. }
             | FlowRecord::Sealed { at, .. }
             | FlowRecord::Confirmed { at, .. }
@@ -309,6 +367,13 @@ impl FlowRecord {
             FlowRecord::Undone {
                 order: Some(order), ..
             } => order.items.len(),
+            FlowRecord::Placed(placed) => {
+                placed.grant.items.len() + placed.pools.len() + placed.keys.len().div_ceil(2)
+            }
+            FlowRecord::OrderReplaced(replaced) => {
+                let orders = replaced.before.iter().chain([&replaced.after]);
+                orders.map(Order::item_count).sum()
+            }
             _ => 1,
         };
         items.max(1)
@@ -331,7 +396,7 @@ impl FlowRecord {
         }
     }
 
-    /// The record's type in flows: the variant's name in snake case.
+    /// The record's type in [flows](FlowRecord::into_flows).
     pub fn type_name(&self) -> &'static str {
         match self {
             FlowRecord::PromotionCreated { .. } => "promotion_created",
@@ -349,6 +414,9 @@ impl FlowRecord {
             FlowRecord::OrderChanged(_) => "order_changed",
             FlowRecord::PromotionReopened { .. } => "promotion_reopened",
             FlowRecord::PromotionForgotten { .. } => "promotion_forgotten",
+            FlowRecord::Placed(placed) if placed.ticket.is_some() => "waiting",
+            FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => "order_exchanged",
+            FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => "granted",
         }
     }
 
@@ -371,6 +439,11 @@ impl FlowRecord {
             FlowRecord::OrderChanged(changed) => {
                 changed.lines.iter().any(|line| line.promotion_id == *id)
             }
+            FlowRecord::Placed(placed) => {
+                let mut lines = placed.grant.items.iter();
+                lines.any(|line| line.promotion_id == *id)
+            }
+            FlowRecord::OrderReplaced(replaced) => in_order(&replaced.after),
             FlowRecord::Undone { order, .. } => order.as_deref().is_some_and(in_order),
             FlowRecord::Forgotten { orders, .. } => orders.iter().any(in_order),
             FlowRecord::Told { .. } | FlowRecord::Checkpoint { .. } => false,
@@ -384,6 +457,8 @@ impl FlowRecord {
                 granted.order_id == *id
             }
             FlowRecord::OrderChanged(changed) => changed.order_id == *id,
+            FlowRecord::Placed(placed) => placed.grant.order_id == *id,
+            FlowRecord::OrderReplaced(replaced) => replaced.after.order_id == *id,
             FlowRecord::Sealed { order_id, .. }
             | FlowRecord::Confirmed { order_id, .. }
             | FlowRecord::Returned { order_id, .. }

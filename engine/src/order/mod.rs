@@ -1,12 +1,18 @@
 //! Orders: the buyer, the granted items and the state. An order id is granted at most once.
 
+mod encoding;
+mod extras;
+
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use self::encoding::EncodedOrder;
+pub use self::extras::{Addition, OrderExtras};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::promotion::{Channel, Price};
+use crate::waiting_list::Ticket;
 
 /// Units of one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -42,6 +48,15 @@ pub struct GrantedItem {
 /// Granted items; most orders have one.
 pub type GrantedItems = SmallVec<[GrantedItem; 1]>;
 
+/// Converts granted items to items, dropping the remaining stock.
+pub(crate) fn items_of(granted: &[GrantedItem]) -> Items {
+    let item = |item: &GrantedItem| Item {
+        promotion_id: item.promotion_id.clone(),
+        quantity: item.quantity,
+    };
+    granted.iter().map(item).collect()
+}
+
 /// The unit price at the time of the grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnitPrice {
@@ -68,6 +83,16 @@ impl UnitPrice {
 /// The unit price of each item, in item order. Empty if no item had a price.
 pub type Prices = SmallVec<[Option<UnitPrice>; 1]>;
 
+/// Collects prices for a response or a stored order. The list is empty if no item has a price.
+pub(crate) fn listed_prices(prices: impl Iterator<Item = Option<UnitPrice>>) -> Prices {
+    let prices: Prices = prices.collect();
+    if prices.iter().any(Option::is_some) {
+        prices
+    } else {
+        Prices::new()
+    }
+}
+
 /// Why units were returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -80,6 +105,9 @@ pub enum ReturnReason {
     Downstream,
     /// Not paid in time.
     Expired,
+    /// The order was still waiting when its promotion or its waiting list was closed.
+    #[serde(rename = "not_served")]
+    NotServed,
 }
 
 impl ReturnReason {
@@ -90,6 +118,7 @@ impl ReturnReason {
             ReturnReason::Stock => "stock",
             ReturnReason::Downstream => "downstream",
             ReturnReason::Expired => "expired",
+            ReturnReason::NotServed => "not_served",
         }
     }
 }
@@ -114,6 +143,11 @@ pub enum OrderState {
         /// The reason for the return.
         reason: ReturnReason,
     },
+    /// On a waiting list. It counts towards the limits, but holds no units.
+    Waiting {
+        /// Its place in the order of arrival.
+        ticket: Ticket,
+    },
 }
 
 impl OrderState {
@@ -124,13 +158,14 @@ impl OrderState {
             OrderState::Held => "held",
             OrderState::Confirmed { .. } => "confirmed",
             OrderState::Returned { .. } => "returned",
+            OrderState::Waiting { .. } => "waiting",
         }
     }
 
     /// When the order was closed, if it was.
     pub fn closed_at(self) -> Option<UnixMs> {
         match self {
-            OrderState::Tentative | OrderState::Held => None,
+            OrderState::Tentative | OrderState::Held | OrderState::Waiting { .. } => None,
             OrderState::Confirmed { at } | OrderState::Returned { at, .. } => Some(at),
         }
     }
@@ -139,14 +174,24 @@ impl OrderState {
     /// this state.
     pub fn expected_ack(self) -> Told {
         match self {
-            OrderState::Tentative => Told::Nothing,
+            OrderState::Tentative | OrderState::Waiting { .. } => Told::Nothing,
             OrderState::Held => Told::Sealed,
             OrderState::Confirmed { .. } => Told::Confirmed,
             OrderState::Returned { .. } => Told::Returned,
         }
     }
 
+    /// Whether the order expires at its payment deadline.
+    pub fn has_deadline(self) -> bool {
+        matches!(self, OrderState::Tentative | OrderState::Held)
+    }
+
     /// Whether the order holds units: it is tentative, held or paid.
+    pub fn holds_units(self) -> bool {
+        self.has_deadline() || matches!(self, OrderState::Confirmed { .. })
+    }
+
+    /// Whether the order counts towards its buyer's limits: it holds units or waits for them.
     pub fn live(self) -> bool {
         !matches!(self, OrderState::Returned { .. })
     }
@@ -219,9 +264,10 @@ pub struct Order {
     /// The items on this shard. A tombstone lists its promotion with a quantity of 0. An item whose
     /// units were all returned also has a quantity of 0.
     pub items: GrantedItems,
-    /// When it was granted; for a tombstone, when it was cancelled.
+    /// When it was granted. For a tombstone, when it was cancelled. For an unserved entry of a
+    /// waiting list, when it joined.
     pub granted_at: UnixMs,
-    /// The payment deadline.
+    /// The payment deadline. It equals `granted_at` if the order was never granted.
     pub pay_by: UnixMs,
     /// The current state.
     pub state: OrderState,
@@ -232,81 +278,8 @@ pub struct Order {
     pub as_granted: Option<Box<AsGranted>>,
     /// The unit prices of [all items](Order::all_items). A shard knows only those of its own items.
     pub prices: Prices,
-}
-
-/// An order as it is stored.
-#[derive(Serialize, Deserialize)]
-struct EncodedOrder {
-    order_id: OrderId,
-    buyer: Option<Buyer>,
-    items: GrantedItems,
-    granted_at: UnixMs,
-    pay_by: UnixMs,
-    state: OrderState,
-    more: OrderExtras,
-}
-
-/// Fields that few orders have. This enum replaced an `Option<SubOrderLink>` in the stored format.
-/// Its first two variants are encoded like `None` and `Some`, so old data still decodes.
-#[derive(Serialize, Deserialize)]
-enum OrderExtras {
-    Nothing,
-    Cart(Box<SubOrderLink>),
-    Changed(Option<Box<SubOrderLink>>, Box<AsGranted>),
-    Priced {
-        cart: Option<Box<SubOrderLink>>,
-        as_granted: Option<Box<AsGranted>>,
-        prices: Prices,
-    },
-}
-
-impl From<Order> for EncodedOrder {
-    fn from(order: Order) -> Self {
-        EncodedOrder {
-            order_id: order.order_id,
-            buyer: order.buyer,
-            items: order.items,
-            granted_at: order.granted_at,
-            pay_by: order.pay_by,
-            state: order.state,
-            more: match (order.cart, order.as_granted) {
-                (cart, as_granted) if !order.prices.is_empty() => OrderExtras::Priced {
-                    cart,
-                    as_granted,
-                    prices: order.prices,
-                },
-                (None, None) => OrderExtras::Nothing,
-                (Some(cart), None) => OrderExtras::Cart(cart),
-                (cart, Some(as_granted)) => OrderExtras::Changed(cart, as_granted),
-            },
-        }
-    }
-}
-
-impl From<EncodedOrder> for Order {
-    fn from(stored: EncodedOrder) -> Self {
-        let (cart, as_granted, prices) = match stored.more {
-            OrderExtras::Nothing => (None, None, Prices::new()),
-            OrderExtras::Cart(cart) => (Some(cart), None, Prices::new()),
-            OrderExtras::Changed(cart, as_granted) => (cart, Some(as_granted), Prices::new()),
-            OrderExtras::Priced {
-                cart,
-                as_granted,
-                prices,
-            } => (cart, as_granted, prices),
-        };
-        Order {
-            order_id: stored.order_id,
-            buyer: stored.buyer,
-            items: stored.items,
-            granted_at: stored.granted_at,
-            pay_by: stored.pay_by,
-            state: stored.state,
-            cart,
-            as_granted,
-            prices,
-        }
-    }
+    /// The optional parts.
+    pub extras: Option<Box<OrderExtras>>,
 }
 
 /// The buyer of an order.

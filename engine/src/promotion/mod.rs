@@ -1,14 +1,22 @@
 //! Promotions: the terms that a shop sets and the counters that the engine keeps. The state is
 //! derived from both and the current time. It is never stored, so it cannot be stale.
 
+mod encoding;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use self::encoding::{EncodedLimits, EncodedTerms};
+use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
+use crate::keys::KeyLimit;
 use crate::limits::{
-    PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_OVERHEAD_BYTES, WINDOW_MS_DEFAULT,
+    PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX, TERMS_OVERHEAD_BYTES,
+    WINDOW_MS_DEFAULT,
 };
+use crate::protocol;
+use crate::waiting_list::{Draw, WaitingList};
 
 /// The sales channel of a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -70,9 +78,9 @@ impl FromIterator<Channel> for Channels {
     }
 }
 
-/// Purchase limits per order, pin and IP address. `None` means unlimited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[serde(from = "StoredLimits", into = "StoredLimits")]
+/// Purchase limits per order, pin, IP address and key. `None` means unlimited.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(from = "EncodedLimits", into = "EncodedLimits")]
 pub struct Limits {
     /// Units in one order.
     pub per_order: Option<u32>,
@@ -85,78 +93,18 @@ pub struct Limits {
     /// IPv6 addresses that share a prefix of this many bits (1 to 128) count as one address. `None`
     /// means 128.
     pub ipv6_prefix: Option<u8>,
+    /// The limited keys, sorted by name.
+    pub per_key: Vec<KeyLimit>,
+    /// If set, the limits per pin, ip and key count only the grants of this many milliseconds.
+    pub period_ms: Option<u64>,
+    /// Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
+    pub unpaid_counts_cancels: bool,
 }
 
-/// Limits as they are stored.
-#[derive(Serialize, Deserialize)]
-struct StoredLimits {
-    per_order: Option<u32>,
-    per_pin: Option<u32>,
-    more: MoreLimits,
-}
-
-/// The per-IP limit and the limits that were added later. This enum replaced an `Option` in the
-/// stored format. Its first two variants are encoded like `None` and `Some`, so old data still
-/// decodes.
-#[derive(Serialize, Deserialize)]
-enum MoreLimits {
-    Nothing,
-    PerIp(u32),
-    Unpaid {
-        per_ip: Option<u32>,
-        unpaid_per_pin: u32,
-    },
-    WithIpv6Prefix {
-        per_ip: Option<u32>,
-        unpaid_per_pin: Option<u32>,
-        ipv6_prefix: u8,
-    },
-}
-
-impl From<Limits> for StoredLimits {
-    fn from(limits: Limits) -> Self {
-        StoredLimits {
-            per_order: limits.per_order,
-            per_pin: limits.per_pin,
-            more: match (limits.per_ip, limits.unpaid_per_pin, limits.ipv6_prefix) {
-                (None, None, None) => MoreLimits::Nothing,
-                (Some(per_ip), None, None) => MoreLimits::PerIp(per_ip),
-                (per_ip, Some(unpaid_per_pin), None) => MoreLimits::Unpaid {
-                    per_ip,
-                    unpaid_per_pin,
-                },
-                (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => MoreLimits::WithIpv6Prefix {
-                    per_ip,
-                    unpaid_per_pin,
-                    ipv6_prefix,
-                },
-            },
-        }
-    }
-}
-
-impl From<StoredLimits> for Limits {
-    fn from(stored: StoredLimits) -> Self {
-        let (per_ip, unpaid_per_pin, ipv6_prefix) = match stored.more {
-            MoreLimits::Nothing => (None, None, None),
-            MoreLimits::PerIp(per_ip) => (Some(per_ip), None, None),
-            MoreLimits::Unpaid {
-                per_ip,
-                unpaid_per_pin,
-            } => (per_ip, Some(unpaid_per_pin), None),
-            MoreLimits::WithIpv6Prefix {
-                per_ip,
-                unpaid_per_pin,
-                ipv6_prefix,
-            } => (per_ip, unpaid_per_pin, Some(ipv6_prefix)),
-        };
-        Limits {
-            per_order: stored.per_order,
-            per_pin: stored.per_pin,
-            per_ip,
-            unpaid_per_pin,
-            ipv6_prefix,
-        }
+impl Limits {
+    /// Whether it has a limit that needs [`protocol::FAIR_SALES`].
+    pub fn has_extras(&self) -> bool {
+        !self.per_key.is_empty() || self.period_ms.is_some() || self.unpaid_counts_cancels
     }
 }
 
@@ -167,6 +115,17 @@ pub struct Rate {
     pub window_ms: u64,
     /// Attempts in one window.
     pub attempts: u64,
+}
+
+/// A rate limit for each caller: the most grab attempts of one pin or IP address per time window.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CallerRate {
+    /// Length of the window in milliseconds.
+    pub window_ms: u64,
+    /// Attempts of one pin in one window.
+    pub per_pin: Option<u32>,
+    /// Attempts from one IP address in one window.
+    pub per_ip: Option<u32>,
 }
 
 /// What the goods cost, in minor units of the currency.
@@ -182,6 +141,7 @@ pub struct Price {
 
 /// The settings of a promotion. Any change creates a new version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "EncodedTerms", into = "EncodedTerms")]
 pub struct Terms {
     /// The shop's own kind number; the engine gives it no meaning.
     pub kind: u32,
@@ -203,13 +163,45 @@ pub struct Terms {
     pub channels: Channels,
     /// The price, if the shop provides one.
     pub price: Option<Price>,
+    /// The waiting list, if the promotion has one.
+    pub waiting_list: Option<WaitingList>,
+    /// The draw. It needs a waiting list.
+    pub draw: Option<Draw>,
+    /// The promotions from which every grant takes as many units.
+    pub pools: Vec<PromotionId>,
+    /// The rate limit for each caller.
+    pub caller_rate: Option<CallerRate>,
 }
 
 impl Terms {
     /// An upper bound on the encoded size of the terms, in bytes.
     pub fn bytes(&self) -> usize {
         let skus = self.sku_ids.iter().map(|id| id.len() + SKU_OVERHEAD_BYTES);
-        skus.sum::<usize>() + self.title.len() + TERMS_OVERHEAD_BYTES
+        let has_extras = self.min_protocol_version() > protocol::OLDEST;
+        let extras = usize::from(has_extras) * TERMS_EXTRAS_BYTES_MAX;
+        skus.sum::<usize>() + self.title.len() + TERMS_OVERHEAD_BYTES + extras
+    }
+
+    /// The protocol version that a cluster must use before these terms may be sent or written.
+    pub fn min_protocol_version(&self) -> u16 {
+        if self.has_extras() || self.limits.has_extras() {
+            protocol::FAIR_SALES
+        } else {
+            protocol::OLDEST
+        }
+    }
+
+    /// Whether a field is set that the oldest encoding lacks, apart from the limits.
+    fn has_extras(&self) -> bool {
+        self.waiting_list.is_some()
+            || self.draw.is_some()
+            || !self.pools.is_empty()
+            || self.caller_rate.is_some()
+    }
+
+    /// The draw, if it has not taken place yet.
+    pub fn pending_draw(&self) -> Option<&Draw> {
+        self.draw.as_ref().filter(|draw| !draw.drawn)
     }
 
     /// The length of the rate window: from the promotion's rate, else from the default rate, else
@@ -234,6 +226,10 @@ impl Default for Terms {
             payment_timeout_ms: PAYMENT_TIMEOUT_MS_DEFAULT,
             channels: Channels::ALL,
             price: None,
+            waiting_list: None,
+            draw: None,
+            pools: Vec::new(),
+            caller_rate: None,
         }
     }
 }
@@ -347,10 +343,23 @@ pub struct Promotion {
 impl Promotion {
     /// Whether it was created with these values, so that a create with them is a retry.
     pub fn was_created_with(&self, quantity: u64, terms: &Terms) -> bool {
-        self.counters.original == quantity && *self.created_terms == *terms
+        let mut terms = terms.clone();
+        // Every request has a new random seed, so only the time of a draw is compared.
+        if terms.draw.map(|draw| draw.at) == self.created_terms.draw.map(|draw| draw.at) {
+            terms.draw = self.created_terms.draw;
+        }
+        self.counters.original == quantity && *self.created_terms == terms
     }
 
-    /// The state at `now`.
+    /// The state at `now`, given the smallest remainder of its pools.
+    pub fn state_with_pools(&self, pool_remaining: Option<u64>, now: UnixMs) -> PromotionState {
+        match self.state(now) {
+            PromotionState::Active if pool_remaining == Some(0) => PromotionState::SoldOut,
+            state => state,
+        }
+    }
+
+    /// The state at `now`, without regard to its pools.
     pub fn state(&self, now: UnixMs) -> PromotionState {
         let after = |time: Option<UnixMs>| time.is_some_and(|time| now >= time);
         match self.closed {
@@ -375,4 +384,21 @@ pub struct PromotionView {
     pub promotion: Promotion,
     /// Attempts in the current rate window.
     pub attempts: u64,
+    /// The number of waiting entries, if the promotion has a waiting list.
+    pub waiting: Since<14, u32>,
+    /// The smallest remainder of its pools, if it has pools. A pool that was purged counts as 0.
+    pub pool_remaining: Since<14, u64>,
+}
+
+impl PromotionView {
+    /// The state at `now`. A promotion is sold out if one of its pools is.
+    pub fn state(&self, now: UnixMs) -> PromotionState {
+        self.promotion.state_with_pools(self.pool_remaining.0, now)
+    }
+
+    /// The smallest remainder of the promotion and its pools.
+    pub fn available(&self) -> u64 {
+        let remaining = self.promotion.counters.remaining;
+        remaining.min(self.pool_remaining.0.unwrap_or(remaining))
+    }
 }

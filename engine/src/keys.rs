@@ -1,0 +1,70 @@
+//! Limit keys: values such as a payment card or a device, which identify a buyer across accounts.
+//!
+//! Invariant: only commands hold the values. Records and orders hold salted hashes.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::ids::PromotionId;
+use crate::promotion::Promotion;
+
+/// A key that a request carries.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestKey {
+    /// The kind of key, such as `card`. It must pass [`check_name`](crate::ids::check_name).
+    pub name: String,
+    /// The value. It must pass [`check_id`](crate::ids::check_id).
+    pub value: String,
+}
+
+impl fmt::Debug for RequestKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut key = f.debug_struct("RequestKey");
+        key.field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The limit on one kind of key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KeyLimit {
+    /// The kind of key.
+    pub name: String,
+    /// Units over all live orders with the same value.
+    pub units: u32,
+}
+
+/// The first 128 bits of the salted SHA-256 of a key.
+pub type KeyHash = [u8; 16];
+
+/// A key under which one line of an order is counted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderKey {
+    /// The promotion of the line.
+    pub promotion_id: PromotionId,
+    /// The kind of key.
+    pub name: String,
+    /// The hash of the value.
+    pub hash: KeyHash,
+}
+
+impl RequestKey {
+    /// The key as a promotion stores it. The salt is the promotion's id and creation time, so equal
+    /// values cannot be linked across promotions.
+    pub fn hashed_for(&self, promotion: &Promotion) -> OrderKey {
+        let mut hasher = Sha256::new().chain_update(promotion.created_at.0.to_be_bytes());
+        // None of these strings can contain a zero byte.
+        for text in [promotion.id.as_str(), &self.name, &self.value] {
+            hasher.update(text);
+            hasher.update([0]);
+        }
+        let mut hash = KeyHash::default();
+        hash.copy_from_slice(&hasher.finalize()[..size_of::<KeyHash>()]);
+        OrderKey {
+            promotion_id: promotion.id.clone(),
+            name: self.name.clone(),
+            hash,
+        }
+    }
+}

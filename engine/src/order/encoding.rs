@@ -1,0 +1,101 @@
+//! The stored form of an order.
+//!
+//! Invariant: an order is written with the oldest variant that can hold it.
+
+use serde::{Deserialize, Serialize};
+
+use super::{AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrderLink};
+use crate::ids::{OrderId, UnixMs};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedOrder {
+    order_id: OrderId,
+    buyer: Option<Buyer>,
+    items: GrantedItems,
+    granted_at: UnixMs,
+    pay_by: UnixMs,
+    state: OrderState,
+    more: MoreFields,
+}
+
+/// Fields that few orders have. This enum replaced an `Option<SubOrderLink>` in the stored format.
+/// Its first two variants are encoded like `None` and `Some`, so old data still decodes.
+#[derive(Serialize, Deserialize)]
+enum MoreFields {
+    Nothing,
+    Cart(Box<SubOrderLink>),
+    Changed(Option<Box<SubOrderLink>>, Box<AsGranted>),
+    Priced {
+        cart: Option<Box<SubOrderLink>>,
+        as_granted: Option<Box<AsGranted>>,
+        prices: Prices,
+    },
+    WithExtras {
+        cart: Option<Box<SubOrderLink>>,
+        as_granted: Option<Box<AsGranted>>,
+        prices: Prices,
+        extras: Box<OrderExtras>,
+    },
+}
+
+impl From<Order> for EncodedOrder {
+    fn from(order: Order) -> Self {
+        EncodedOrder {
+            order_id: order.order_id,
+            buyer: order.buyer,
+            items: order.items,
+            granted_at: order.granted_at,
+            pay_by: order.pay_by,
+            state: order.state,
+            more: match (order.cart, order.as_granted, order.extras) {
+                (cart, as_granted, Some(extras)) => MoreFields::WithExtras {
+                    cart,
+                    as_granted,
+                    prices: order.prices,
+                    extras,
+                },
+                (cart, as_granted, None) if !order.prices.is_empty() => MoreFields::Priced {
+                    cart,
+                    as_granted,
+                    prices: order.prices,
+                },
+                (None, None, None) => MoreFields::Nothing,
+                (Some(cart), None, None) => MoreFields::Cart(cart),
+                (cart, Some(as_granted), None) => MoreFields::Changed(cart, as_granted),
+            },
+        }
+    }
+}
+
+impl From<EncodedOrder> for Order {
+    fn from(stored: EncodedOrder) -> Self {
+        let (cart, as_granted, prices, extras) = match stored.more {
+            MoreFields::Nothing => (None, None, Prices::new(), None),
+            MoreFields::Cart(cart) => (Some(cart), None, Prices::new(), None),
+            MoreFields::Changed(cart, as_granted) => (cart, Some(as_granted), Prices::new(), None),
+            MoreFields::Priced {
+                cart,
+                as_granted,
+                prices,
+            } => (cart, as_granted, prices, None),
+            MoreFields::WithExtras {
+                cart,
+                as_granted,
+                prices,
+                extras,
+            } => (cart, as_granted, prices, Some(extras)),
+        };
+        Order {
+            order_id: stored.order_id,
+            buyer: stored.buyer,
+            items: stored.items,
+            granted_at: stored.granted_at,
+            pay_by: stored.pay_by,
+            state: stored.state,
+            cart,
+            as_granted,
+            prices,
+            extras,
+        }
+    }
+}

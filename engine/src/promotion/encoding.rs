@@ -1,0 +1,208 @@
+//! The stored form of a promotion's terms and limits.
+//!
+//! Records have no version byte, so a field cannot simply be added. Instead, an enum has replaced
+//! the last `Option` of each struct. Its first two variants are encoded like `None` and `Some`.
+//!
+//! Invariant: a value is written with the oldest variant that can hold it.
+
+use serde::{Deserialize, Serialize};
+
+use super::{CallerRate, Channels, Limits, Price, Rate, Terms};
+use crate::ids::{PromotionId, UnixMs};
+use crate::keys::KeyLimit;
+use crate::waiting_list::{Draw, WaitingList};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedLimits {
+    per_order: Option<u32>,
+    per_pin: Option<u32>,
+    more: MoreLimits,
+}
+
+/// The per-IP limit and the limits that were added later.
+#[derive(Serialize, Deserialize)]
+enum MoreLimits {
+    Nothing,
+    PerIp(u32),
+    Unpaid {
+        per_ip: Option<u32>,
+        unpaid_per_pin: u32,
+    },
+    WithIpv6Prefix {
+        per_ip: Option<u32>,
+        unpaid_per_pin: Option<u32>,
+        ipv6_prefix: u8,
+    },
+    WithExtras {
+        per_ip: Option<u32>,
+        unpaid_per_pin: Option<u32>,
+        ipv6_prefix: Option<u8>,
+        per_key: Vec<KeyLimit>,
+        period_ms: Option<u64>,
+        unpaid_counts_cancels: bool,
+    },
+}
+
+impl From<Limits> for EncodedLimits {
+    fn from(limits: Limits) -> Self {
+        let more = match (limits.per_ip, limits.unpaid_per_pin, limits.ipv6_prefix) {
+            (per_ip, unpaid_per_pin, ipv6_prefix) if limits.has_extras() => {
+                MoreLimits::WithExtras {
+                    per_ip,
+                    unpaid_per_pin,
+                    ipv6_prefix,
+                    per_key: limits.per_key,
+                    period_ms: limits.period_ms,
+                    unpaid_counts_cancels: limits.unpaid_counts_cancels,
+                }
+            }
+            (None, None, None) => MoreLimits::Nothing,
+            (Some(per_ip), None, None) => MoreLimits::PerIp(per_ip),
+            (per_ip, Some(unpaid_per_pin), None) => MoreLimits::Unpaid {
+                per_ip,
+                unpaid_per_pin,
+            },
+            (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => MoreLimits::WithIpv6Prefix {
+                per_ip,
+                unpaid_per_pin,
+                ipv6_prefix,
+            },
+        };
+        EncodedLimits {
+            per_order: limits.per_order,
+            per_pin: limits.per_pin,
+            more,
+        }
+    }
+}
+
+impl From<EncodedLimits> for Limits {
+    fn from(stored: EncodedLimits) -> Self {
+        let mut limits = Limits {
+            per_order: stored.per_order,
+            per_pin: stored.per_pin,
+            ..Limits::default()
+        };
+        (limits.per_ip, limits.unpaid_per_pin, limits.ipv6_prefix) = match stored.more {
+            MoreLimits::Nothing => (None, None, None),
+            MoreLimits::PerIp(per_ip) => (Some(per_ip), None, None),
+            MoreLimits::Unpaid {
+                per_ip,
+                unpaid_per_pin,
+            } => (per_ip, Some(unpaid_per_pin), None),
+            MoreLimits::WithIpv6Prefix {
+                per_ip,
+                unpaid_per_pin,
+                ipv6_prefix,
+            } => (per_ip, unpaid_per_pin, Some(ipv6_prefix)),
+            MoreLimits::WithExtras {
+                per_ip,
+                unpaid_per_pin,
+                ipv6_prefix,
+                per_key,
+                period_ms,
+                unpaid_counts_cancels,
+            } => {
+                limits.per_key = per_key;
+                limits.period_ms = period_ms;
+                limits.unpaid_counts_cancels = unpaid_counts_cancels;
+                (per_ip, unpaid_per_pin, ipv6_prefix)
+            }
+        };
+        limits
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedTerms {
+    kind: u32,
+    title: String,
+    sku_ids: Vec<String>,
+    starts_at: Option<UnixMs>,
+    ends_at: Option<UnixMs>,
+    limits: Limits,
+    rate: Option<Rate>,
+    payment_timeout_ms: u64,
+    channels: Channels,
+    more: MoreTerms,
+}
+
+/// The price and the terms that were added later.
+#[derive(Serialize, Deserialize)]
+enum MoreTerms {
+    Nothing,
+    Price(Price),
+    WithExtras {
+        price: Option<Price>,
+        waiting_list: Option<WaitingList>,
+        draw: Option<Draw>,
+        pools: Vec<PromotionId>,
+        caller_rate: Option<CallerRate>,
+    },
+}
+
+impl From<Terms> for EncodedTerms {
+    fn from(terms: Terms) -> Self {
+        let more = if terms.has_extras() {
+            MoreTerms::WithExtras {
+                price: terms.price,
+                waiting_list: terms.waiting_list,
+                draw: terms.draw,
+                pools: terms.pools,
+                caller_rate: terms.caller_rate,
+            }
+        } else {
+            terms.price.map_or(MoreTerms::Nothing, MoreTerms::Price)
+        };
+        EncodedTerms {
+            kind: terms.kind,
+            title: terms.title,
+            sku_ids: terms.sku_ids,
+            starts_at: terms.starts_at,
+            ends_at: terms.ends_at,
+            limits: terms.limits,
+            rate: terms.rate,
+            payment_timeout_ms: terms.payment_timeout_ms,
+            channels: terms.channels,
+            more,
+        }
+    }
+}
+
+impl From<EncodedTerms> for Terms {
+    fn from(stored: EncodedTerms) -> Self {
+        let terms = Terms {
+            kind: stored.kind,
+            title: stored.title,
+            sku_ids: stored.sku_ids,
+            starts_at: stored.starts_at,
+            ends_at: stored.ends_at,
+            limits: stored.limits,
+            rate: stored.rate,
+            payment_timeout_ms: stored.payment_timeout_ms,
+            channels: stored.channels,
+            ..Terms::default()
+        };
+        match stored.more {
+            MoreTerms::Nothing => terms,
+            MoreTerms::Price(price) => Terms {
+                price: Some(price),
+                ..terms
+            },
+            MoreTerms::WithExtras {
+                price,
+                waiting_list,
+                draw,
+                pools,
+                caller_rate,
+            } => Terms {
+                price,
+                waiting_list,
+                draw,
+                pools,
+                caller_rate,
+                ..terms
+            },
+        }
+    }
+}

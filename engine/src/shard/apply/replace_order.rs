@@ -1,0 +1,46 @@
+//! Applies and reverts the replacement of a sub-order: a served waiting entry, or an exchange.
+
+use super::moves::Units;
+use crate::record::OrderReplaced;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Replaces the sub-order and moves the difference in units, or reverts that if `forward` is
+    /// false.
+    pub(crate) fn replace_order(
+        &mut self,
+        replaced: &OrderReplaced,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let (before, after) = (replaced.before.as_ref(), Some(&replaced.after));
+        let (old, new) = if forward {
+            (before, after)
+        } else {
+            (after, before)
+        };
+        if let Some(old) = old {
+            let slot = self.slot_in(&old.order_id, old.state)?;
+            self.take_order(slot);
+        }
+        let holding = after.into_iter().chain(before).map(|order| order.state);
+        let held = holding
+            .filter(|state| state.holds_units())
+            .map(Units::of)
+            .next();
+        let held = held.ok_or_else(|| ApplyError::WrongState(replaced.after.order_id.clone()))?;
+        for (promotion_id, before, after) in replaced.units() {
+            let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));
+            // New units count as granted when they are held, even if the order is paid already.
+            let steps = match (after > before, forward) {
+                (true, true) => [(Units::Remaining, Units::Held), (Units::Held, held)],
+                (true, false) => [(held, Units::Held), (Units::Held, Units::Remaining)],
+                (false, true) => [(held, held), (held, Units::Returned)],
+                (false, false) => [(Units::Returned, held), (held, held)],
+            };
+            for (from, to) in steps.into_iter().filter(|(from, to)| from != to) {
+                self.move_units(number, units, from, to)?;
+            }
+        }
+        new.map_or(Ok(()), |new| self.restore_order(new))
+    }
+}

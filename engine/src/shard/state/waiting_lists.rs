@@ -1,0 +1,153 @@
+//! The waiting orders of a shard, indexed by promotion.
+//!
+//! The entries of a draw are sorted by their rank from the start. So the draw itself only reveals
+//! the order, and takes constant time.
+//!
+//! Invariant: the index is a function of the waiting orders. A list exists while it has an entry.
+
+use std::collections::BTreeMap;
+
+use super::entry_tree::{EntryKey, EntryTree};
+use crate::ids::{PromotionId, UnixMs};
+use crate::order::{CartRole, OrderState};
+use crate::shard::Shard;
+use crate::waiting_list::{Draw, Ticket};
+
+/// The first word of the rank of an entry with a ticket. It sorts them behind those of a draw.
+const BY_TICKET: u64 = u64::MAX;
+
+/// The waiting orders of a shard.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WaitingLists {
+    /// By promotion number.
+    lists: BTreeMap<u32, WaitingEntries>,
+    /// By the number of a pool on this shard: the members that have entries, and how many.
+    members: BTreeMap<u32, BTreeMap<PromotionId, u32>>,
+}
+
+/// The entries of one promotion.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WaitingEntries {
+    pub(crate) tree: EntryTree,
+    /// The units that all entries wait for.
+    pub(crate) units: u64,
+}
+
+impl WaitingLists {
+    /// Whether no waiting order has a line on this shard.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lists.is_empty() && self.members.is_empty()
+    }
+
+    /// Whether a waiting order has a line for a pool on this shard.
+    pub(crate) fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    pub(crate) fn get(&self, promotion: u32) -> Option<&WaitingEntries> {
+        self.lists.get(&promotion)
+    }
+
+    /// The number of a promotion's entries.
+    pub(crate) fn len_of(&self, promotion: u32) -> u32 {
+        self.get(promotion).map_or(0, |entries| entries.tree.len())
+    }
+
+    /// The promotions that have entries.
+    pub(crate) fn promotions(&self) -> impl Iterator<Item = u32> {
+        self.lists.keys().copied()
+    }
+
+    /// The members of a pool that have entries.
+    pub(crate) fn members_of(&self, pool: u32) -> impl Iterator<Item = &PromotionId> {
+        self.members.get(&pool).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    fn count_member(&mut self, pool: u32, member: &PromotionId, add: bool) {
+        let members = self.members.entry(pool).or_default();
+        let entries = members.entry(member.clone()).or_default();
+        *entries = if add { *entries + 1 } else { *entries - 1 };
+        if *entries == 0 {
+            members.remove(member);
+        }
+        if members.is_empty() {
+            self.members.remove(&pool);
+        }
+    }
+}
+
+impl EntryKey {
+    /// The entry's ticket.
+    pub(crate) fn ticket(self) -> Ticket {
+        match self.rank {
+            [BY_TICKET, ticket] => Ticket(ticket),
+            _ => Ticket::DRAW,
+        }
+    }
+}
+
+impl Shard {
+    /// Adds a waiting sub-order to the index, or removes it. The first line of the first sub-order
+    /// is the item. All other lines are its pools.
+    pub(crate) fn index_waiting(&mut self, slot: u32, ticket: Ticket, add: bool) {
+        let order = *self.orders.get(slot);
+        let item = order.line;
+        let other_shard_of = match self.cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::Other { first_promotion }) => Some(first_promotion.clone()),
+            _ => None,
+        };
+        let is_first = other_shard_of.is_none();
+        if is_first {
+            self.mark_dirty(item.promotion);
+            let key = self.entry_key(slot, ticket);
+            let entries = self.waiting.lists.entry(item.promotion).or_default();
+            if add {
+                entries.tree.insert(key, item.quantity);
+                entries.units += u64::from(item.quantity);
+            } else {
+                entries.tree.remove(key);
+                entries.units -= u64::from(item.quantity);
+            }
+            if entries.tree.len() == 0 {
+                self.waiting.lists.remove(&item.promotion);
+            }
+        }
+        if !is_first || order.has_more_lines() {
+            let member =
+                other_shard_of.unwrap_or_else(|| self.promotion_at(item.promotion).id.clone());
+            let pools: Vec<_> = self.lines(slot).skip(usize::from(is_first)).collect();
+            for pool in pools {
+                self.waiting.count_member(pool.promotion, &member, add);
+            }
+        }
+    }
+
+    /// The position of a first sub-order on its waiting list. `None` if it does not wait, or if
+    /// the draw is pending.
+    pub(crate) fn position_at(&self, slot: u32) -> Option<u32> {
+        let order = self.orders.get(slot);
+        let OrderState::Waiting { ticket } = order.state() else {
+            return None;
+        };
+        let number = order.line.promotion;
+        let is_known = self.promotion_at(number).terms.pending_draw().is_none();
+        let entries = self.waiting.get(number).filter(|_| is_known)?;
+        Some(entries.tree.position(self.entry_key(slot, ticket)))
+    }
+
+    fn entry_key(&self, slot: u32, ticket: Ticket) -> EntryKey {
+        if ticket != Ticket::DRAW {
+            let rank = [BY_TICKET, ticket.0];
+            return EntryKey { rank, slot };
+        }
+        let order = self.orders.get(slot);
+        // Only a state that was rebuilt from edited tables can lack the draw.
+        let draw = self.promotion_at(order.line.promotion).terms.draw;
+        let draw = draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
+        let hash = draw.rank(self.texts.get(order.id));
+        let (words, _) = hash.as_chunks();
+        let [high, low] = [words[0], words[1]].map(u64::from_be_bytes);
+        let rank = [high.min(BY_TICKET - 1), low];
+        EntryKey { rank, slot }
+    }
+}
