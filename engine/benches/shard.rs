@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{Channel, Limits, Terms};
@@ -166,6 +167,7 @@ fn grab(number: usize, promotion: &PromotionId, orders_per_ip: usize) -> Grab {
         .into_iter()
         .collect(),
         caller_limits: CallerLimits::default(),
+        options: Since::default(),
     }
 }
 
@@ -200,6 +202,7 @@ fn limits() -> Limits {
         per_ip: Some(100),
         unpaid_per_pin: None,
         ipv6_prefix: None,
+        ..Limits::default()
     }
 }
 

@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, CommandChunk, CommandResults, Grab};
 use qiang_engine::executor::{Executor, Job};
 use qiang_engine::key_filter::KnownKeys;
@@ -193,6 +194,7 @@ impl Row {
             channel: Channel::App,
             items: (0..items).map(item).collect(),
             caller_limits: CallerLimits::default(),
+            options: Since::default(),
         })
     }
 

@@ -2,6 +2,7 @@
 
 use super::rules::checks::attempts_of;
 use super::{Decision, DecisionContext, Retention, Shard, ShardSet};
+use crate::codec::Since;
 use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::order::ReturnReason;
@@ -44,6 +45,7 @@ fn grab(number: usize) -> Command {
         channel: Channel::App,
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
+        options: Since::default(),
     })
 }
 

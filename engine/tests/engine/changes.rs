@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in};
+use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -130,6 +131,7 @@ fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>) ->
         restock,
         pay_by: None,
         pin: to.map(pin),
+        exchange: Since::default(),
     }))
 }
 

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 use bytes::Bytes;
 use qiang_engine::change_set::ChangeSet;
+use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -283,6 +284,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     restock,
                     pay_by: None,
                     pin: to.map(pin),
+                    exchange: Since::default(),
                 }));
                 sequencer
                     .handle_command(ShardIndex(0), &change, ())

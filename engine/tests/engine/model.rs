@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{
     Basis, Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange,
 };
@@ -94,6 +95,7 @@ impl Model {
                 let order = self.known(order_id)?;
                 match order.state {
                     OrderState::Returned { .. } => return refuse(Code::OrderReturned, None),
+                    OrderState::Waiting { .. } => return refuse(Code::OrderWaiting, None),
                     OrderState::Confirmed { .. } => {}
                     OrderState::Held | OrderState::Tentative => {
                         self.set(order_id, OrderState::Confirmed { at: now });
@@ -270,6 +272,7 @@ impl Model {
             payment_timeout_ms,
             channels,
             price,
+            extras: _,
         } = change.clone();
         let version = sale.version;
         if expected_version.is_some_and(|expected| expected != version) {
@@ -389,6 +392,8 @@ impl Model {
                 created_at: sale.created_at,
             },
             attempts: self.attempts(promotion_id, context),
+            waiting: Since::default(),
+            pool_remaining: Since::default(),
         }
     }
 
@@ -481,7 +486,7 @@ impl Model {
                 return refuse(Code::ChannelClosed, Some(promotion_id));
             }
             self.attempt(promotion_id, grab.caller_limits.attempts, context)?;
-            let limits = self.sales[promotion_id].terms.limits;
+            let limits = self.sales[promotion_id].terms.limits.clone();
             let quantity = u64::from(item.quantity);
             let over = |limit: Option<u32>, used: u64| {
                 limit.is_some_and(|limit| used + quantity > u64::from(limit))
@@ -548,6 +553,7 @@ impl Model {
             } else {
                 Prices::new()
             },
+            extras: None,
         };
         let answer = granted(&order, false);
         self.orders.insert(grab.order_id.clone(), order);
@@ -674,6 +680,7 @@ impl Model {
                 cart: None,
                 as_granted: None,
                 prices: Prices::new(),
+                extras: None,
             };
             self.orders.insert(order_id.clone(), tombstone);
             return Ok(self.order_answer(order_id));
@@ -761,7 +768,7 @@ impl Model {
                 for item in changed.items.iter().filter(|item| item.quantity > 0) {
                     let id = &item.promotion_id;
                     let units = self.pin_units(id, pin) + u64::from(item.quantity);
-                    let limits = self.sales[id].terms.limits;
+                    let limits = self.sales[id].terms.limits.clone();
                     if limits.per_pin.is_some_and(|limit| units > u64::from(limit)) {
                         let holders = self.holders(id, |buyer| buyer.pin == *pin);
                         return Err(refused_for(holders, Code::PinLimit, id));

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use qiang_engine::change_set::ChangeSet;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, OrderChange};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -732,6 +733,7 @@ fn change(order: usize, kept: &[(&str, u32)], restock: bool, pin: Option<&str>) 
         restock,
         pay_by: None,
         pin: pin.map(support::pin),
+        exchange: Since::default(),
     }))
 }
 

@@ -37,6 +37,7 @@ fn terms() -> Terms {
             per_ip: Some(4_000_000_000),
             unpaid_per_pin: None,
             ipv6_prefix: None,
+            ..Limits::default()
         },
         rate: Some(Rate {
             window_ms: 60_000,
@@ -51,6 +52,7 @@ fn terms() -> Terms {
             promotion_cents: 449_900,
             currency: "CNY".into(),
         }),
+        ..Terms::default()
     }
 }
 
@@ -111,6 +113,7 @@ fn order(state: OrderState) -> Order {
         cart: Some(Box::new(first_shard())),
         as_granted: None,
         prices: Prices::new(),
+        extras: None,
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CommandChunk, CommandResult, OrderChange, sum_items};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -132,6 +133,7 @@ fn commands() -> impl Strategy<Value = Command> {
                 restock: true,
                 pay_by: None,
                 pin: Some(pin("bob")),
+                exchange: Since::default(),
             })),
         }
     })

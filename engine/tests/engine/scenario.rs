@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, Grab, OrderChange, OrderFilter, OrderSearch, OrderStage, PromotionChange,
     sum_items,
@@ -296,6 +297,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 channel: Channel::ALL[*channel],
                 items: items_of(items),
                 caller_limits: *caller_limits,
+                options: Since::default(),
             }),
             Step::Confirm { order } => Command::Confirm {
                 order_id: order_at(order),
@@ -338,6 +340,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                     restock: *restock,
                     pay_by: pay_by.map(|ms| self.context.now.plus_ms(ms)),
                     pin: pin.map(|position| support::pin(PINS[position])),
+                    exchange: Since::default(),
                 }))
             }
             Step::Create {
@@ -448,6 +451,7 @@ fn limits() -> impl Strategy<Value = Limits> {
         per_ip,
         unpaid_per_pin: unpaid,
         ipv6_prefix: prefix,
+        ..Limits::default()
     })
 }
 
@@ -496,7 +500,7 @@ prop_compose! {
         channels in channels(),
         price in price(),
     ) -> Terms {
-        Terms { kind, title: "Phone".into(), sku_ids: vec!["sku".into()], starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price }
+        Terms { kind, title: "Phone".into(), sku_ids: vec!["sku".into()], starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, ..Terms::default()}
     }
 }
 
@@ -517,7 +521,7 @@ prop_compose! {
         channels in prop::option::weighted(0.2, channels()),
         price in prop::option::weighted(0.2, price()),
     ) -> PromotionChange {
-        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price }
+        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, extras: Since::default(),}
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::str::FromStr;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Granted, PromotionChange, Rejection, sum_items};
 use qiang_engine::order::{GrantedItem, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, Channels, Limits, PromotionView, Rate, Terms};
@@ -79,6 +80,7 @@ impl<'l> ScriptLine<'l> {
             per_ip: self.number("per_ip"),
             unpaid_per_pin: self.number("unpaid_per_pin"),
             ipv6_prefix: self.number("ipv6_prefix"),
+            ..Limits::default()
         }
     }
 
@@ -111,6 +113,7 @@ impl<'l> ScriptLine<'l> {
             payment_timeout_ms: self.number("pay_ms"),
             channels: self.channels(),
             price: None,
+            extras: Since::default(),
         }
     }
 
@@ -181,6 +184,7 @@ impl<'l> ScriptLine<'l> {
             channel: self.text("channel").map_or(Channel::App, channel),
             items: items(self.plain[3..].iter().copied()),
             caller_limits: CallerLimits::default(),
+            options: Since::default(),
         }
     }
 }
@@ -235,6 +239,18 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
                 .collect();
             views.join("\n")
         }
+        Answer::Waiting(waiting) => format!(
+            "{} {} at position {}",
+            if waiting.replayed {
+                "still waiting"
+            } else {
+                "waiting"
+            },
+            waiting.order_id,
+            waiting
+                .position
+                .map_or("unknown".to_owned(), |at| at.to_string()),
+        ),
         Answer::Done => "done".to_owned(),
         Answer::FoundOrders { orders, .. } => format!("{} orders", orders.len()),
         Answer::Holders { order_ids, .. } => format!("held by {order_ids:?}"),
@@ -283,6 +299,7 @@ fn format_granted(granted: &Granted) -> String {
 fn format_order(order: &Order) -> String {
     let state = match order.state {
         OrderState::Tentative | OrderState::Held => order.state.as_str().to_owned(),
+        OrderState::Waiting { .. } => format!("waiting at {:?}", order.extras().position),
         OrderState::Confirmed { at } => format!("confirmed at {}", time(at)),
         OrderState::Returned { at, reason } => {
             format!("returned at {} ({})", time(at), reason.as_str())

@@ -89,6 +89,7 @@ fn format_record(record: &FlowRecord) -> String {
         } => {
             let from = match from {
                 ReturnedFrom::Held => "held",
+                ReturnedFrom::Waiting { .. } => "waiting",
                 ReturnedFrom::Tentative => "tentative",
                 ReturnedFrom::Confirmed { .. } => "confirmed",
                 ReturnedFrom::Unknown { .. } => "unknown",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use qiang_engine::Fatal;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, CommandChunk, Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::sequencer::Sequencer;
@@ -42,6 +43,7 @@ pub fn grab(order: &str, buyer: &str, from: &str, items: &[(&str, u32)]) -> Grab
         channel: Channel::App,
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
+        options: Since::default(),
     }
 }
 
