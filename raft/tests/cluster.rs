@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::promotion::{Channel, PromotionState, Terms};
@@ -257,6 +258,7 @@ fn grab(order: &str, id: &str) -> Command {
         channel: Channel::App,
         items: Items::from_iter([item]),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     })
 }
 

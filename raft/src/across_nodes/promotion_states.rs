@@ -49,7 +49,8 @@ impl Node {
         let inspect = move || {
             let mut states = States::new();
             let mut note = |promotion: &Promotion| {
-                states.push((promotion.id.clone(), promotion.state(now)));
+                let state = promotion.state_with_pools(read_view.pool_remaining(promotion), now);
+                states.push((promotion.id.clone(), state));
             };
             read_view.for_each_open(&mut note);
             read_view.for_each_closed_last(note);

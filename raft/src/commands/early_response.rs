@@ -17,14 +17,13 @@
 use std::sync::atomic::Ordering;
 
 use qiang_engine::command::{Code, CommandResult, Grab};
-use qiang_engine::promotion::PromotionView;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{
     Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal,
 };
 
 use crate::clock::agreed_time::AgreedTime;
-use crate::commands::read_view::ReadView;
+use crate::commands::read_view::{ReadView, own_view};
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::mailbox::command_list::shard_index_of;
@@ -61,16 +60,27 @@ impl EarlyResponder {
 
     fn read(&self, group: &ShardGroup, promotion_id: &PromotionId) -> Option<CommandResult> {
         let term = group.leader_term()?;
+        let revealed_index = || group.revealed_index.load(Ordering::Acquire);
+        let revealed_before = revealed_index();
         if !group.is_read_view_current() {
             return None;
         }
         let context = self.decision_context(group);
-        let view = self
-            .read_view
-            .with_promotion(promotion_id, |published| PromotionView {
-                promotion: published.promotion(),
-                attempts: published.attempts().at(published.terms(), &context),
-            });
+        let view = self.read_view.with_promotion(promotion_id, |published| {
+            own_view(
+                published,
+                published.attempts().at(published.terms(), &context),
+            )
+        });
+        let view = view.map(|view| self.read_view.with_pools(view));
+        // A view with a waiting list or pools takes several reads. They show one state only if no
+        // entry was published between them.
+        let has_parts = view
+            .as_ref()
+            .is_some_and(|view| view.waiting.0.is_some() || view.pool_remaining.0.is_some());
+        if has_parts && revealed_index() != revealed_before {
+            return None;
+        }
         // As for a refusal, the lease is checked after reading the view.
         if !group.is_confirmed_leader(term, self.lease.get()) {
             return None;

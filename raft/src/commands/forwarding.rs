@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use qiang_engine::command::Code;
-use qiang_engine::{Command, Refusal, ShardId, codec};
+use qiang_engine::{Command, Refusal, ShardId, codec, protocol};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
@@ -106,6 +106,12 @@ impl Router {
             Target::Leader(leader) => (leader, 0),
             Target::Relay(node) => (node, RELAY_FLAG),
         };
+        // An older leader could not decode such a command. The server refuses it before this.
+        let active = self.groups.peers.credentials().active_protocol();
+        let is_too_new = |command: &Command| command.min_protocol_version() > active;
+        if active < protocol::NEWEST && commands.iter().any(is_too_new) {
+            return AttemptResult::NotLeader { leader: None };
+        }
         let forwarded = Forwarded {
             shard: shard.0 | flag,
             commands,

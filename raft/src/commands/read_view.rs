@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
 use fxhash::FxBuildHasher;
-use qiang_engine::promotion::Promotion;
+use qiang_engine::codec::Since;
+use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
@@ -26,6 +27,16 @@ pub struct ReadView {
     open: Arc<ById>,
     /// The most recently closed promotions.
     closed_last: Arc<Mutex<ByClosing>>,
+}
+
+/// The view of a promotion, without its pools' stock.
+pub(crate) fn own_view(published: &PublishedPromotion, attempts: u64) -> PromotionView {
+    PromotionView {
+        promotion: published.promotion(),
+        attempts,
+        waiting: Since(published.waiting()),
+        pool_remaining: Since(None),
+    }
 }
 
 impl ReadView {
@@ -57,6 +68,27 @@ impl ReadView {
     /// A promotion as it was last committed.
     pub fn get(&self, promotion_id: &PromotionId) -> Option<Promotion> {
         self.with_promotion(promotion_id, PublishedPromotion::promotion)
+    }
+
+    /// A promotion with its waiting entries and its pools' stock, but without its attempts. The
+    /// parts are read one after another, so they may stem from different log entries.
+    pub fn view(&self, promotion_id: &PromotionId) -> Option<PromotionView> {
+        let view = self.with_promotion(promotion_id, |published| own_view(published, 0))?;
+        Some(self.with_pools(view))
+    }
+
+    /// Adds the pools' stock to a view. It must not be called inside [`ReadView::with_promotion`],
+    /// which holds a lock.
+    pub(crate) fn with_pools(&self, mut view: PromotionView) -> PromotionView {
+        view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+        view
+    }
+
+    /// The smallest remainder of a promotion's pools, if it has any.
+    pub(crate) fn pool_remaining(&self, promotion: &Promotion) -> Option<u64> {
+        let remaining = |pool| self.with_promotion(pool, |pool| pool.counters().remaining);
+        let pools = promotion.terms.pools.iter();
+        pools.map(|pool| remaining(pool).unwrap_or(0)).min()
     }
 
     /// Calls `inspect` with a promotion's committed state. The promotion cannot be replaced during

@@ -167,6 +167,7 @@ impl<'a> RetryState<'a> {
 
 #[cfg(test)]
 mod tests {
+    use qiang_engine::codec::Since;
     use qiang_engine::command::{CallerLimits, Code, Grab};
     use qiang_engine::order::Items;
     use qiang_engine::promotion::Channel;
@@ -279,6 +280,7 @@ mod tests {
             channel: Channel::App,
             items: Items::new(),
             caller_limits: CallerLimits::default(),
+            options: Since(None),
         });
         let (done, shed) = (Ok(Answer::Done), Err(Refusal::Overloaded));
         let (missed, rejected) = (Err(Refusal::Unavailable), Err(not_found()));

@@ -13,7 +13,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use qiang_engine::promotion::Promotion;
+use qiang_engine::codec::Since;
+use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::{PromotionId, codec};
 use qiang_storage::{new_node_id, node_number};
 use serde::de::DeserializeOwned;
@@ -58,6 +59,10 @@ pub struct StaleRead {
     /// Milliseconds since the replica's last contact with its leader. `None` if there was no
     /// contact, or if it is the leader.
     pub leader_heard_ms: Option<u64>,
+    /// As in [`PromotionView`].
+    pub waiting: Since<14, u32>,
+    /// As in [`PromotionView`].
+    pub pool_remaining: Since<14, u64>,
 }
 
 impl Node {
@@ -493,10 +498,10 @@ impl Node {
 
     /// Reads a promotion from the local read view, and never contacts another node. Also returns a
     /// log index: the promotion includes at least the changes up to it.
-    pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(Promotion, u64)> {
+    pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(PromotionView, u64)> {
         let group = &self.groups().shards;
         let before = group.read_view_index.load(Ordering::Acquire);
-        let promotion = self.read_view().get(promotion_id)?;
+        let promotion = self.read_view().view(promotion_id)?;
         // The index decreases if the group is reset during the read.
         let after = group.read_view_index.load(Ordering::Acquire);
         group.is_alive().then_some((promotion, before.min(after)))
@@ -518,8 +523,11 @@ impl Node {
             .filter(|_| !raft.is_leader());
         let since_contact = since_contact
             .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
+        let view = self.read_view().view(promotion_id);
         Some(StaleRead {
-            promotion: self.read_view().get(promotion_id),
+            waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
+            pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
+            promotion: view.map(|view| view.promotion),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),
             leader_heard_ms: since_contact,

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, CommandChunk, CommandResult, Grab, OrderChange, OrderFilter, OrderSearch,
     PromotionChange, sum_items,
@@ -203,6 +204,7 @@ fn grab(order: usize, first: usize, items: usize) -> Command {
         channel: Channel::App,
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     })
 }
 
@@ -270,6 +272,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
             restock: random.random(),
             pay_by: None,
             pin: random.random_bool(0.3).then(|| Pin::new("heir").unwrap()),
+            exchange: Since(None),
         })),
     }
 }

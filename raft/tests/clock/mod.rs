@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::promotion::{Channel, Terms};
@@ -85,6 +86,7 @@ async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
         channel: Channel::App,
         items: Items::from_iter([item]),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     };
     let shard = shard_of(&promotion(id));
     match node.execute(shard, Command::Grab(grab), deadline()).await? {

@@ -26,6 +26,8 @@ const WITH_UNIT = [
   "per_ip",
   "payment_timeout",
   "rate_window",
+  "draw_at",
+  "limit_period",
 ];
 
 /** @type {Schemas["SheetField"][]} */
@@ -41,6 +43,12 @@ const FIELDS = [
   "unpaid_per_pin",
   "ipv6_prefix",
   "kind",
+  "waiting_list",
+  "pools",
+  "per_key",
+  "unpaid_counts_cancels",
+  "rate_per_pin",
+  "rate_per_ip",
 ];
 
 /** The columns of one table, and what the user has decided about them. */

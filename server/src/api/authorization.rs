@@ -5,6 +5,7 @@
 //! permission is chosen.
 
 use hyper::Method;
+use qiang_engine::command::OrderChange;
 
 use super::request::route::ClusterRoute;
 use super::{Problem, Route, ServerContext};
@@ -20,7 +21,8 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Batch | Route::OrderCancel(_) => Permission::CancelOrders,
         Route::OrderConfirm(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
-        Route::Order(_) => Permission::ChangeOrders,
+        // The fields of the change are authorized separately.
+        Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         // Browsers send no token with a CORS preflight request.
         Route::Availability if method == Method::OPTIONS => return None,
@@ -81,6 +83,25 @@ pub(crate) fn authorize_refund(identity: &ClientIdentity, refund: bool) -> Resul
         identity.check(Permission::RefundOrders)?;
     }
     Ok(())
+}
+
+/// Checks a change of an order. A role that may grab may also exchange units, because it could get
+/// the same result with a cancel and a new grab. The other changes need their own permission.
+///
+/// # Errors
+/// 403.
+pub(crate) fn authorize_order_change(
+    identity: &ClientIdentity,
+    change: &OrderChange,
+) -> Result<(), Problem> {
+    let only_exchanges = change.exchange.0.is_some()
+        && change.restock
+        && change.pay_by.is_none()
+        && change.pin.is_none();
+    if !(only_exchanges && identity.may(Permission::Grab)) {
+        identity.check(Permission::ChangeOrders)?;
+    }
+    authorize_refund(identity, change.refund)
 }
 
 /// Checks one element of `POST /v1/batch`.

@@ -14,7 +14,7 @@ use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use qiang_engine::promotion::{Promotion, PromotionState};
+use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -111,6 +111,8 @@ struct EventData<'a> {
     state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     remaining: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    available: Option<u64>,
     at: Time,
 }
 
@@ -123,11 +125,13 @@ impl EventData<'_> {
 }
 
 /// A `remaining` event. It has no id, so it does not move the subscriber's position in the feed.
-pub(crate) fn remaining_message(promotion: &Promotion, now: UnixMs) -> String {
+pub(crate) fn remaining_message(view: &PromotionView, now: UnixMs) -> String {
+    let promotion = &view.promotion;
     let payload = EventData {
         promotion_id: &promotion.id,
-        state: promotion.state(now).as_str(),
+        state: view.state(now).as_str(),
         remaining: Some(promotion.counters.remaining),
+        available: Some(view.available()),
         at: Time(now),
     };
     payload.to_message("remaining")
@@ -152,6 +156,7 @@ impl EventFeed {
             promotion_id: &change.promotion_id,
             state: change.state.as_str(),
             remaining: None,
+            available: None,
             at: Time(at),
         };
         self.last += 1;

@@ -11,7 +11,7 @@ use qiang_engine::{Answer, Command, OrderId, UnixMs};
 
 use super::authorization::authorize_refund;
 use super::grabs::redact;
-use super::reply::order_view::{OrderJson, write_granted};
+use super::reply::order_view::{OrderJson, WaitingJson, write_granted};
 use super::reply::promotion_view::PromotionJson;
 use super::reply::response::{Media, Reply};
 use super::request::grab_body::parse_grab;
@@ -56,8 +56,10 @@ pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
 /// Parses a [sale request](is_sale_request) whose route `identity` may use.
 ///
 /// # Errors
-/// 400, naming the invalid field or parameter, or 403 for a refund without the permission.
+/// 400, naming the invalid field or parameter, 403 for a refund without the permission, or 503 for
+/// a grab that the cluster does not support yet.
 pub(crate) fn parse(
+    context: &ServerContext,
     identity: &ClientIdentity,
     route: Route<'_>,
     query: Option<&str>,
@@ -66,7 +68,9 @@ pub(crate) fn parse(
     Ok(match route {
         Route::Grabs => {
             Query::parse(query)?.finish()?;
-            Command::Grab(parse_grab(body)?)
+            let grab = Command::Grab(parse_grab(body)?);
+            context.check_protocol(&grab)?;
+            grab
         }
         Route::OrderConfirm(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
@@ -109,7 +113,7 @@ pub(crate) fn reply(
     let reply = match outcome.and_then(|answer| write_answer(&answer, now, body)) {
         Ok(code) => Reply {
             code,
-            ..Reply::new(200, Media::Json, Bytes::new())
+            ..Reply::new(success_status(code), Media::Json, Bytes::new())
         },
         Err(problem) => {
             let problem = redact(problem, to_admin);
@@ -137,6 +141,7 @@ pub(crate) fn write_answer(
             write_granted(granted, out);
             return Ok(success_label(answer));
         }
+        Answer::Waiting(waiting) => serde_json::to_writer(out, &WaitingJson::from(waiting)),
         Answer::Order(order) => serde_json::to_writer(out, &order_json(order)?),
         Answer::Promotion { view, .. } => {
             serde_json::to_writer(out, &PromotionJson::new(view, now()))
@@ -152,8 +157,15 @@ pub(crate) fn success_label(answer: &Answer) -> &'static str {
     match answer {
         Answer::Granted(granted) if granted.replayed => "replayed",
         Answer::Granted(_) => "granted",
+        Answer::Waiting(_) => "waiting",
         _ => "ok",
     }
+}
+
+/// The HTTP status of a successful request with this metric label.
+#[inline]
+pub(crate) fn success_status(label: &str) -> u16 {
+    if label == "waiting" { 202 } else { 200 }
 }
 
 /// The JSON view of an order.

@@ -155,10 +155,11 @@ fn summary(change: &Value) -> String {
             cell(&item["promotion_id"]),
             cell(&item["quantity"])
         );
-        parts.push(match item["released"].as_u64() {
-            Some(released @ 1..) if change["type"] == "order.changed" => {
+        parts.push(match (item["released"].as_u64(), item["taken"].as_u64()) {
+            (Some(released @ 1..), _) if change["type"] == "order.changed" => {
                 format!("{units}(-{released})")
             }
+            (_, Some(taken @ 1..)) => format!("{units}(+{taken})"),
             _ => units,
         });
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::output::Output;
 use super::promo::shown::money;
-use super::values::ItemArg;
+use super::values::{ItemArg, KeyArg};
 use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::cell;
@@ -57,6 +57,12 @@ pub(crate) struct GrabArgs {
     /// The sales channel
     #[arg(long, value_enum, default_value_t = ChannelArg::App)]
     channel: ChannelArg,
+    /// If too few units are free, join the promotion's waiting list or enter its draw
+    #[arg(long)]
+    wait: bool,
+    /// A key of the buyer that a promotion may limit, such as device=d-17; can be repeated
+    #[arg(long = "key", value_name = "NAME=VALUE")]
+    keys: Vec<KeyArg>,
     /// The items to reserve: PROMOTION:QUANTITY, such as A:2; PROMOTION alone is one unit
     #[arg(required = true, value_name = "ITEM")]
     items: Vec<ItemArg>,
@@ -64,18 +70,31 @@ pub(crate) struct GrabArgs {
 
 /// Sends the grab and prints what was granted.
 pub(crate) async fn run(args: GrabArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
-    let body = json!({
+    let mut body = json!({
         "order_id": args.order.as_str(),
         "pin": args.pin.as_str(),
         "ip": args.ip.to_string(),
         "channel": args.channel.as_str(),
         "items": args.items.iter().map(ItemArg::to_json).collect::<Vec<_>>(),
     });
+    if args.wait {
+        body["wait"] = json!(true);
+    }
+    if let Some(keys) = KeyArg::to_json(&args.keys)? {
+        body["keys"] = keys;
+    }
     let response = client.post("/v1/grabs", Some(&body)).await?;
     if out.is_json() {
         return out.json(response.text()?);
     }
     let granted = response.json()?;
+    if granted["outcome"] == "waiting" {
+        let row = ["order_id", "outcome", "replayed", "position"].map(|name| cell(&granted[name]));
+        return out.table(
+            &["ORDER", "OUTCOME", "REPLAYED", ">POSITION"],
+            &[row.to_vec()],
+        );
+    }
     let mut columns = vec![
         "ORDER",
         "OUTCOME",

@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde_json::{Map, Value, json};
 
 use super::output::Output;
-use super::values::{KeptArg, TimeArg};
+use super::values::{KeptArg, KeyArg, TimeArg};
 use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
@@ -25,14 +25,16 @@ pub(crate) enum OrderCommand {
     #[command(after_help = "Example:\n  qiang order list --pin alice\n  \
         qiang order list --promotion A -o csv > orders.csv\n  \
         qiang order list --promotion A --state held --pay-before +5m\n\n\
-        Without --state, confirmed and returned orders follow, unsorted.")]
+        Without --state, waiting, confirmed and returned orders follow, unsorted.")]
     List(ListOrdersArgs),
     /// Confirm that an order was paid
     #[command(after_help = "Example:\n  qiang order confirm o-1")]
     Confirm(OrderArgs),
-    /// Change an order: release some units, extend the reservation, or transfer it to another buyer
+    /// Change an order: release, exchange or add units, extend the reservation, or transfer it to
+    /// another buyer
     #[command(
         after_help = "Example:\n  qiang order update o-1 --keep case:0 --refund\n  \
+        qiang order update o-1 --keep size-M:0 --take size-L:1\n  \
         qiang order update o-1 --pay-by +10m\n  qiang order update o-1 --pin bob\n\n\
         All changes are applied atomically."
     )]
@@ -67,7 +69,7 @@ pub(crate) struct ListOrdersArgs {
     #[arg(long)]
     pin: Option<Pin>,
     /// Only orders in this state
-    #[arg(long, value_parser = ["held", "confirmed", "returned"])]
+    #[arg(long, value_parser = ["held", "confirmed", "returned", "waiting"])]
     state: Option<String>,
     /// Only held orders whose payment deadline is before this time: RFC 3339, or +10m from now
     #[arg(long, value_name = "TIME")]
@@ -79,18 +81,25 @@ pub(crate) struct ListOrdersArgs {
 
 /// Arguments of `qiang order update`.
 #[derive(Debug, Args)]
-#[group(id = "change", multiple = true, required = true, args = ["keep", "pay_by", "pin"])]
+#[group(id = "change", multiple = true, required = true, args = ["keep", "take", "pay_by", "pin"])]
+#[command(group = ArgGroup::new("units").multiple(true).args(["keep", "take"]))]
 pub(crate) struct UpdateOrderArgs {
     #[command(flatten)]
     order: OrderArgs,
     /// Units that the order keeps of a promotion; the rest are released
     #[arg(long, value_name = "PROMOTION_ID:UNITS")]
     keep: Vec<KeptArg>,
+    /// Units that the order has of a promotion afterwards; may be more than now, or a new promotion
+    #[arg(long, value_name = "PROMOTION_ID:UNITS")]
+    take: Vec<KeptArg>,
+    /// A key of the buyer, if a promotion in --take limits it; can be repeated
+    #[arg(long = "key", value_name = "NAME=VALUE", requires = "take")]
+    keys: Vec<KeyArg>,
     /// Release units even if they were paid
-    #[arg(long, requires = "keep")]
+    #[arg(long, requires = "units")]
     refund: bool,
     /// Do not return the released units to stock
-    #[arg(long, requires = "keep")]
+    #[arg(long, requires = "units")]
     no_restock: bool,
     /// The new payment deadline (reservation expiry): RFC 3339, or +10m from now
     #[arg(long, value_name = "TIME")]
@@ -139,7 +148,7 @@ pub(crate) async fn run(
     let response = match command {
         OrderCommand::Get(order) => client.get(&order.path("")).await?,
         OrderCommand::List(args) => return list(&args, client, out).await,
-        OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()).await?,
+        OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()?).await?,
         OrderCommand::Confirm(order) => client.post(&order.path("/confirm"), None).await?,
         OrderCommand::Cancel(args) => {
             let reason = match args.reason {
@@ -246,22 +255,23 @@ fn is_new(order: &Value, seen: &mut HashSet<(String, String)>) -> bool {
 }
 
 impl UpdateOrderArgs {
-    fn body(&self) -> Value {
+    fn body(&self) -> Result<Value, Failure> {
         let mut body = Map::new();
         let mut set = |name: &str, value: Option<Value>| {
             if let Some(value) = value {
                 body.insert(name.to_owned(), value);
             }
         };
-        let items = self.keep.iter().map(|KeptArg(promotion_id, units)| {
-            json!({"promotion_id": promotion_id.as_str(), "quantity": units})
-        });
-        set("items", (!self.keep.is_empty()).then(|| items.collect()));
+        for (name, given) in [("items", &self.keep), ("take", &self.take)] {
+            let items = given.iter().map(KeptArg::to_json);
+            set(name, (!given.is_empty()).then(|| items.collect()));
+        }
+        set("keys", KeyArg::to_json(&self.keys)?);
         set("refund", self.refund.then_some(json!(true)));
         set("restock", self.no_restock.then_some(json!(false)));
         set("pay_by", self.pay_by.map(TimeArg::to_json));
         set("pin", self.pin.as_ref().map(|pin| json!(pin.as_str())));
-        Value::Object(body)
+        Ok(Value::Object(body))
     }
 }
 
@@ -301,6 +311,7 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     let first = [
         "order_id",
         "state",
+        "position",
         "reason",
         "pin",
         "ip",

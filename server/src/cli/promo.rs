@@ -1,12 +1,15 @@
 //! `qiang promo`: manages promotions, from creation to deletion.
 
 mod call_off;
+mod draw_check;
+mod fair_terms;
 mod import;
 mod import_report;
 mod lines;
 mod list;
 pub(super) mod shown;
 mod terms;
+mod verify_draw;
 
 use clap::{Args, Subcommand};
 use qiang_engine::PromotionId;
@@ -59,6 +62,12 @@ pub(crate) enum PromoCommand {
         qiang promo call-off A --refund --yes\n\n\
         The command runs until no order is left to release. If it fails or is interrupted, repeat it to continue.")]
     CallOff(CallOffArgs),
+    /// Check a promotion's draw: its seed, its ranking and its winners
+    #[command(after_help = "Example:\n  qiang promo verify-draw A\n  \
+        qiang promo verify-draw A --commitment 9f86d0…\n\n\
+        The command ranks all entries in the change feed by the published seed, and checks that they were \
+        served in that order. The exit code is 6 if the check fails, and 1 before the draw.")]
+    VerifyDraw(verify_draw::VerifyDrawArgs),
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(
         after_help = "Example:\n  qiang promo import sale.xlsx --time-zone Asia/Shanghai --dry-run\n  \
@@ -101,6 +110,7 @@ pub(crate) async fn run(
         PromoCommand::Get(arg) => client.get(&arg.path("")).await?,
         PromoCommand::List(args) => return list::run(&args, client, out).await,
         PromoCommand::Import(args) => return import::run(&args, prompt, client, out).await,
+        PromoCommand::VerifyDraw(args) => return verify_draw::run(&args, client, out).await,
         PromoCommand::Update(args) => update(&args, prompt, client)
             .await
             .map_err(|failure| failure.with_outcome_advice(UPDATE_ADVICE))?,

@@ -72,6 +72,40 @@ impl FromStr for KeptArg {
     }
 }
 
+impl KeptArg {
+    /// The item in the API's JSON format.
+    pub(crate) fn to_json(&self) -> Value {
+        json!({"promotion_id": self.0.as_str(), "quantity": self.1})
+    }
+}
+
+/// A key of a buyer, written `card=4111…`. The value may contain `=`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct KeyArg(String, String);
+
+impl KeyArg {
+    /// The keys in the API's JSON format, or `None` if there are none.
+    pub(crate) fn to_json(keys: &[KeyArg]) -> Result<Option<Value>, Failure> {
+        let mut object = serde_json::Map::new();
+        for KeyArg(name, value) in keys {
+            if object.insert(name.clone(), json!(value)).is_some() {
+                return Err(Failure::Usage(format!("--key {name} is given twice")));
+            }
+        }
+        Ok((!object.is_empty()).then_some(Value::Object(object)))
+    }
+}
+
+impl FromStr for KeyArg {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = text.split_once('=');
+        let (name, value) = parts.ok_or("write NAME=VALUE, such as device=d-17")?;
+        Ok(Self(name.to_owned(), value.to_owned()))
+    }
+}
+
 /// A time: RFC 3339, or `+10m` for that long from now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeArg(Timestamp);
@@ -131,11 +165,11 @@ impl FromStr for TimeArg {
 
 /// An optional limit: a number, or `none`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LimitArg(Option<u32>);
+pub(crate) struct LimitArg(Option<u64>);
 
 impl LimitArg {
     /// The limit, if there is one.
-    pub(crate) fn units(self) -> Option<u32> {
+    pub(crate) fn units(self) -> Option<u64> {
         self.0
     }
 }

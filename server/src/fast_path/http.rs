@@ -55,7 +55,8 @@ pub(super) fn parse(context: &ServerContext, token_cache: &mut TokenCache, input
     let (route, caller) = (request.route, &request.caller);
     let identity = context.auth.identify(caller.token(), token_cache);
     let admitted = context.authorize(identity, route, &request.method, caller);
-    let command = admitted.and_then(|()| sale::parse(identity, route, request.query, request.body));
+    let command =
+        admitted.and_then(|()| sale::parse(context, identity, route, request.query, request.body));
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let method = if request.method == Method::GET {
         "GET"

@@ -29,9 +29,7 @@ pub(super) async fn dispatch(
         ..
     } = request;
     match route {
-        Route::Order(id) if method == Method::PATCH => {
-            orders::change(context, id, query, body).await
-        }
+        Route::Order(id) if method == Method::PATCH => orders::change(context, id, request).await,
         Route::Grabs | Route::Order(_) | Route::OrderConfirm(_) | Route::OrderCancel(_) => {
             Ok(sale::serve(context, route, request).await)
         }

@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use qiang_engine::promotion::{CloseReason, Counters};
+use qiang_engine::promotion::{CloseReason, Counters, PromotionView};
 
 use crate::service::Service;
 use crate::timeline::Timeline;
@@ -56,19 +56,27 @@ pub(super) fn encode(
     let busiest = timeline.busiest();
     let promotions = busiest
         .iter()
-        .filter_map(|(id, _)| service.read_view().get(id));
+        .filter_map(|(id, _)| service.read_view().view(id));
     let promotions =
-        promotions.filter(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))));
+        promotions.filter(|one| !matches!(one.promotion.closed, Some((CloseReason::Deleted, _))));
     let promotions: Vec<_> = promotions.collect();
     for (name, help, kind, read) in UNITS {
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-        for promotion in &promotions {
+        for PromotionView { promotion, .. } in &promotions {
             let labels = [("promotion", promotion.id.as_str())];
             let (metric, units) = (family.encode_family(&labels)?, read(&promotion.counters));
             match kind {
                 MetricType::Counter => ConstCounter::new(units).encode(metric)?,
                 _ => ConstGauge::new(units).encode(metric)?,
             }
+        }
+    }
+    let (name, help) = ("promotion_waiting", "Orders on the waiting list");
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for view in &promotions {
+        if let Some(orders) = view.waiting.0 {
+            let labels = [("promotion", view.promotion.id.as_str())];
+            ConstGauge::new(u64::from(orders)).encode(family.encode_family(&labels)?)?;
         }
     }
     let (name, help) = (

@@ -82,12 +82,13 @@ const fn known(
 }
 
 /// All commands, the most frequent first.
-static ALL: [CommandInfo; 32] = [
+static ALL: [CommandInfo; 33] = [
     known(CommandName::EvalSha, "evalsha", -3, "write", 0),
     known(Sale(SaleName::Grab), "grab", -7, "write", 1),
     known(Sale(SaleName::Order), "grab.order", -2, "readonly", 1),
     known(Sale(SaleName::Confirm), "grab.confirm", -2, "write", 1),
     known(Sale(SaleName::Cancel), "grab.cancel", -3, "write", 1),
+    known(Sale(SaleName::Take), "grab.take", -4, "write", 1),
     known(Sale(SaleName::HGetAll), "hgetall", 2, "readonly", 1),
     known(Sale(SaleName::HGet), "hget", 3, "readonly", 1),
     known(Sale(SaleName::HMGet), "hmget", -3, "readonly", 1),

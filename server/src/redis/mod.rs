@@ -17,6 +17,7 @@
 mod commands;
 mod counters;
 mod listener;
+mod options;
 mod orders;
 mod parser;
 mod reply;

@@ -1,11 +1,16 @@
-//! Parses the commands that read, confirm or cancel an order.
+//! Parses the commands that read, confirm, cancel or exchange an order.
 
-use qiang_engine::limits::ITEMS_MAX;
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Exchange, OrderChange};
+use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
+use qiang_engine::order::{Item, Items, ReturnReason};
 use qiang_engine::{Command, OrderId, PromotionId};
 
+use super::options;
 use crate::api::Problem;
 use crate::api::orders::CancelReason;
 use crate::api::request::grab_body::parse_id_arg;
+use crate::api::request::order_change_body::distinct_items;
 use crate::service::CancelOrder;
 
 /// `GRAB.ORDER order [promotion]`
@@ -63,10 +68,46 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     })
 }
 
+/// `GRAB.TAKE order promotion quantity [promotion quantity …] [REFUND] [KEY name value …]`
+pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
+    let rest = options::parse(&args[2..], "take", "REFUND")?;
+    if !(1..=ITEMS_MAX).contains(&rest.items.len()) {
+        let what = format!("needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
+        return Err(Problem::invalid("take", &what));
+    }
+    let take = rest.items.iter().enumerate().map(|(at, [id, quantity])| {
+        let quantity = str::from_utf8(quantity)
+            .ok()
+            .and_then(|text| text.parse::<u32>().ok());
+        let quantity = quantity.filter(|units| u64::from(*units) <= QUANTITY_MAX);
+        Ok(Item {
+            promotion_id: parse_id_arg(&format!("take[{at}].promotion_id"), id)?,
+            quantity: quantity.ok_or_else(|| {
+                let what = format!("must be a whole number from 0 to {QUANTITY_MAX}");
+                Problem::invalid(&format!("take[{at}].quantity"), &what)
+            })?,
+        })
+    });
+    let exchange = Exchange {
+        take: distinct_items("take", take.collect::<Result<_, Problem>>()?, &[])?,
+        keys: rest.keys.into_keys(),
+    };
+    Ok(OrderChange {
+        order_id: parse_id_arg("order_id", args[1])?,
+        promotion_hint: None,
+        items: Items::new(),
+        reason: ReturnReason::User,
+        refund: rest.has_flag,
+        restock: true,
+        pay_by: None,
+        pin: None,
+        exchange: Since(Some(exchange)),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::order::ReturnReason;
 
     fn cancelled(line: &str) -> Result<CancelOrder, Problem> {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

@@ -1,4 +1,4 @@
-//! Sale commands: grab, confirm, cancel, order lookup and promotion read.
+//! Sale commands: grab, confirm, cancel, exchange, order lookup and promotion read.
 //!
 //! Invariant: a command has the same meaning as its HTTP request, and is counted once in the
 //! metrics, under that request's route.
@@ -12,12 +12,12 @@ use super::counters::{self, CounterRead, Fields};
 use super::reply::{Protocol, Replies};
 use super::rollback::Rollback;
 use super::session::Session;
-use super::{orders, script};
-use crate::api::authorization::{authorize_refund, authorize_route};
+use super::{options, orders, script};
+use crate::api::authorization::{authorize_order_change, authorize_refund, authorize_route};
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::request_ids::RequestIds;
 use crate::api::request_trace::RequestTrace;
-use crate::api::sale::{success_label, write_answer};
+use crate::api::sale::{success_label, success_status, write_answer};
 use crate::api::{Problem, Route, ServerContext};
 use crate::auth::ClientIdentity;
 
@@ -30,6 +30,7 @@ pub(super) enum SaleName {
     Order,
     Confirm,
     Cancel,
+    Take,
     HGetAll,
     HGet,
     HMGet,
@@ -79,6 +80,11 @@ pub(super) fn parse(
         let mut sale = parse_as(identity, name, args, session.protocol);
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
+                if let Ok(valid) = command
+                    && let Err(problem) = context.check_protocol(valid)
+                {
+                    *command = Err(problem);
+                }
                 (format, command.as_ref().ok().and_then(Command::order_id))
             }
             SaleCommand::Counters(_, format) => (format, None),
@@ -100,6 +106,7 @@ fn parse_as(
         SaleName::Grab | SaleName::GrabScript => (Route::Grabs, Method::POST),
         SaleName::Confirm => (Route::OrderConfirm(""), Method::POST),
         SaleName::Cancel | SaleName::RollbackScript => (Route::OrderCancel(""), Method::POST),
+        SaleName::Take => (Route::Order(""), Method::PATCH),
         SaleName::Order => (Route::Order(""), Method::GET),
         SaleName::HGetAll | SaleName::HGet | SaleName::HMGet => (Route::Promotion(""), Method::GET),
     };
@@ -136,6 +143,10 @@ fn parse_as(
             authorize_refund(identity, cancel.refund)?;
             Ok(cancel.into_command())
         })),
+        SaleName::Take => json(orders::parse_take(args).and_then(|change| {
+            authorize_order_change(identity, &change)?;
+            Ok(Command::ChangeOrder(Box::new(change)))
+        })),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args).map(Command::Grab);
@@ -153,22 +164,21 @@ fn parse_as(
     }
 }
 
-/// `GRAB order pin ip channel promotion quantity [promotion quantity …]`
+/// `GRAB order pin ip channel promotion quantity [promotion quantity …] [WAIT]
+/// [KEY name value …]`
 fn parse_grab(args: &[&[u8]]) -> Result<Command, Problem> {
     let (about, items) = args.split_at(5);
-    let (items, rest) = items.as_chunks();
-    if !rest.is_empty() {
-        let what = "the last promotion has no quantity";
-        return Err(Problem::invalid("items", what));
-    }
+    let rest = options::parse(items, "items", "WAIT")?;
     let grab = GrabFields {
         order_id: about[1],
         pin: about[2],
         ip: about[3],
         channel: about[4],
+        wait: rest.has_flag,
+        keys: rest.keys,
     };
-    let items = items.iter().map(|[id, quantity]| (*id, *quantity));
-    parse_grab_fields(&grab, items).map(Command::Grab)
+    let items = rest.items.iter().map(|[id, quantity]| (*id, *quantity));
+    parse_grab_fields(grab, items).map(Command::Grab)
 }
 
 impl RedisFormat {
@@ -232,7 +242,7 @@ impl RedisFormat {
         replies: &mut Replies,
     ) {
         let (status, code) = match written {
-            Ok(label) => (200, label),
+            Ok(label) => (success_status(label), label),
             Err(problem) => {
                 match (&self.shape, script::result_code(&problem)) {
                     (ReplyShape::Number { as_text }, Some(number)) if self.is_grab => {

@@ -14,6 +14,7 @@ use super::counters::tagged_promotion;
 use super::reply::Replies;
 use crate::api::Problem;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
+use crate::api::request::keys::KeysBody;
 
 /// The number of Redis keys that each script takes. One key holds the sale's counters. The other
 /// three hold the units per pin (buyer account), per IP address and per order.
@@ -173,6 +174,8 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
         pin,
         ip,
         channel,
+        wait: false,
+        keys: KeysBody::default(),
     };
     let item = (promotion.as_bytes(), *quantity);
     Ok(Grab {
@@ -181,7 +184,7 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
             per_pin: parse_limit("per_pin", per_pin)?,
             per_ip: parse_limit("per_ip", per_ip)?,
         },
-        ..parse_grab_fields(&about, [item].into_iter())?
+        ..parse_grab_fields(about, [item].into_iter())?
     })
 }
 
@@ -220,7 +223,8 @@ pub(super) fn result_code(problem: &Problem) -> Option<i64> {
         | "ended"
         | "stopped"
         | "deleted"
-        | "channel_closed" => -5,
+        | "channel_closed"
+        | "draw_pending" => -5,
         "order_mismatch" => -6,
         "order_returned" => -7,
         "invalid_request" if problem.field() == "items[0].quantity" => -8,

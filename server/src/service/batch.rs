@@ -51,7 +51,7 @@ impl BatchRequest {
         matches!(self, BatchRequest::Grab(_))
     }
 
-    fn to_command(&self) -> Command {
+    pub(crate) fn to_command(&self) -> Command {
         match self.clone() {
             BatchRequest::Grab(grab) => Command::Grab(grab),
             BatchRequest::Confirm {

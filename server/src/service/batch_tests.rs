@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::future::ready;
 
 use futures::FutureExt;
+use qiang_engine::codec::Since;
 use qiang_engine::command::CallerLimits;
 use qiang_engine::order::{Items, ReturnReason};
 use qiang_engine::promotion::Channel;
@@ -27,6 +28,7 @@ fn grab(id: &str) -> BatchRequest {
         channel: Channel::App,
         items: Items::new(),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     })
 }
 

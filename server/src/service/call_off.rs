@@ -3,11 +3,12 @@
 //! Invariant: every step is idempotent. After a crash or a timeout, the client continues by
 //! repeating the request.
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
-use qiang_engine::order::{Item, ReturnReason};
+use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
 use qiang_raft::CommandList;
 use tokio::time::{Instant, timeout_at};
 
@@ -68,7 +69,9 @@ impl Service {
             };
             let (view, _) = self.promotion(promotion_id, get).await?;
             let counters = &view.promotion.counters;
-            let is_done = counters.held == 0 && (!refund || counters.confirmed == 0 || found_none);
+            // The engine returns the waiting orders of an ended promotion by itself.
+            let is_idle = counters.held == 0 && view.waiting.0.unwrap_or(0) == 0;
+            let is_done = is_idle && (!refund || counters.confirmed == 0 || found_none);
             if is_done || found_none || Instant::now() >= until {
                 return Ok(CalledOff { view, is_done });
             }
@@ -96,42 +99,76 @@ impl Service {
                 return Err(Refusal::OutcomeUnknown);
             };
             is_empty &= order_ids.is_empty();
-            let changes = order_ids.into_iter();
-            let changes =
-                changes.map(|order_id| remove_items_command(order_id, promotion_id, refund));
-            let list = CommandList::new(changes.collect::<Vec<_>>());
-            let outcomes = self.node.execute_list(shard, &list, self.deadline());
-            for outcome in outcomes.await {
-                match outcome {
-                    // Both errors can be ignored. A rejection means that the order was paid or
-                    // returned meanwhile. After an unknown outcome, the next scan finds the order
-                    // if it still has units.
-                    Ok(_) | Err(Refusal::Rejected(_) | Refusal::OutcomeUnknown) => {}
-                    Err(refusal) => return Err(refusal),
-                }
-            }
+            let own = |order_id| remove_items_command(order_id, [promotion_id], refund);
+            let orders = self
+                .change_orders(shard, order_ids.into_iter().map(own).collect())
+                .await?;
+            // An order keeps its units of a pool as long as it has units of the pool's members.
+            let of_members = |order: &Order| {
+                let links = order.extras().pools.iter();
+                let links = links.filter(|link| link.pool == *promotion_id);
+                let mut members = links.map(|link| &link.member).peekable();
+                members.peek().filter(|_| order.state.holds_units())?;
+                Some(remove_items_command(
+                    order.order_id.clone(),
+                    members,
+                    refund,
+                ))
+            };
+            self.change_orders(shard, orders.iter().filter_map(of_members).collect())
+                .await?;
             match next {
                 Some(next) if Instant::now() < until => from = next,
                 _ => return Ok(is_empty && next.is_none()),
             }
         }
     }
+
+    /// Executes changes of orders, and returns the orders of those that succeeded.
+    async fn change_orders(
+        &self,
+        shard: ShardId,
+        changes: Vec<Command>,
+    ) -> Result<Vec<Order>, Refusal> {
+        let mut orders = Vec::new();
+        if changes.is_empty() {
+            return Ok(orders);
+        }
+        let list = CommandList::new(changes);
+        for outcome in self.node.execute_list(shard, &list, self.deadline()).await {
+            match outcome {
+                Ok(Answer::Order(order)) => orders.push(*order),
+                // Both errors can be ignored. A rejection means that the order was paid or returned
+                // meanwhile. After an unknown outcome, the next scan finds the order if it still
+                // has units.
+                Ok(_) | Err(Refusal::Rejected(_) | Refusal::OutcomeUnknown) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(orders)
+    }
 }
 
-/// The command that releases all of an order's units of one promotion.
-fn remove_items_command(order_id: OrderId, promotion_id: &PromotionId, refund: bool) -> Command {
-    let nothing = Item {
+/// The command that releases all of an order's units of these promotions.
+fn remove_items_command<'a>(
+    order_id: OrderId,
+    promotion_ids: impl IntoIterator<Item = &'a PromotionId>,
+    refund: bool,
+) -> Command {
+    let nothing = |promotion_id: &PromotionId| Item {
         promotion_id: promotion_id.clone(),
         quantity: 0,
     };
+    let items: Items = promotion_ids.into_iter().map(nothing).collect();
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,
-        promotion_hint: Some(promotion_id.clone()),
-        items: [nothing].into_iter().collect(),
+        promotion_hint: items.first().map(|item| item.promotion_id.clone()),
+        items,
         reason: ReturnReason::Stock,
         refund,
         restock: true,
         pay_by: None,
         pin: None,
+        exchange: Since(None),
     }))
 }

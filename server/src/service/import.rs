@@ -2,16 +2,15 @@
 //!
 //! Invariant: promotions with the same id are decided in the order given. Promotions are sent in
 //! chunks of at most [`CHUNK_MAX`], so grabs on the same shards can run between the chunks.
+//! Promotions with pools are sent last, so their pools may be anywhere in the same import.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use futures::future::join_all;
 use qiang_engine::command::Code;
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
-use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
-use qiang_raft::{CommandList, CommandResult};
+use qiang_raft::{CommandList, CommandResult, own_shard};
 use tokio::time::Instant;
 
 use super::{Service, as_read};
@@ -50,10 +49,17 @@ impl Offer {
         }
     }
 
-    fn look_up(&self) -> Command {
-        Command::GetPromotion {
-            promotion_id: self.promotion_id.clone(),
-        }
+    /// Whether creating this offer after `earlier` would be a retry.
+    fn repeats(&self, earlier: &Offer) -> bool {
+        // Every offer has a seed of its own.
+        let without_seed = |offer: &Offer| {
+            let terms = Terms {
+                draw: None,
+                ..(*offer.terms).clone()
+            };
+            (offer.quantity, offer.terms.draw.map(|draw| draw.at), terms)
+        };
+        without_seed(self) == without_seed(earlier)
     }
 }
 
@@ -72,7 +78,15 @@ impl Service {
     /// Creates promotions and returns one result for each. Those that miss the deadline are
     /// `unavailable`. It is safe to retry the whole import.
     pub async fn import(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let outcomes = self.execute_each(offers, Offer::create).await;
+        let deadline = self.deadline();
+        let mut outcomes = vec![Err(Refusal::Unavailable); offers.len()];
+        for positions in creation_rounds(offers) {
+            let creates = positions.iter().map(|at| offers[*at].create());
+            let results = self.execute_each(creates.collect(), deadline).await;
+            for (position, result) in positions.into_iter().zip(results) {
+                outcomes[position] = result;
+            }
+        }
         let imported = |outcome| match outcome {
             Ok(Answer::Promotion { created: true, .. }) => Ok(Imported::Created),
             Ok(Answer::Promotion { created: false, .. }) => Ok(Imported::Exists),
@@ -84,7 +98,15 @@ impl Service {
 
     /// Returns what [`Service::import`] would return, without changing anything.
     pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let outcomes = self.execute_each(offers, Offer::look_up).await;
+        let own = offers.iter().map(|offer| &offer.promotion_id);
+        let pools = offers.iter().flat_map(|offer| &offer.terms.pools);
+        let pools: Vec<&PromotionId> = pools.collect::<HashSet<_>>().into_iter().collect();
+        let reads = own
+            .chain(pools.iter().copied())
+            .map(|id| Command::GetPromotion {
+                promotion_id: id.clone(),
+            });
+        let outcomes = self.execute_each(reads.collect(), self.deadline()).await;
         let found = outcomes.into_iter().map(|outcome| match outcome {
             Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
             Ok(_) => Err(Refusal::Unavailable),
@@ -93,48 +115,45 @@ impl Service {
             }
             Err(refusal) => Err(as_read(refusal)),
         });
-        predict(offers, found)
+        let mut found: Vec<Found> = found.collect();
+        let pools = pools.into_iter().zip(found.split_off(offers.len()));
+        predict(offers, &found, &pools.collect())
     }
 
-    /// Runs `command` for each offer on its shard. The results are in the order of the offers.
+    /// Runs each command on its promotion's shard. The results are in the order of the commands.
     async fn execute_each(
         &self,
-        offers: &[Offer],
-        command: impl Fn(&Offer) -> Command,
+        mut commands: Vec<Command>,
+        deadline: Instant,
     ) -> Vec<CommandResult> {
-        let deadline = self.deadline();
-        let mut outcomes = Vec::with_capacity(offers.len());
-        let mut left = offers;
-        while !left.is_empty() {
-            let (chunk, later) = left.split_at(chunk_len(left));
-            outcomes.extend(self.execute_chunk(chunk, &command, deadline).await);
-            left = later;
+        let mut outcomes = Vec::with_capacity(commands.len());
+        while !commands.is_empty() {
+            let later = commands.split_off(chunk_len(&commands));
+            outcomes.extend(self.execute_chunk(commands, deadline).await);
+            commands = later;
         }
         outcomes
     }
 
-    async fn execute_chunk(
-        &self,
-        offers: &[Offer],
-        command: impl Fn(&Offer) -> Command,
-        deadline: Instant,
-    ) -> Vec<CommandResult> {
+    async fn execute_chunk(&self, commands: Vec<Command>, deadline: Instant) -> Vec<CommandResult> {
         // Do not send commands whose results would arrive too late.
         if Instant::now() >= deadline {
-            return vec![Err(Refusal::Unavailable); offers.len()];
+            return vec![Err(Refusal::Unavailable); commands.len()];
         }
-        let mut by_shard: HashMap<ShardId, Vec<usize>> = HashMap::new();
-        for (position, offer) in offers.iter().enumerate() {
-            let shard = shard_of(&offer.promotion_id);
-            by_shard.entry(shard).or_default().push(position);
+        let mut outcomes = vec![Err(Refusal::OutcomeUnknown); commands.len()];
+        let mut by_shard: HashMap<ShardId, (Vec<usize>, Vec<Command>)> = HashMap::new();
+        for (position, command) in commands.into_iter().enumerate() {
+            let (positions, commands) = by_shard.entry(own_shard(&command)).or_default();
+            positions.push(position);
+            commands.push(command);
         }
-        let requests = by_shard.into_iter().map(async |(shard, positions)| {
-            let commands = positions.iter().map(|position| command(&offers[*position]));
-            let list = CommandList::new(commands.collect::<Vec<_>>());
-            let answers = self.node.execute_list(shard, &list, deadline).await;
-            (positions, answers)
-        });
-        let mut outcomes = vec![Err(Refusal::OutcomeUnknown); offers.len()];
+        let requests = by_shard
+            .into_iter()
+            .map(async |(shard, (positions, commands))| {
+                let list = CommandList::new(commands);
+                let answers = self.node.execute_list(shard, &list, deadline).await;
+                (positions, answers)
+            });
         for (positions, answers) in join_all(requests).await {
             for (position, answer) in positions.into_iter().zip(answers) {
                 outcomes[position] = answer;
@@ -144,43 +163,83 @@ impl Service {
     }
 }
 
-/// The number of offers in the next chunk, which is at least one.
-fn chunk_len(offers: &[Offer]) -> usize {
+/// The number of commands in the next chunk, which is at least one.
+fn chunk_len(commands: &[Command]) -> usize {
     let mut bytes = 0;
-    let fits = |offer: &&Offer| {
+    let fits = |command: &&Command| {
         let before = bytes;
-        bytes += offer.terms.bytes();
+        if let Command::CreatePromotion { terms, .. } = command {
+            bytes += terms.bytes();
+        }
         before < CHUNK_BYTES
     };
-    offers.iter().take(CHUNK_MAX).take_while(fits).count()
+    commands.iter().take(CHUNK_MAX).take_while(fits).count()
 }
 
-/// Predicts the result of each offer. `found` holds the existing promotion with its id, if any.
+/// The positions of the offers that are created first, and of those that must wait for them: the
+/// offers with pools, and later offers with the same ids.
+fn creation_rounds(offers: &[Offer]) -> [Vec<usize>; 2] {
+    let mut members = HashSet::new();
+    let (second, first) = (0..offers.len()).partition(|position| {
+        let offer = &offers[*position];
+        if !offer.terms.pools.is_empty() {
+            members.insert(&offer.promotion_id);
+        }
+        members.contains(&offer.promotion_id)
+    });
+    [first, second]
+}
+
+/// The existing promotion with some id, if any.
+type Found = Result<Option<Promotion>, Refusal>;
+
+/// Predicts the result of each offer. `found` has an element for each offer, and `pools` for each
+/// pool that an offer names.
 fn predict(
     offers: &[Offer],
-    found: impl IntoIterator<Item = Result<Option<Promotion>, Refusal>>,
+    found: &[Found],
+    pools: &HashMap<&PromotionId, Found>,
 ) -> Vec<Result<Imported, Refusal>> {
+    // The promotions that earlier lines of the import would have created by then.
     let mut pending: HashMap<&PromotionId, &Offer> = HashMap::new();
-    let outcomes = offers.iter().zip(found).map(|(offer, found)| {
-        let is_same = match (found?, pending.entry(&offer.promotion_id)) {
-            (Some(known), _) if matches!(known.closed, Some((CloseReason::Deleted, _))) => {
-                return Err(offer.rejected(Code::Deleted));
+    let mut outcomes = vec![Ok(Imported::Valid); offers.len()];
+    for position in creation_rounds(offers).concat() {
+        let offer = &offers[position];
+        let exists_if = |is_same: bool| {
+            let other = || offer.rejected(Code::PromotionExists);
+            is_same.then_some(Imported::Exists).ok_or_else(other)
+        };
+        outcomes[position] = match (&found[position], pending.get(&offer.promotion_id)) {
+            (Err(refusal), _) => Err(refusal.clone()),
+            (Ok(Some(known)), _) if matches!(known.closed, Some((CloseReason::Deleted, _))) => {
+                Err(offer.rejected(Code::Deleted))
             }
-            (Some(known), _) => known.was_created_with(offer.quantity, &offer.terms),
-            // An earlier line of the import would have created the promotion by then.
-            (None, Entry::Occupied(earlier)) => *earlier.get() == offer,
-            (None, Entry::Vacant(first)) => {
-                first.insert(offer);
-                return Ok(Imported::Valid);
+            (Ok(Some(known)), _) => exists_if(known.was_created_with(offer.quantity, &offer.terms)),
+            (Ok(None), Some(earlier)) => exists_if(offer.repeats(earlier)),
+            (Ok(None), None) => {
+                let mut named = offer.terms.pools.iter();
+                let checked =
+                    named.try_for_each(|id| check_pool(id, &pools[id], pending.get(id).copied()));
+                checked.map(|()| Imported::Valid)
             }
         };
-        if is_same {
-            Ok(Imported::Exists)
-        } else {
-            Err(offer.rejected(Code::PromotionExists))
+        if outcomes[position] == Ok(Imported::Valid) {
+            pending.insert(&offer.promotion_id, offer);
         }
-    });
-    outcomes.collect()
+    }
+    outcomes
+}
+
+/// Checks that a pool exists or would be created, and has no pools itself.
+fn check_pool(id: &PromotionId, found: &Found, pending: Option<&Offer>) -> Result<(), Refusal> {
+    let known = found.as_ref().map_err(Refusal::clone)?.as_ref();
+    let terms = known.map(|pool| &*pool.terms);
+    let code = match terms.or(pending.map(|offer| &*offer.terms)) {
+        Some(terms) if terms.pools.is_empty() => return Ok(()),
+        Some(_) => Code::NestedPool,
+        None => Code::PromotionNotFound,
+    };
+    Err(Refusal::Rejected(Rejection::new(code, Some(id.clone()))))
 }
 
 #[cfg(test)]
@@ -214,6 +273,11 @@ mod tests {
             version: 2,
             created_at: UnixMs(1),
         }
+    }
+
+    /// Predicts the results of offers without pools.
+    fn predict(offers: &[Offer], found: impl Into<Vec<Found>>) -> Vec<Result<Imported, Refusal>> {
+        super::predict(offers, &found.into(), &HashMap::new())
     }
 
     #[test]

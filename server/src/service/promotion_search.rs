@@ -92,7 +92,7 @@ impl Service {
         }
         let now = self.now();
         views.retain(|view| {
-            let state = view.promotion.state(now);
+            let state = view.state(now);
             filter.matches_sku(view) && filter.state.is_none_or(|wanted| wanted == state)
         });
         Ok(views)

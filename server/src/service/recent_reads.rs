@@ -9,7 +9,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::promotion::Promotion;
+use qiang_engine::promotion::PromotionView;
 use qiang_engine::{PromotionId, Refusal};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -79,14 +79,13 @@ impl Service {
     pub(crate) async fn recent_promotion(
         &self,
         id: &PromotionId,
-    ) -> Result<Option<Promotion>, Refusal> {
+    ) -> Result<Option<PromotionView>, Refusal> {
         let read = async {
             if let Some(promotion) = self.replica_promotion(id) {
                 return Ok(Some(promotion));
             }
             let _permit = self.shared.recent_reads.leader_reads.acquire().await;
-            let view = self.read_promotion(id).await;
-            view.map(|view| view.map(|view| view.promotion))
+            self.read_promotion(id).await
         };
         let read = timeout_at(self.deadline(), read).await;
         read.unwrap_or(Err(Refusal::Unavailable))
@@ -94,7 +93,7 @@ impl Service {
 
     /// Reads a promotion from the local replica. Returns `None` if the replica does not have the
     /// promotion, or is not known to be recent enough.
-    pub(crate) fn replica_promotion(&self, id: &PromotionId) -> Option<Promotion> {
+    pub(crate) fn replica_promotion(&self, id: &PromotionId) -> Option<PromotionView> {
         if self.checkpoints().begin_fetch(Instant::now()) {
             let service = self.clone();
             qiang_raft::runtime::spawn(async move {

@@ -10,7 +10,7 @@ use super::cell::time::{time_of, written};
 use super::cell::{guarded, money, sku_ids};
 use super::file::BYTE_ORDER_MARK;
 
-use Form::{List, Money, Plain, Time};
+use Form::{List, Money, Pairs, Plain, Time};
 
 /// How a value is written.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +18,8 @@ enum Form {
     Plain,
     Time,
     List,
+    /// An object of numbers, such as `card=1, device=2`.
+    Pairs,
     /// An amount, with the JSON pointer to its currency.
     Money(&'static str),
 }
@@ -52,6 +54,16 @@ const PROMOTIONS: &[ExportColumn] = &[
     ("held", "待支付", "/held", Plain),
     ("confirmed", "已支付", "/confirmed", Plain),
     ("returned", "已退回", "/returned", Plain),
+    ("waiting_list", "候补人数上限", "/waiting_list/max", Plain),
+    ("draw_at", "抽签时间", "/draw/at", Time),
+    ("pools", "库存池", "/pools", List),
+    ("per_key", "按标识限购", "/limits/per_key", Pairs),
+    ("limit_period_ms", "限购周期（毫秒）", "/limits/period_ms", Plain),
+    ("unpaid_counts_cancels", "取消计入未支付", "/limits/unpaid_counts_cancels", Plain),
+    ("rate_per_pin", "每人限流次数", "/rate/per_pin", Plain),
+    ("rate_per_ip", "每IP限流次数", "/rate/per_ip", Plain),
+    ("available", "当前可抢数", "/available", Plain),
+    ("waiting", "候补中", "/waiting", Plain),
 ];
 
 const ORDERS: &[ExportColumn] = &[
@@ -86,7 +98,7 @@ pub(crate) enum Language {
 #[derive(Debug)]
 pub(crate) enum CsvTable {
     Promotions,
-    /// One row per order item. If a promotion id is given, only its items are listed.
+    /// One row per order item and purchase. If a promotion id is given, only its items are listed.
     Orders(Option<String>),
 }
 
@@ -134,12 +146,12 @@ impl CsvTable {
 fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     let items = order["items"].as_array().into_iter().flatten();
     let items = items.filter(|item| only.is_none_or(|id| item["promotion_id"] == id));
-    let with = |item: &Value| {
+    let with = |item: Value| {
         let mut order = order.clone();
-        order["item"] = item.clone();
+        order["item"] = item;
         order
     };
-    let rows: Vec<Value> = items.map(with).collect();
+    let rows: Vec<Value> = items.flat_map(by_purchase).map(with).collect();
     if rows.is_empty() {
         vec![order.clone()]
     } else {
@@ -147,10 +159,26 @@ fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     }
 }
 
+/// Splits an item into the units of its grab and those that each exchange added, because their
+/// prices may differ.
+fn by_purchase(item: &Value) -> Vec<Value> {
+    let quantity = |of: &Value| of["quantity"].as_u64().unwrap_or_default();
+    let mut parts = item["added"].as_array().cloned().unwrap_or_default();
+    let granted = quantity(item).saturating_sub(parts.iter().map(quantity).sum());
+    for part in &mut parts {
+        part["promotion_id"] = item["promotion_id"].clone();
+    }
+    if granted > 0 {
+        parts.insert(0, item.clone());
+        parts[0]["quantity"] = granted.into();
+    }
+    parts
+}
+
 fn cell(of: &Value, (_, _, pointer, form): &ExportColumn, zone: &TimeZone) -> String {
     let value = of.pointer(pointer).unwrap_or(&Value::Null);
     let text = match form {
-        Plain if value.is_number() => Some(value.to_string()),
+        Plain if value.is_number() || value.is_boolean() => Some(value.to_string()),
         Plain => value.as_str().map(guarded),
         Time => time_of(value).map(|at| written(at, zone)),
         Money(currency) => {
@@ -160,6 +188,12 @@ fn cell(of: &Value, (_, _, pointer, form): &ExportColumn, zone: &TimeZone) -> St
                 .zip(currency)
                 .map(|(cents, currency)| money::amount(cents, currency))
         }
+        Pairs => value.as_object().map(|pairs| {
+            let pairs = pairs
+                .iter()
+                .map(|(name, number)| format!("{name}={number}"));
+            guarded(&pairs.collect::<Vec<_>>().join(", "))
+        }),
         List => value.as_array().map(|items| {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             let list = guarded(&items.join(", "));

@@ -9,7 +9,7 @@ use crate::api::request::change_types::change_types_named;
 use crate::program::Failure;
 
 /// The types of `GET /v1/flows`.
-const FLOW_TYPES: [&str; 13] = [
+const FLOW_TYPES: [&str; 15] = [
     "promotion_created",
     "promotion_changed",
     "promotion_closed",
@@ -23,6 +23,8 @@ const FLOW_TYPES: [&str; 13] = [
     "checkpoint",
     "order_changed",
     "promotion_forgotten",
+    "waiting",
+    "order_exchanged",
 ];
 
 /// What a sink delivers.

@@ -28,6 +28,8 @@ pub(crate) enum CountKind {
     Withdrawn,
     /// Grabs that were refused.
     Refused(RefusalReason),
+    /// Grabs that joined a waiting list.
+    Waiting,
 }
 
 impl CountKind {
@@ -39,7 +41,10 @@ impl CountKind {
             | CountKind::Cancelled
             | CountKind::Refunded => 1,
             CountKind::Granted | CountKind::Withdrawn => -1,
-            CountKind::Orders | CountKind::Confirmed | CountKind::Refused(_) => 0,
+            CountKind::Orders
+            | CountKind::Confirmed
+            | CountKind::Refused(_)
+            | CountKind::Waiting => 0,
         }
     }
 
@@ -69,6 +74,9 @@ pub(crate) enum RefusalReason {
     Overloaded,
     Unavailable,
     Other,
+    WaitingListFull,
+    DrawPending,
+    KeyLimit,
 }
 
 impl RefusalReason {
@@ -99,6 +107,9 @@ impl RefusalReason {
             Code::PromotionNotFound => RefusalReason::PromotionNotFound,
             Code::OrderMismatch => RefusalReason::OrderMismatch,
             Code::OrderReturned => RefusalReason::OrderReturned,
+            Code::WaitingListFull => RefusalReason::WaitingListFull,
+            Code::DrawPending => RefusalReason::DrawPending,
+            Code::KeyLimit => RefusalReason::KeyLimit,
             Code::ShardFull => RefusalReason::Overloaded,
             _ => RefusalReason::Other,
         }
@@ -124,6 +135,9 @@ impl RefusalReason {
             RefusalReason::Overloaded => "overloaded",
             RefusalReason::Unavailable => "unavailable",
             RefusalReason::Other => "other",
+            RefusalReason::WaitingListFull => "waiting_list_full",
+            RefusalReason::DrawPending => "draw_pending",
+            RefusalReason::KeyLimit => "key_limit",
         }
     }
 }

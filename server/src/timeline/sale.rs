@@ -85,11 +85,15 @@ impl Sale {
         flows.chain(self.refusals.since(second))
     }
 
-    /// The number of grabs since `second`, granted or refused.
+    /// The number of grabs since `second`, whether granted, waiting or refused.
     pub(super) fn grabs_since(&self, second: Second) -> u64 {
         let cells = self.since(second);
-        let grabs =
-            cells.filter(|cell| matches!(cell.kind, CountKind::Orders | CountKind::Refused(_)));
+        let grabs = cells.filter(|cell| {
+            matches!(
+                cell.kind,
+                CountKind::Orders | CountKind::Waiting | CountKind::Refused(_)
+            )
+        });
         grabs.map(|cell| cell.count).sum()
     }
 

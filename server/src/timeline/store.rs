@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use fxhash::FxHashMap;
 use qiang_engine::change_set_scan::ScannedRecord;
 use qiang_engine::order::{CartRole, Item, OrderState, ReturnReason};
-use qiang_engine::record::ReturnedFrom;
+use qiang_engine::record::{GrantRecord, OrderReplaced, ReturnedFrom};
 use qiang_engine::{FlowRecord, PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,11 @@ pub(super) struct TimelineStore {
     pub(super) weight: usize,
 }
 
+fn is_on_first_shard(granted: &GrantRecord) -> bool {
+    let role = granted.cart.as_ref().map(|cart| &cart.role);
+    !matches!(role, Some(CartRole::Other { .. }))
+}
+
 impl TimelineStore {
     /// Counts one flow.
     pub(super) fn apply(&mut self, flow: ScannedRecord<'_>) {
@@ -70,10 +75,16 @@ impl TimelineStore {
                 self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
             }
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-                let role = granted.cart.as_ref().map(|cart| &cart.role);
-                let is_first_shard = !matches!(role, Some(CartRole::Other { .. }));
-                self.grant(&granted.items, is_first_shard, at);
+                self.grant(&granted.items, is_on_first_shard(granted), at);
             }
+            FlowRecord::Placed(placed) if placed.ticket.is_some() => self.join(&placed.grant, at),
+            FlowRecord::Placed(placed) => {
+                self.grant(&placed.grant.items, is_on_first_shard(&placed.grant), at);
+            }
+            FlowRecord::OrderReplaced(replaced) => match replaced.grant() {
+                Some(granted) => self.grant(&granted.items, is_on_first_shard(&granted), at),
+                None => self.exchange(replaced, at),
+            },
             FlowRecord::Confirmed { lines, .. } => {
                 self.count_items(lines, CountKind::Confirmed, at);
             }
@@ -134,6 +145,34 @@ impl TimelineStore {
             self.change(&item.promotion_id, |Sale { flows, .. }| {
                 flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
             });
+        }
+    }
+
+    /// Counts a grab that joined a waiting list.
+    fn join(&mut self, entry: &GrantRecord, at: UnixMs) {
+        if is_on_first_shard(entry) {
+            self.weight += self.all.flows.add(CountKind::Waiting, 1, at);
+        }
+        for item in &entry.items {
+            self.change(&item.promotion_id, |sale| {
+                sale.flows.add(CountKind::Waiting, 1, at)
+            });
+        }
+    }
+
+    fn exchange(&mut self, replaced: &OrderReplaced, at: UnixMs) {
+        let state = replaced.before.as_ref().unwrap_or(&replaced.after).state;
+        let is_paid = matches!(state, OrderState::Confirmed { .. });
+        for (id, before, after) in replaced.units() {
+            let taken = u64::from(after.saturating_sub(before));
+            let released = u64::from(before.saturating_sub(after));
+            self.count(id, CountKind::Granted, taken, at);
+            if is_paid {
+                self.count(id, CountKind::Confirmed, taken, at);
+                self.count(id, CountKind::Refunded, released, at);
+            } else {
+                self.count(id, CountKind::Cancelled, released, at);
+            }
         }
     }
 

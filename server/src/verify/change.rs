@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 
 use qiang_engine::FlowRecord;
+use qiang_engine::order::OrderState;
+use qiang_engine::record::OrderReplaced;
 use serde::Deserialize;
 
 /// What a flow does to the counters.
@@ -28,6 +30,15 @@ pub(crate) enum CounterChange {
     Reduced {
         order: String,
         items: Vec<(String, i64)>,
+    },
+    /// An order released some units and took others. It may be new on this shard.
+    Exchanged {
+        order: String,
+        released: Vec<(String, i64)>,
+        taken: Vec<(String, i64)>,
+        is_paid: bool,
+        /// Whether the order is returned afterwards.
+        is_returned: bool,
     },
     /// A grant was rolled back.
     Undone { order: String },
@@ -88,6 +99,9 @@ struct FlowFields<'a> {
     add_quantity: Option<i64>,
     items: Option<Vec<LineItem>>,
     order_ids: Option<Vec<String>>,
+    taken: Option<Vec<LineItem>>,
+    from: Option<String>,
+    state: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -125,17 +139,20 @@ impl CounterChange {
             }
             "granted" | "order_changed" => {
                 let order = order()?;
-                let items = flow.items.ok_or_else(|| missing("items"))?;
-                let items = items
-                    .into_iter()
-                    .map(|item| (item.promotion_id, item.quantity))
-                    .collect();
+                let items = units_of(flow.items.ok_or_else(|| missing("items"))?);
                 if kind == "granted" {
                     CounterChange::Granted { order, items }
                 } else {
                     CounterChange::Reduced { order, items }
                 }
             }
+            "order_exchanged" => CounterChange::Exchanged {
+                order: order()?,
+                released: units_of(flow.items.ok_or_else(|| missing("items"))?),
+                taken: units_of(flow.taken.ok_or_else(|| missing("taken"))?),
+                is_paid: flow.from.ok_or_else(|| missing("from"))? == "confirmed",
+                is_returned: flow.state.ok_or_else(|| missing("state"))? == "returned",
+            },
             "confirmed" => CounterChange::Confirmed { order: order()? },
             "returned" => CounterChange::Returned { order: order()? },
             // If a multi-shard grab was aborted before it reached this shard, the flow names no
@@ -174,6 +191,12 @@ impl CounterChange {
                     items: items_of(&granted.items),
                 }
             }
+            FlowRecord::Placed(placed) if placed.ticket.is_some() => CounterChange::Nothing,
+            FlowRecord::Placed(placed) => CounterChange::Granted {
+                order: placed.grant.order_id.to_string(),
+                items: items_of(&placed.grant.items),
+            },
+            FlowRecord::OrderReplaced(replaced) => Self::from_replaced(replaced),
             FlowRecord::OrderChanged(changed) => CounterChange::Reduced {
                 order: changed.order_id.to_string(),
                 items: items_of(&changed.lines),
@@ -205,6 +228,36 @@ impl CounterChange {
             | FlowRecord::Checkpoint { .. } => CounterChange::Nothing,
         }
     }
+
+    fn from_replaced(replaced: &OrderReplaced) -> Self {
+        let order = replaced.after.order_id.to_string();
+        let moved = |sign: i64| {
+            let units = replaced.units().map(|(promotion_id, before, after)| {
+                (
+                    promotion_id.to_string(),
+                    sign * (i64::from(after) - i64::from(before)),
+                )
+            });
+            units.filter(|(_, units)| *units > 0).collect()
+        };
+        if replaced.is_grant() {
+            let items = moved(1);
+            return CounterChange::Granted { order, items };
+        }
+        let from = replaced.before.as_ref().unwrap_or(&replaced.after).state;
+        CounterChange::Exchanged {
+            order,
+            released: moved(-1),
+            taken: moved(1),
+            is_paid: matches!(from, OrderState::Confirmed { .. }),
+            is_returned: !replaced.after.state.live(),
+        }
+    }
+}
+
+fn units_of(items: Vec<LineItem>) -> Vec<(String, i64)> {
+    let units = |item: LineItem| (item.promotion_id, item.quantity);
+    items.into_iter().map(units).collect()
 }
 
 fn items_of(items: &[qiang_engine::order::Item]) -> Vec<(String, i64)> {

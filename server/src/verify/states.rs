@@ -4,13 +4,12 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use qiang_engine::promotion::PromotionView;
 use qiang_engine::{Shard, UnixMs};
 use serde::Serialize;
 
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::promotion_view::PromotionJson;
-use crate::api::reply::snapshot_lines::whole_orders;
+use crate::api::reply::snapshot_lines::{promotion_views, whole_orders};
 use crate::program::Failure;
 
 /// Writes one JSON line per promotion, then one per order. `shards` must be all shards, in order.
@@ -26,11 +25,7 @@ pub(crate) fn write<'a>(
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
     let shards: Vec<&Shard> = shards.collect();
-    for promotion in shards.iter().flat_map(|shard| shard.promotions()) {
-        let view = PromotionView {
-            promotion: promotion.clone(),
-            attempts: 0,
-        };
+    for view in promotion_views(&shards) {
         lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
     }
     for order in whole_orders(&shards) {

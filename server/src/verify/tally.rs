@@ -142,6 +142,21 @@ impl FlowTally {
             CounterChange::Confirmed { order } => self.confirm(order),
             CounterChange::Returned { order } => self.give_back(order),
             CounterChange::Reduced { order, items } => self.reduce(order, &items),
+            CounterChange::Exchanged {
+                order,
+                released,
+                taken,
+                is_paid,
+                is_returned,
+            } => {
+                self.take(order.clone(), &taken, is_paid)?;
+                self.reduce(order.clone(), &released)?;
+                if is_returned {
+                    self.give_back(order)
+                } else {
+                    Ok(())
+                }
+            }
             CounterChange::Undone { order } => self.undo(order),
             CounterChange::Forgotten { orders } => {
                 for order in orders {
@@ -308,6 +323,50 @@ impl FlowTally {
                 counters.confirmed -= units;
             }
         }
+        Ok(())
+    }
+
+    /// Adds units to an order. An exchange may bring the order to this shard.
+    fn take(
+        &mut self,
+        order: String,
+        items: &[(String, i64)],
+        is_paid: bool,
+    ) -> Result<(), Contradiction> {
+        let state = if is_paid {
+            TalliedStage::Confirmed
+        } else {
+            TalliedStage::Held
+        };
+        let mut own = match self.orders.remove(&order) {
+            Some(found) if found.state != state => {
+                return Err(Contradiction::OutOfOrder {
+                    order,
+                    verb: "exchanged",
+                    state: found.state.as_str(),
+                });
+            }
+            found => found
+                .map(|found| found.items.into_vec())
+                .unwrap_or_default(),
+        };
+        for (promotion, units) in items {
+            let Some(number) = self.number(promotion)? else {
+                continue;
+            };
+            match own.iter_mut().find(|item| item.0 == number) {
+                Some((_, held)) => *held += units,
+                None => own.push((number, *units)),
+            }
+            let counters = &mut self.counters[number as usize];
+            counters.remaining -= units;
+            counters.granted += units;
+            if is_paid {
+                counters.confirmed += units;
+            }
+        }
+        let items = own.into_boxed_slice();
+        self.orders.insert(order, TalliedOrder { items, state });
         Ok(())
     }
 

@@ -113,6 +113,24 @@ impl<'a> PromotionBuilder<'a> {
         self.limit("unpaid_per_pin", orders)
     }
 
+    /// Gives the promotion a waiting list of at most `max` orders.
+    #[must_use]
+    pub fn waiting_list(self, max: u64) -> Self {
+        self.with("waiting_list", json!({"max": max}))
+    }
+
+    /// Adds a draw that takes place `ms` from now.
+    #[must_use]
+    pub fn draw_in_ms(self, ms: i64) -> Self {
+        self.with("draw", json!({"at": rfc3339(ms)}))
+    }
+
+    /// Sets the promotions whose stock and limits this one shares.
+    #[must_use]
+    pub fn pools(self, pools: &[&str]) -> Self {
+        self.with("pools", json!(pools))
+    }
+
     /// Sets the rate limit.
     #[must_use]
     pub fn rate(self, window_ms: u64, attempts: u64) -> Self {
@@ -238,6 +256,17 @@ impl PromotionHandle<'_> {
         self.client.merge(&self.path(), change)
     }
 
+    /// Moves the draw to now, waits until it has taken place, and returns its seed.
+    #[track_caller]
+    pub fn draw_now(&self) -> String {
+        self.merge(&json!({"draw": {"at": rfc3339(0)}})).expect(200);
+        wait_until(Duration::from_secs(30), "the draw takes place", || {
+            let view = self.view();
+            let seed = view["draw"]["seed"].as_str().map(str::to_owned);
+            seed.ok_or_else(|| view.to_string())
+        })
+    }
+
     /// Stops the sale.
     #[track_caller]
     pub fn stop(&self) -> Response {
@@ -335,6 +364,14 @@ impl GrabBuilder<'_> {
         self.outcome(false)
     }
 
+    /// Sends the grab with `wait`, and asserts that its order is waiting. Returns its position.
+    #[track_caller]
+    pub fn waits(self) -> Option<u64> {
+        let body = self.with("wait", true).response().expect(202);
+        assert_eq!(body["outcome"], "waiting", "{body}");
+        body["position"].as_u64()
+    }
+
     /// Retries the grab until it is granted, for at most `within`. Use it around failovers: no node
     /// can grant during an election, and a node's own retry can turn the first grant into a replay.
     #[track_caller]
@@ -403,7 +440,7 @@ impl OrderHandle<'_> {
         self.response().expect(200)
     }
 
-    /// Reads the order's state: `held`, `confirmed` or `returned`.
+    /// Reads the order's state: `waiting`, `held`, `confirmed` or `returned`.
     #[track_caller]
     pub fn state(&self) -> String {
         self.view()["state"]

@@ -7,6 +7,7 @@ mod cluster;
 mod command_line;
 mod console;
 mod deploy;
+mod fair;
 mod http;
 mod node;
 mod redis;

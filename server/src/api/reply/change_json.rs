@@ -1,17 +1,20 @@
 //! Serializes the events of `GET /v1/changes`.
 //!
 //! Invariant: an order event of one type always has the same fields. A fact that the log lacks is
-//! `null`.
+//! `null`. Only the fields about waiting lists, pools, keys and exchanges are omitted if unused.
 
 use std::net::IpAddr;
 
 use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
-use qiang_engine::order::{ReturnReason, UnitPrice};
+use qiang_engine::order::{OrderExtras, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, CloseReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::{Serialize, Serializer};
 
 use super::flow_lines::{ChangedJson, CreatedJson, FlowCursor, changed_json, created};
+use super::hex::HexBytes;
+use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
+use super::order_view::AdditionJson;
 use super::time::Time;
 
 #[derive(Serialize)]
@@ -33,6 +36,8 @@ enum ChangeBodyJson<'a> {
         #[serde(flatten)]
         facts: OrderFactsJson<'a>,
         items: EventItemsJson<'a>,
+        #[serde(flatten)]
+        extras: Option<EventExtrasJson<'a>>,
     },
     Created(CreatedJson<'a>),
     Changed(ChangedJson<'a>),
@@ -51,6 +56,11 @@ enum OrderFactsJson<'a> {
         channel: Option<&'static str>,
         pay_by: Time,
     },
+    Waiting {
+        ip: IpAddr,
+        channel: &'static str,
+        ticket: HexBytes<8>,
+    },
     Confirmed {},
     Returned {
         reason: ReturnReason,
@@ -67,6 +77,19 @@ enum OrderFactsJson<'a> {
     },
 }
 
+/// The fields of an order that uses a waiting list, pools or keys.
+#[derive(Serialize)]
+struct EventExtrasJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    draw_entry: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    served: Option<bool>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pool_items: Vec<PoolItemJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    key_hashes: Vec<KeyHashJson<'a>>,
+}
+
 /// The items of an order event.
 struct EventItemsJson<'a>(&'a OrderEvent);
 
@@ -76,17 +99,17 @@ struct EventItemJson<'a> {
     quantity: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     released: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    taken: Option<u32>,
     price_cents: Option<u64>,
     currency: Option<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    added: Vec<AdditionJson<'a>>,
 }
 
 impl Serialize for EventItemsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let may_release = matches!(
-            self.0.kind,
-            OrderEventKind::Returned { .. } | OrderEventKind::Changed { .. }
-        );
-        serializer.collect_seq(self.0.items.iter().map(|item| item_json(item, may_release)))
+        serializer.collect_seq(self.0.items.iter().map(|item| item_json(item, self.0)))
     }
 }
 
@@ -98,6 +121,10 @@ pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, out: &mut Vec<u8>) 
             pin: order.pin.as_ref(),
             facts: facts_of(&order.kind),
             items: EventItemsJson(order),
+            extras: order
+                .extras
+                .as_deref()
+                .map(|extras| extras_json(extras, order)),
         },
         ChangeEvent::PromotionCreated(promotion) => ChangeBodyJson::Created(created(promotion)),
         ChangeEvent::PromotionChanged(changed) => ChangeBodyJson::Changed(changed_json(changed)),
@@ -131,6 +158,15 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
             channel: channel.map(Channel::as_str),
             pay_by: Time(*pay_by),
         },
+        OrderEventKind::Waiting {
+            ip,
+            channel,
+            ticket,
+        } => OrderFactsJson::Waiting {
+            ip: *ip,
+            channel: channel.as_str(),
+            ticket: ticket_json(*ticket),
+        },
         OrderEventKind::Confirmed => OrderFactsJson::Confirmed {},
         OrderEventKind::Returned {
             release,
@@ -157,12 +193,45 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
     }
 }
 
-fn item_json(item: &EventItem, may_release: bool) -> EventItemJson<'_> {
+fn extras_json<'a>(extras: &'a OrderExtras, order: &'a OrderEvent) -> EventExtrasJson<'a> {
+    let pool_item = |pool: &'a EventItem| {
+        let mut json = PoolItemJson::new(&pool.promotion_id, pool.quantity, &extras.pools);
+        (json.released, json.taken) = moved_units(pool, order);
+        json
+    };
+    EventExtrasJson {
+        draw_entry: extras.listing.map(|listing| listing.in_draw),
+        served: extras.listing.map(|listing| listing.served),
+        pool_items: order.pools.iter().map(pool_item).collect(),
+        key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
+    }
+}
+
+/// The fields `released` and `taken` of an item.
+fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32>) {
+    let may_release = matches!(
+        order.kind,
+        OrderEventKind::Returned { .. } | OrderEventKind::Changed { .. }
+    );
+    (
+        may_release.then_some(item.released),
+        (item.taken > 0).then_some(item.taken),
+    )
+}
+
+fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a> {
+    let (released, taken) = moved_units(item, order);
+    let additions = order
+        .extras
+        .as_deref()
+        .map_or(&[][..], |extras| &extras.additions);
     EventItemJson {
         promotion_id: &item.promotion_id,
         quantity: item.quantity,
-        released: may_release.then_some(item.released),
+        released,
+        taken,
         price_cents: item.price.map(|price| price.cents),
         currency: item.price.as_ref().map(UnitPrice::currency),
+        added: AdditionJson::list(additions, &item.promotion_id),
     }
 }

@@ -9,7 +9,8 @@ use std::net::IpAddr;
 
 use qiang_engine::order::{CartRole, GrantedItem, Item, Order, OrderState, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
-use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{GrantRecord, OrderReplaced, PromotionChanged, ReturnedFrom};
+use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
@@ -92,6 +93,31 @@ enum FlowBody<'a> {
         digest: Hex,
     },
     OrderChanged(OrderChangedJson<'a>),
+    Waiting {
+        order_id: &'a OrderId,
+        pin: &'a Pin,
+        ip: IpAddr,
+        channel: &'static str,
+        items: &'a [Item],
+        draw_entry: bool,
+    },
+    Exchanged(ExchangedJson<'a>),
+}
+
+#[derive(Debug, Serialize)]
+struct ExchangedJson<'a> {
+    order_id: &'a OrderId,
+    /// The order's state before: held or confirmed.
+    from: &'static str,
+    /// The order's state afterwards.
+    state: &'static str,
+    /// The units returned to stock.
+    items: Vec<FlowItemJson<'a>>,
+    /// The units taken from stock.
+    taken: Vec<FlowItemJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pin: Option<&'a Pin>,
+    pay_by: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -299,6 +325,38 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
             pay_by: changed.pay_by.map(|(_, pay_by)| Time(pay_by)),
             pin: changed.pin.as_ref().map(|(_, pin)| pin),
         }),
+        // `into_flows` has turned the grants among these two kinds of record into `Granted`.
+        FlowRecord::Placed(placed) => FlowBody::Waiting {
+            order_id: &placed.grant.order_id,
+            pin: &placed.grant.pin,
+            ip: placed.grant.ip,
+            channel: placed.grant.channel.as_str(),
+            items: &placed.grant.items,
+            draw_entry: placed.ticket == Some(Ticket::DRAW),
+        },
+        FlowRecord::OrderReplaced(replaced) => FlowBody::Exchanged(exchanged_json(replaced)),
+    }
+}
+
+fn exchanged_json(replaced: &OrderReplaced) -> ExchangedJson<'_> {
+    let order = &replaced.after;
+    let moved = |units: fn(u32, u32) -> u32| {
+        let items = replaced
+            .units()
+            .map(|(promotion_id, before, after)| FlowItemJson {
+                promotion_id,
+                quantity: units(before, after),
+            });
+        items.filter(|item| item.quantity > 0).collect()
+    };
+    ExchangedJson {
+        order_id: &order.order_id,
+        from: replaced.before.as_ref().unwrap_or(order).state.as_str(),
+        state: order.state.as_str(),
+        items: moved(|before, after| before.saturating_sub(after)),
+        taken: moved(|before, after| after.saturating_sub(before)),
+        pin: order.buyer.as_ref().map(|buyer| &buyer.pin),
+        pay_by: Time(order.pay_by),
     }
 }
 
@@ -367,6 +425,7 @@ fn returned_from(from: &ReturnedFrom) -> &'static str {
         ReturnedFrom::Confirmed { .. } => "confirmed",
         ReturnedFrom::Tentative => "tentative",
         ReturnedFrom::Unknown { .. } => "unknown",
+        ReturnedFrom::Waiting { .. } => "waiting",
     }
 }
 

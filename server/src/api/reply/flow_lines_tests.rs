@@ -92,6 +92,7 @@ fn order() -> Order {
         cart: None,
         as_granted: None,
         prices: Prices::new(),
+        extras: None,
     }
 }
 

@@ -2,6 +2,8 @@
 
 pub(crate) mod change_json;
 pub(crate) mod flow_lines;
+pub(crate) mod hex;
+mod order_extras;
 pub(crate) mod order_view;
 pub(crate) mod problem;
 pub(crate) mod promotion_view;

@@ -1,13 +1,14 @@
 //! JSON views of orders and of granted grabs.
 //!
 //! Invariant: the view of an order includes its items from all shards. An order that was cancelled
-//! before its grab arrived (a tombstone) shows no buyer and no units.
+//! before its grab arrived (a tombstone) shows no buyer and no units. No view shows keys, or the
+//! units that items take from pools.
 
 use std::iter::repeat;
 use std::net::IpAddr;
 
-use qiang_engine::command::Granted;
-use qiang_engine::order::{GrantedItem, Order, OrderState, UnitPrice};
+use qiang_engine::command::{Granted, Waiting};
+use qiang_engine::order::{Addition, GrantedItem, Order, OrderState, UnitPrice};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::Serialize;
 
@@ -26,6 +27,75 @@ pub(crate) struct OrderJson<'a> {
     pay_by: Option<Time>,
     closed_at: Option<Time>,
     reason: Option<&'static str>,
+    #[serde(flatten)]
+    listing: Option<ListingJson>,
+}
+
+/// The fields of an order that has joined a waiting list.
+#[derive(Debug, Serialize)]
+struct ListingJson {
+    /// Null unless the order is waiting, and before a draw.
+    position: Option<u32>,
+    draw_entry: bool,
+    served: bool,
+}
+
+impl ListingJson {
+    fn of(order: &Order) -> Option<Self> {
+        let extras = order.extras();
+        extras.listing.map(|listing| ListingJson {
+            position: extras.position,
+            draw_entry: listing.in_draw,
+            served: listing.served,
+        })
+    }
+}
+
+/// Units that an exchange added to an item.
+#[derive(Debug, Serialize)]
+pub(super) struct AdditionJson<'a> {
+    quantity: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    price_cents: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    currency: Option<&'a str>,
+    at: Time,
+}
+
+impl<'a> AdditionJson<'a> {
+    /// The additions to the item of one promotion.
+    pub(super) fn list(additions: &'a [Addition], promotion_id: &PromotionId) -> Vec<Self> {
+        let own = additions
+            .iter()
+            .filter(|added| added.promotion_id == *promotion_id);
+        let json = |added: &'a Addition| AdditionJson {
+            quantity: added.quantity,
+            price_cents: added.price.map(|price| price.cents),
+            currency: added.price.as_ref().map(UnitPrice::currency),
+            at: Time(added.at),
+        };
+        own.map(json).collect()
+    }
+}
+
+/// The response to a grab that is on a waiting list.
+#[derive(Debug, Serialize)]
+pub(crate) struct WaitingJson<'a> {
+    order_id: &'a OrderId,
+    outcome: &'static str,
+    position: Option<u32>,
+    replayed: bool,
+}
+
+impl<'a> From<&'a Waiting> for WaitingJson<'a> {
+    fn from(waiting: &'a Waiting) -> Self {
+        WaitingJson {
+            order_id: &waiting.order_id,
+            outcome: "waiting",
+            position: waiting.position,
+            replayed: waiting.replayed,
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -37,6 +107,8 @@ struct ItemJson<'a> {
     price_cents: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     currency: Option<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    added: Vec<AdditionJson<'a>>,
 }
 
 impl<'a> From<&'a Order> for OrderJson<'a> {
@@ -45,7 +117,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
         let prices = order.prices.iter().map(Option::as_ref);
         let items = order.all_items().iter().zip(prices.chain(repeat(None)));
         let items = items.filter(|(item, _)| item.quantity > 0);
-        let granted = |time| buyer.map(|_| Time(time));
+        let granted = |time| order.was_granted().then_some(Time(time));
         OrderJson {
             order_id: &order.order_id,
             state: order.state.as_str(),
@@ -58,6 +130,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
                     quantity: item.quantity,
                     price_cents: price.map(|price| price.cents),
                     currency: price.map(UnitPrice::currency),
+                    added: AdditionJson::list(&order.extras().additions, &item.promotion_id),
                 })
                 .collect(),
             granted_at: granted(order.granted_at),
@@ -67,6 +140,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
                 OrderState::Returned { reason, .. } => Some(reason.as_str()),
                 _ => None,
             },
+            listing: ListingJson::of(order),
         }
     }
 }
@@ -163,6 +237,7 @@ mod tests {
             state,
             cart: None,
             as_granted: None,
+            extras: None,
             prices: Prices::new(),
         }
     }

@@ -29,6 +29,7 @@ struct ProblemDetails {
     remaining: Option<u64>,
     order: Option<Box<Order>>,
     holders: Vec<OrderId>,
+    key: Option<Box<str>>,
     version: Option<u64>,
     oldest: Option<String>,
     history: Option<String>,
@@ -67,6 +68,7 @@ impl Problem {
             remaining: None,
             order: None,
             holders: Vec::new(),
+            key: None,
             version: None,
             oldest: None,
             history: None,
@@ -285,6 +287,12 @@ impl Problem {
         self
     }
 
+    /// Adds the name of the key that is missing or has reached its limit.
+    pub(super) fn with_key(mut self, name: String) -> Self {
+        self.0.key = Some(name.into());
+        self
+    }
+
     /// Removes the ids of the orders that came from the same IP address. Only admins may see them.
     pub(crate) fn without_orders_of_ip(mut self) -> Self {
         if self.0.code == "ip_limit" {
@@ -360,6 +368,9 @@ impl Problem {
         }
         if !parts.holders.is_empty() {
             write_json_field("orders", &parts.holders, out);
+        }
+        if let Some(key) = &parts.key {
+            write_string_field("key", key, out);
         }
         if let Some(version) = parts.version {
             write_json_field("version", &version, out);

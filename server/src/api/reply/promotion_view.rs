@@ -1,15 +1,19 @@
 //! The JSON view of a promotion.
 //!
-//! Invariant: absent values are written as null, except for the limits `unpaid_per_pin` and
-//! `ipv6_prefix`.
+//! Invariant: absent values are written as null, except for terms that the first release
+//! lacked, which are omitted. The seed of a draw is shown only after the draw.
+
+use std::collections::BTreeMap;
 
 use qiang_engine::promotion::{
-    Channel, Channels, Limits, Price, Promotion, PromotionState, PromotionView, Rate, Terms,
+    Channel, Channels, Limits, Price, PromotionState, PromotionView, Terms,
 };
 use qiang_engine::routing::shard_of;
+use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::{Serialize, Serializer};
 
+use super::hex::HexBytes;
 use super::time::Time;
 
 /// The terms of a promotion, as shown in promotions and in flows.
@@ -20,11 +24,59 @@ pub(crate) struct TermsJson<'a> {
     sku_ids: &'a [String],
     starts_at: Option<Time>,
     ends_at: Option<Time>,
-    limits: LimitsJson,
-    rate: &'a Option<Rate>,
+    limits: LimitsJson<'a>,
+    rate: Option<RateJson>,
     payment_timeout_ms: u64,
     channels: ChannelNames,
     price: &'a Option<Price>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting_list: Option<WaitingList>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    draw: Option<DrawJson>,
+    #[serde(skip_serializing_if = "<[PromotionId]>::is_empty")]
+    pools: &'a [PromotionId],
+}
+
+#[derive(Debug, Serialize)]
+struct DrawJson {
+    at: Time,
+    commitment: HexBytes<32>,
+    seed: Option<HexBytes<32>>,
+}
+
+impl From<&Draw> for DrawJson {
+    fn from(draw: &Draw) -> Self {
+        DrawJson {
+            at: Time(draw.at),
+            commitment: HexBytes(draw.commitment()),
+            seed: draw.revealed_seed().map(HexBytes),
+        }
+    }
+}
+
+/// The limit that all callers share, and the limits for each caller. They have the same window.
+#[derive(Debug, Serialize)]
+struct RateJson {
+    window_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per_pin: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per_ip: Option<u32>,
+}
+
+impl RateJson {
+    fn of(terms: &Terms) -> Option<Self> {
+        let (shared, for_caller) = (terms.rate, terms.caller_rate);
+        let window_ms = shared.map(|rate| rate.window_ms);
+        Some(RateJson {
+            window_ms: window_ms.or(for_caller.map(|rate| rate.window_ms))?,
+            attempts: shared.map(|rate| rate.attempts),
+            per_pin: for_caller.and_then(|rate| rate.per_pin),
+            per_ip: for_caller.and_then(|rate| rate.per_ip),
+        })
+    }
 }
 
 impl<'a> From<&'a Terms> for TermsJson<'a> {
@@ -36,16 +88,19 @@ impl<'a> From<&'a Terms> for TermsJson<'a> {
             starts_at: terms.starts_at.map(Time),
             ends_at: terms.ends_at.map(Time),
             limits: (&terms.limits).into(),
-            rate: &terms.rate,
+            rate: RateJson::of(terms),
             payment_timeout_ms: terms.payment_timeout_ms,
             channels: ChannelNames(terms.channels),
             price: &terms.price,
+            waiting_list: terms.waiting_list,
+            draw: terms.draw.as_ref().map(DrawJson::from),
+            pools: &terms.pools,
         }
     }
 }
 
 #[derive(Debug, Serialize)]
-struct LimitsJson {
+struct LimitsJson<'a> {
     per_order: Option<u32>,
     per_pin: Option<u32>,
     per_ip: Option<u32>,
@@ -55,16 +110,26 @@ struct LimitsJson {
     unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ipv6_prefix: Option<u8>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    per_key: BTreeMap<&'a str, u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    period_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unpaid_counts_cancels: bool,
 }
 
-impl From<&Limits> for LimitsJson {
-    fn from(limits: &Limits) -> Self {
+impl<'a> From<&'a Limits> for LimitsJson<'a> {
+    fn from(limits: &'a Limits) -> Self {
+        let per_key = limits.per_key.iter();
         LimitsJson {
             per_order: limits.per_order,
             per_pin: limits.per_pin,
             per_ip: limits.per_ip,
             unpaid_per_pin: limits.unpaid_per_pin,
             ipv6_prefix: limits.ipv6_prefix,
+            per_key: per_key.map(|key| (key.name.as_str(), key.units)).collect(),
+            period_ms: limits.period_ms,
+            unpaid_counts_cancels: limits.unpaid_counts_cancels,
         }
     }
 }
@@ -89,6 +154,9 @@ pub(crate) struct PromotionJson<'a> {
     original: u64,
     added: i64,
     remaining: u64,
+    available: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<u32>,
     held: u64,
     attempts: u64,
     granted: u64,
@@ -108,7 +176,7 @@ impl<'a> PromotionJson<'a> {
         let promotion = &view.promotion;
         let terms = &*promotion.terms;
         let counters = &promotion.counters;
-        let state = promotion.state(now);
+        let state = view.state(now);
         let (price_state, current_price_cents) = current_price(terms, state);
         PromotionJson {
             promotion_id: &promotion.id,
@@ -117,6 +185,8 @@ impl<'a> PromotionJson<'a> {
             original: counters.original,
             added: counters.added,
             remaining: counters.remaining,
+            available: view.available(),
+            waiting: view.waiting.0,
             held: counters.held,
             attempts: view.attempts,
             granted: counters.granted,
@@ -139,6 +209,7 @@ pub(crate) struct AvailabilityJson<'a> {
     promotion_id: &'a PromotionId,
     state: &'static str,
     remaining: u64,
+    available: u64,
     price_state: &'static str,
     current_price_cents: Option<u64>,
     currency: Option<&'a str>,
@@ -148,13 +219,15 @@ pub(crate) struct AvailabilityJson<'a> {
 
 impl<'a> AvailabilityJson<'a> {
     /// Builds the view, with the promotion's state at `now`.
-    pub(crate) fn new(promotion: &'a Promotion, now: UnixMs) -> Self {
-        let (terms, state) = (&*promotion.terms, promotion.state(now));
+    pub(crate) fn new(view: &'a PromotionView, now: UnixMs) -> Self {
+        let promotion = &view.promotion;
+        let (terms, state) = (&*promotion.terms, view.state(now));
         let (price_state, current_price_cents) = current_price(terms, state);
         AvailabilityJson {
             promotion_id: &promotion.id,
             state: state.as_str(),
             remaining: promotion.counters.remaining,
+            available: view.available(),
             price_state,
             current_price_cents,
             currency: terms.price.as_ref().map(|price| price.currency.as_str()),
@@ -177,7 +250,8 @@ fn current_price(terms: &Terms, state: PromotionState) -> (&'static str, Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::promotion::Counters;
+    use qiang_engine::codec::Since;
+    use qiang_engine::promotion::{Counters, Promotion, Rate};
     use serde_json::{Value, json};
     use std::sync::Arc;
 
@@ -204,6 +278,8 @@ mod tests {
         PromotionView {
             promotion,
             attempts: 7,
+            waiting: Since(None),
+            pool_remaining: Since(None),
         }
     }
 
@@ -234,6 +310,7 @@ mod tests {
                 promotion_cents: 1,
                 currency: "CNY".to_owned(),
             }),
+            ..Terms::default()
         };
         let expected = json!({
             "promotion_id": "A", "kind": 1, "title": "Phone −500", "sku_ids": ["100012043978"], "quantity": 100,
@@ -241,7 +318,7 @@ mod tests {
             "limits": {"per_order": 2, "per_pin": null, "per_ip": null},
             "rate": {"window_ms": 60000, "attempts": 5}, "payment_timeout_ms": 30000, "channels": ["app", "web"],
             "price": {"original_cents": 2, "promotion_cents": 1, "currency": "CNY"},
-            "original": 100, "added": -10, "remaining": 40, "held": 50, "attempts": 7, "granted": 50, "returned": 0,
+            "original": 100, "added": -10, "remaining": 40, "available": 40, "held": 50, "attempts": 7, "granted": 50, "returned": 0,
             "confirmed": 0, "state": "active", "price_state": "promotion", "current_price_cents": 1,
             "shard": shard_of(&PromotionId::new("A").unwrap()).0, "version": 3,
             "created_at": "1970-01-01T00:00:01.000Z",

@@ -1,7 +1,7 @@
 //! Maps the engine's refusals to the API's status codes and error codes.
 
 use qiang_engine::command::{Basis, Code};
-use qiang_engine::limits::PAYMENT_TIMEOUT_MS_MAX;
+use qiang_engine::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::api::Problem;
@@ -27,7 +27,10 @@ impl From<Rejection> for Problem {
             basis,
         } = rejection;
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
-        let problem = of_code(code, name);
+        let problem = match &basis {
+            Basis::Key(key) => of_key(code, name, key),
+            _ => of_code(code, name),
+        };
         let problem = match code {
             Code::RateLimited { retry_after_ms } => {
                 problem.with_retry_after(retry_after_ms.div_ceil(1000).max(1))
@@ -41,17 +44,38 @@ impl From<Rejection> for Problem {
             Basis::NoOrder => problem,
             Basis::Order(order) => problem.with_order(order),
             Basis::Holders(order_ids) => problem.with_holders(order_ids),
+            Basis::Key(key) => problem.with_key(key),
         };
         problem.about(promotion_id)
     }
 }
 
-/// Builds the problem for a rejection code.
-fn of_code(code: Code, promotion: &str) -> Problem {
-    let about = |what: &str| match promotion {
+/// Puts the promotion, if there is one, in front of a detail.
+fn detail_about(promotion: &str, what: &str) -> String {
+    match promotion {
         "" => what.to_owned(),
         _ => ["promotion ", promotion, ": ", what].concat(),
-    };
+    }
+}
+
+/// Builds the problem for a key that is missing or has reached its limit.
+fn of_key(code: Code, promotion: &str, key: &str) -> Problem {
+    if code == Code::MissingKey {
+        let what = format!("is missing: promotion {promotion} limits the units per {key}");
+        return Problem::invalid(&format!("keys.{key}"), &what);
+    }
+    let what = format!("the limit of units per {key} would be exceeded");
+    Problem::new(
+        409,
+        "key_limit",
+        "Limit per key",
+        detail_about(promotion, &what),
+    )
+}
+
+/// Builds the problem for a rejection code.
+fn of_code(code: Code, promotion: &str) -> Problem {
+    let about = |what: &str| detail_about(promotion, what);
     match code {
         Code::PromotionNotFound => Problem::new(
             404,
@@ -104,7 +128,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             409,
             "unpaid_limit",
             "Limit of unpaid orders",
-            about("this pin has reached the limit of orders that expired unpaid"),
+            about("this pin has reached the limit of orders that were left unpaid"),
         ),
         Code::IpLimit => Problem::new(
             409,
@@ -187,6 +211,39 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::AmbiguousOrder => {
             let detail = "several orders have this id, created before order ids were unique across the cluster: select one with ?promotion_id=";
             Problem::new(409, "ambiguous_order", "Ambiguous order", detail)
+        }
+        Code::WaitingListFull => {
+            let detail = about("too few units are free, and its waiting list is full");
+            Problem::new(409, "waiting_list_full", "Waiting list full", detail)
+        }
+        Code::DrawPending => {
+            let detail = about(
+                "it grants nothing before its draw: to enter the draw, grab it alone with the option wait",
+            );
+            Problem::new(409, "draw_pending", "Draw pending", detail)
+        }
+        Code::OrderWaiting => {
+            let detail =
+                "this order is on a waiting list and holds no units yet: it can only be cancelled";
+            Problem::new(409, "order_waiting", "Order waiting", detail)
+        }
+        Code::KeyLimit | Code::MissingKey => of_key(code, promotion, "key"),
+        Code::PoolsFixed => {
+            let detail = about("it has had an order, so its pools can no longer change");
+            Problem::new(409, "pools_fixed", "Pools are fixed", detail)
+        }
+        Code::NestedPool => {
+            Problem::invalid("pools", &about("it cannot both be a pool and have pools"))
+        }
+        Code::InvalidDraw => {
+            let what = "a draw is set at creation and needs a waiting list; until it takes place, only its time can change";
+            Problem::invalid("draw", what)
+        }
+        Code::TooManyItems => {
+            let what = format!(
+                "an order can have at most {ITEMS_MAX} promotions, including their pools and those of earlier exchanges"
+            );
+            Problem::invalid("items", &what)
         }
     }
 }

@@ -53,6 +53,15 @@ fn every_code_has_its_documented_status() {
         (Code::AmbiguousOrder, 409, "ambiguous_order"),
         (Code::MoreThanOrdered { ordered: 1 }, 400, "invalid_request"),
         (Code::PayByOutOfBounds, 400, "invalid_request"),
+        (Code::WaitingListFull, 409, "waiting_list_full"),
+        (Code::DrawPending, 409, "draw_pending"),
+        (Code::OrderWaiting, 409, "order_waiting"),
+        (Code::KeyLimit, 409, "key_limit"),
+        (Code::PoolsFixed, 409, "pools_fixed"),
+        (Code::MissingKey, 400, "invalid_request"),
+        (Code::NestedPool, 400, "invalid_request"),
+        (Code::InvalidDraw, 400, "invalid_request"),
+        (Code::TooManyItems, 400, "invalid_request"),
     ];
     for (code, status, name) in cases {
         let problem = rejected(code);
@@ -120,6 +129,7 @@ fn a_mismatch_shows_the_existing_order() {
         cart: None,
         as_granted: None,
         prices: Prices::new(),
+        extras: None,
     };
     let rejection = Rejection {
         basis: Basis::Order(Box::new(order)),

@@ -1,17 +1,23 @@
 //! Serializes the state of all shards at one cursor: a head line, the promotions, then the orders.
 //!
-//! Invariant: the lines hold every fact that the engine keeps about a promotion or an order.
+//! Invariant: the lines hold every fact that the engine keeps about a promotion or an order,
+//! except for the seed of a draw that has not taken place.
 
 use std::io::{self, Write};
 use std::net::IpAddr;
 
+use qiang_engine::codec::Since;
 use qiang_engine::order::{CartRole, Order, OrderState, UnitPrice};
-use qiang_engine::promotion::{CloseReason, Promotion, PromotionView};
+use qiang_engine::promotion::{CloseReason, PromotionView};
 use qiang_engine::routing::shard_of;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{OrderId, Pin, PromotionId, Shard, UnixMs};
 use serde::Serialize;
 
 use super::flow_lines::FlowCursor;
+use super::hex::HexBytes;
+use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
+use super::order_view::AdditionJson;
 use super::promotion_view::{PromotionJson, TermsJson};
 use super::time::Time;
 
@@ -51,6 +57,19 @@ struct SnapshotOrderJson<'a> {
     closed_at: Option<Time>,
     reason: Option<&'static str>,
     items: Vec<SnapshotItemJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    draw_entry: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    served: Option<bool>,
+    /// When an order that was never served joined its waiting list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    joined_at: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ticket: Option<HexBytes<8>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pool_items: Vec<PoolItemJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    key_hashes: Vec<KeyHashJson<'a>>,
 }
 
 #[derive(Serialize)]
@@ -61,9 +80,37 @@ struct SnapshotItemJson<'a> {
     remaining: u64,
     price_cents: Option<u64>,
     currency: Option<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    added: Vec<AdditionJson<'a>>,
 }
 
-/// Every order once, with the prices of all its items. `shards` must be all shards, in order.
+/// Every promotion, with the stock of its pools. `shards` must be all shards, in order.
+pub(crate) fn promotion_views<'a>(
+    shards: &'a [&'a Shard],
+) -> impl Iterator<Item = PromotionView> + 'a {
+    let remaining = |pool: &PromotionId| {
+        let pool = shard_with(shards, pool).and_then(|shard| shard.promotion(pool));
+        pool.map_or(0, |pool| pool.counters.remaining)
+    };
+    let views = shards.iter().flat_map(|shard| {
+        let context = DecisionContext::at(UnixMs(0));
+        shard
+            .promotions()
+            .filter_map(move |promotion| shard.view(&promotion.id, &context))
+    });
+    views.map(move |view| PromotionView {
+        attempts: 0,
+        pool_remaining: Since(view.promotion.terms.pools.iter().map(remaining).min()),
+        ..view
+    })
+}
+
+fn shard_with<'a>(shards: &[&'a Shard], id: &PromotionId) -> Option<&'a Shard> {
+    shards.get(usize::from(shard_of(id).0)).copied()
+}
+
+/// Every order once, as its buyer requested it, with the prices and keys of all its shards.
+/// `shards` must be all shards, in order.
 pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Order> + 'a {
     let is_first = |order: &Order| {
         let role = order.cart.as_deref().map(|cart| &cart.role);
@@ -71,18 +118,28 @@ pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = 
     };
     let orders = shards.iter().flat_map(|shard| shard.orders());
     orders.filter(is_first).map(|mut order| {
+        let mut keys = order.extras().keys.clone();
         if order.cart.is_some() {
-            // Each shard knows only the prices of its own items.
-            let items = order.all_items().iter();
-            let prices = items.map(|item| price_of(shards, &order.order_id, &item.promotion_id));
+            // Each shard knows only the prices and keys of its own items.
+            keys.clear();
+            let prices = order.all_items().iter().map(|item| {
+                let id = &item.promotion_id;
+                let sub_order = shard_with(shards, id)?.order(&order.order_id)?;
+                let own = sub_order.extras().keys.iter();
+                keys.extend(own.filter(|key| key.promotion_id == *id).cloned());
+                price_of(&sub_order, id)
+            });
             order.prices = prices.collect();
+        }
+        let mut order = order.as_requested();
+        if !keys.is_empty() {
+            order.extras.get_or_insert_default().keys = keys;
         }
         order
     })
 }
 
-fn price_of(shards: &[&Shard], order_id: &OrderId, id: &PromotionId) -> Option<UnitPrice> {
-    let sub_order = shards.get(usize::from(shard_of(id).0))?.order(order_id)?;
+fn price_of(sub_order: &Order, id: &PromotionId) -> Option<UnitPrice> {
     let mut items = sub_order.all_items().iter();
     let position = items.position(|item| item.promotion_id == *id)?;
     *sub_order.prices.get(position)?
@@ -96,8 +153,8 @@ pub(crate) fn write_snapshot(
     out: &mut impl Write,
 ) -> io::Result<()> {
     write_line(head, out)?;
-    for promotion in shards.iter().flat_map(|shard| shard.promotions()) {
-        write_promotion(promotion, head.at.0, out)?;
+    for view in promotion_views(shards) {
+        write_promotion(&view, head.at.0, out)?;
     }
     if with_orders {
         whole_orders(shards).try_for_each(|order| write_line(&order_json(&order), out))?;
@@ -110,13 +167,10 @@ fn write_line(line: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-fn write_promotion(promotion: &Promotion, now: UnixMs, out: &mut impl Write) -> io::Result<()> {
-    let view = PromotionView {
-        promotion: promotion.clone(),
-        attempts: 0,
-    };
+fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> io::Result<()> {
+    let promotion = &view.promotion;
     let line = SnapshotPromotionJson {
-        view: PromotionJson::new(&view, now),
+        view: PromotionJson::new(view, now),
         stopped: promotion.stopped,
         closed: promotion.closed.map(|(reason, _)| reason),
         closed_at: promotion.closed.map(|(_, at)| Time(at)),
@@ -128,20 +182,26 @@ fn write_promotion(promotion: &Promotion, now: UnixMs, out: &mut impl Write) -> 
 fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
     let (buyer, granted) = (order.buyer.as_ref(), order.as_granted.as_deref());
     let pin = buyer.map(|buyer| &buyer.pin);
+    let (extras, was_granted) = (order.extras(), order.was_granted());
     let items = order
         .all_items()
         .iter()
         .enumerate()
         .map(|(position, item)| {
             let price = order.prices.get(position).and_then(Option::as_ref);
-            let as_granted = granted.and_then(|granted| granted.items.get(position));
+            let granted_quantity = granted.map_or(item.quantity, |granted| {
+                let mut items = granted.items.iter();
+                let as_granted = items.find(|other| other.promotion_id == item.promotion_id);
+                as_granted.map_or(0, |item| item.quantity)
+            });
             SnapshotItemJson {
                 promotion_id: &item.promotion_id,
                 quantity: item.quantity,
-                granted_quantity: as_granted.unwrap_or(item).quantity,
+                granted_quantity,
                 remaining: item.remaining,
                 price_cents: price.map(|price| price.cents),
                 currency: price.map(UnitPrice::currency),
+                added: AdditionJson::list(&extras.additions, &item.promotion_id),
             }
         });
     SnapshotOrderJson {
@@ -151,13 +211,39 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         granted_pin: granted.map(|granted| &granted.pin).or(pin),
         ip: buyer.map(|buyer| buyer.ip),
         channel: buyer.map(|buyer| buyer.channel.as_str()),
-        granted_at: buyer.map(|_| Time(order.granted_at)),
-        pay_by: buyer.map(|_| Time(order.pay_by)),
+        granted_at: was_granted.then_some(Time(order.granted_at)),
+        pay_by: was_granted.then_some(Time(order.pay_by)),
         closed_at: order.state.closed_at().map(Time),
         reason: match order.state {
             OrderState::Returned { reason, .. } => Some(reason.as_str()),
             _ => None,
         },
         items: items.collect(),
+        draw_entry: extras.listing.map(|listing| listing.in_draw),
+        served: extras.listing.map(|listing| listing.served),
+        joined_at: (buyer.is_some() && !was_granted).then_some(Time(order.granted_at)),
+        ticket: match order.state {
+            OrderState::Waiting { ticket } => Some(ticket_json(ticket)),
+            _ => None,
+        },
+        pool_items: pool_items(order),
+        key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
     }
+}
+
+/// The units that the requested items take from each pool.
+fn pool_items(order: &Order) -> Vec<PoolItemJson<'_>> {
+    let links = &order.extras().pools;
+    let mut pools: Vec<(&PromotionId, u32)> = Vec::new();
+    for link in links {
+        let mut items = order.all_items().iter();
+        let member = items.find(|item| item.promotion_id == link.member);
+        let units = member.map_or(0, |item| item.quantity);
+        match pools.iter_mut().find(|(pool, _)| **pool == link.pool) {
+            Some((_, sum)) => *sum = sum.saturating_add(units),
+            None => pools.push((&link.pool, units)),
+        }
+    }
+    let json = |(pool, units)| PoolItemJson::new(pool, Some(units), links);
+    pools.into_iter().map(json).collect()
 }

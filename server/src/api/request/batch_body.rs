@@ -61,6 +61,20 @@ impl<T> ParsedBatch<T> {
         batch
     }
 
+    /// Also treats the elements that fail `check` as invalid.
+    pub(crate) fn checked(self, check: impl Fn(&T) -> Result<(), Problem>) -> Self {
+        let positions = 0..self.len();
+        let (mut valid, mut invalid) =
+            (self.valid.into_iter(), self.invalid.into_iter().peekable());
+        ParsedBatch::of(positions.map(|position| {
+            if let Some((_, problem)) = invalid.next_if(|(at, _)| *at == position) {
+                return Err(problem);
+            }
+            let element = valid.next().expect("an element is valid or invalid");
+            check(&element).map(|()| element)
+        }))
+    }
+
     /// The number of elements, valid or not.
     pub(crate) fn len(&self) -> usize {
         self.valid.len() + self.invalid.len()

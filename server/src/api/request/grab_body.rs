@@ -9,7 +9,8 @@ mod plain;
 use std::fmt;
 use std::net::IpAddr;
 
-use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CallerLimits, Grab, GrabOptions, sum_items};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -19,6 +20,7 @@ use serde_json::value::RawValue;
 
 use super::batch_body::ParsedBatch;
 use super::json::{BoundedUint, ChannelName, List, Object, parse};
+use super::keys::KeysBody;
 use super::query::check_in_path;
 use crate::api::Problem;
 use crate::service::BATCH_GRABS_MAX;
@@ -33,6 +35,10 @@ struct GrabBody {
     ip: IpAddr,
     channel: ChannelName,
     items: ItemsBody,
+    #[serde(default)]
+    wait: bool,
+    #[serde(default)]
+    keys: KeysBody,
 }
 
 #[derive(Debug, Deserialize)]
@@ -109,6 +115,14 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
             Problem::invalid("items", &what)
         })?;
     }
+    if body.wait && items.len() > 1 {
+        let what = "only a grab of one promotion can join a waiting list";
+        return Err(Problem::invalid("wait", what));
+    }
+    let options = (body.wait || !body.keys.is_empty()).then(|| {
+        let (wait, keys) = (body.wait, body.keys.into_keys());
+        Box::new(GrabOptions { wait, keys })
+    });
     Ok(Grab {
         order_id: body.order_id,
         pin: body.pin,
@@ -117,6 +131,7 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
         channel: body.channel.0,
         items,
         caller_limits: CallerLimits::default(),
+        options: Since(options),
     })
 }
 

@@ -349,3 +349,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn both_parsers_agree_on_options() {
+    for (options, is_valid) in [
+        (r#""wait":true"#, true),
+        (r#""wait" : false"#, true),
+        (r#""keys":{"device":"d", "card" : "4 1"},"wait":true"#, true),
+        (r#""wait":1"#, false),
+        (r#""wait":truer"#, false),
+        (r#""wait":true,"wait":true"#, false),
+        (r#""keys":{"card":"1","card":"2"}"#, false),
+        (r#""keys":{"card":" 1"}"#, false),
+        (r#""keys":{"c d":"1"}"#, false),
+        (r#""keys":{"a":"1","b":"1","c":"1","d":"1","e":"1"}"#, false),
+    ] {
+        let text = format!("{{{options},{}", &grab().to_string()[1..]);
+        let (fast, full) = (plain::read_grab(text.as_bytes()), read_as_json(&text));
+        assert_eq!(full.is_some(), is_valid, "{text}");
+        assert!(fast.is_none() || fast == full, "{text}");
+    }
+    let unused = read(&with("/wait", json!(false))).unwrap();
+    assert_eq!(unused.options, Since(None));
+}

@@ -3,13 +3,15 @@
 //! Invariant: a promotion that reaches the engine is within the engine's limits and ends after it
 //! starts. In a change, only removable fields may be null.
 
-use qiang_engine::command::PromotionChange;
+use qiang_engine::codec::Since;
+use qiang_engine::command::{ExtraTermsChange, PromotionChange};
 use qiang_engine::ids::deserialize_id;
 use qiang_engine::limits::{
-    PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, QUANTITY_MAX, SKUS_MAX, TITLE_BYTES_MAX,
-    WINDOW_MS_MAX,
+    PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX,
+    TITLE_BYTES_MAX, WAITING_ENTRIES_MAX, WINDOW_MS_MAX,
 };
-use qiang_engine::promotion::{Channel, Channels, Limits, Price, Rate, Terms};
+use qiang_engine::promotion::{CallerRate, Channel, Channels, Limits, Price, Rate, Terms};
+use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
@@ -17,10 +19,11 @@ use serde::de::{Deserializer, Error};
 use super::json::{
     BoundedInt, BoundedUint, ChannelName, List, Nullable, Object, Text, TimeText, parse, present,
 };
+use super::keys::KeyLimits;
 use super::query::check_in_path;
 use crate::api::Problem;
 use crate::service::import::Offer;
-use crate::settings::cluster_config::ATTEMPTS_MAX;
+use crate::settings::cluster_config::{ATTEMPTS_MAX, RETENTION_MS_MAX};
 use crate::sheets::cell::money::CENTS_MAX;
 
 /// The highest promotion version that a request may give. Some JSON parsers round larger numbers.
@@ -49,6 +52,9 @@ struct CreateBody {
     #[serde(default, deserialize_with = "present")]
     channels: Option<ChannelSet>,
     price: Option<Object<PriceBody>>,
+    waiting_list: Option<Object<WaitingListBody>>,
+    draw: Option<Object<DrawBody>>,
+    pools: Option<PoolIds>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -74,6 +80,12 @@ struct ChangeBody {
     channels: Option<ChannelSet>,
     #[serde(default, deserialize_with = "present")]
     price: Option<Nullable<Object<PriceBody>>>,
+    #[serde(default, deserialize_with = "present")]
+    waiting_list: Option<Nullable<Object<WaitingListBody>>>,
+    #[serde(default, deserialize_with = "present")]
+    draw: Option<Object<DrawBody>>,
+    #[serde(default, deserialize_with = "present")]
+    pools: Option<Nullable<PoolIds>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -84,13 +96,44 @@ struct LimitsBody {
     per_ip: Option<BoundedUint<1, QUANTITY_MAX>>,
     unpaid_per_pin: Option<BoundedUint<1, QUANTITY_MAX>>,
     ipv6_prefix: Option<BoundedUint<1, 128>>,
+    per_key: Option<KeyLimits>,
+    period_ms: Option<BoundedUint<1, RETENTION_MS_MAX>>,
+    unpaid_counts_cancels: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RateBody {
     window_ms: BoundedUint<1, WINDOW_MS_MAX>,
-    attempts: BoundedUint<0, ATTEMPTS_MAX>,
+    attempts: Option<BoundedUint<0, ATTEMPTS_MAX>>,
+    per_pin: Option<BoundedUint<1, QUANTITY_MAX>>,
+    per_ip: Option<BoundedUint<1, QUANTITY_MAX>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WaitingListBody {
+    max: BoundedUint<1, { WAITING_ENTRIES_MAX as u64 }>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DrawBody {
+    at: TimeText,
+}
+
+/// The pools of a promotion, without duplicates.
+#[derive(Debug, Default)]
+struct PoolIds(Vec<PromotionId>);
+
+impl<'de> Deserialize<'de> for PoolIds {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let ids = List::<PromotionId, 0, POOLS_MAX>::deserialize(deserializer)?.0;
+        match (1..ids.len()).find(|at| ids[..*at].contains(&ids[*at])) {
+            Some(at) => Err(D::Error::custom(format_args!("{} is given twice", ids[at]))),
+            None => Ok(PoolIds(ids)),
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -149,17 +192,50 @@ impl From<Object<LimitsBody>> for Limits {
             ipv6_prefix: body
                 .ipv6_prefix
                 .map(|bits| u8::try_from(bits.0).expect("at most 128")),
+            per_key: body.per_key.unwrap_or_default().0,
+            period_ms: body.period_ms.map(|ms| ms.0),
+            unpaid_counts_cancels: body.unpaid_counts_cancels.unwrap_or_default(),
         }
     }
 }
 
-impl From<Object<RateBody>> for Rate {
-    fn from(Object(body): Object<RateBody>) -> Self {
-        Rate {
-            window_ms: body.window_ms.0,
-            attempts: body.attempts.0,
-        }
+/// Splits `rate` into the limit that all callers share and the limit for each caller.
+fn rates_of(body: Option<Object<RateBody>>) -> Result<(Option<Rate>, Option<CallerRate>), Problem> {
+    let Some(Object(body)) = body else {
+        return Ok((None, None));
+    };
+    let window_ms = body.window_ms.0;
+    let [per_pin, per_ip] = [body.per_pin, body.per_ip].map(|limit| limit.map(BoundedUint::u32));
+    let shared = body.attempts.map(|BoundedUint(attempts)| Rate {
+        window_ms,
+        attempts,
+    });
+    let for_caller = per_pin.or(per_ip).map(|_| CallerRate {
+        window_ms,
+        per_pin,
+        per_ip,
+    });
+    if shared.is_none() && for_caller.is_none() {
+        let what = "is missing: a rate needs attempts, per_pin or per_ip";
+        return Err(Problem::invalid("rate.attempts", what));
     }
+    Ok((shared, for_caller))
+}
+
+impl From<Object<WaitingListBody>> for WaitingList {
+    fn from(Object(body): Object<WaitingListBody>) -> Self {
+        let max = body.max.u32();
+        WaitingList { max }
+    }
+}
+
+/// A draw with a new secret seed.
+fn new_draw(Object(body): Object<DrawBody>) -> Result<Draw, Problem> {
+    let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
+    let seed = seed.map_err(|_| {
+        Problem::unavailable_because("the operating system gave no random seed; nothing was done")
+    })?;
+    Ok(Draw::new(body.at.0, seed.expose()))
 }
 
 impl From<Object<PriceBody>> for Price {
@@ -178,6 +254,7 @@ impl From<Object<PriceBody>> for Price {
 /// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
     let Object(body) = parse::<Object<CreateBody>>(body)?;
+    let (rate, caller_rate) = rates_of(body.rate)?;
     let terms = Terms {
         kind: body.kind.map_or(0, BoundedUint::u32),
         title: body.title.map(|title| title.0).unwrap_or_default(),
@@ -187,14 +264,25 @@ pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
         starts_at: body.starts_at.map(|time| time.0),
         ends_at: body.ends_at.map(|time| time.0),
         limits: body.limits.map(Limits::from).unwrap_or_default(),
-        rate: body.rate.map(Rate::from),
+        rate,
         payment_timeout_ms: body
             .payment_timeout_ms
             .map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0),
         channels: body.channels.map_or(Channels::ALL, |set| set.0),
         price: body.price.map(Price::from),
+        waiting_list: body.waiting_list.map(WaitingList::from),
+        draw: body.draw.map(new_draw).transpose()?,
+        pools: body.pools.unwrap_or_default().0,
+        caller_rate,
     };
     check_order(terms.starts_at, terms.ends_at)?;
+    check_draw(&terms)?;
+    if terms.pools.contains(&body.promotion_id) {
+        return Err(Problem::invalid(
+            "pools",
+            "a promotion cannot be its own pool",
+        ));
+    }
     check_in_path("promotion_id", body.promotion_id.as_str())?;
     Ok(Offer {
         promotion_id: body.promotion_id,
@@ -214,6 +302,14 @@ pub(crate) fn read_offer(body: &[u8]) -> Result<Offer, String> {
 /// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
+    let rates = body.rate.map(|rate| rates_of(rate.0)).transpose()?;
+    let (rate, caller_rate) = rates.unzip();
+    let extras = ExtraTermsChange {
+        waiting_list: body.waiting_list.map(|list| list.0.map(WaitingList::from)),
+        draw_at: body.draw.map(|Object(draw)| draw.at.0),
+        pools: body.pools.map(|pools| pools.0.unwrap_or_default().0),
+        caller_rate,
+    };
     Ok(PromotionChange {
         expected_version: body.expected_version.map(|version| version.0),
         add_quantity: body.add_quantity.map(|add| add.0),
@@ -221,11 +317,29 @@ pub(crate) fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
         starts_at: body.starts_at.map(|time| time.0.map(|time| time.0)),
         ends_at: body.ends_at.map(|time| time.0.map(|time| time.0)),
         limits: body.limits.map(Limits::from),
-        rate: body.rate.map(|rate| rate.0.map(Rate::from)),
+        rate,
         payment_timeout_ms: body.payment_timeout_ms.map(|ms| ms.0),
         channels: body.channels.map(|set| set.0),
         price: body.price.map(|price| price.0.map(Price::from)),
+        extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
     })
+}
+
+fn check_draw(terms: &Terms) -> Result<(), Problem> {
+    let Some(draw) = &terms.draw else {
+        return Ok(());
+    };
+    if terms.waiting_list.is_none() {
+        return Err(Problem::invalid("draw", "needs a waiting_list"));
+    }
+    // Nobody could enter an earlier draw, and nobody could win a later one.
+    if terms.starts_at.is_some_and(|start| draw.at <= start)
+        || terms.ends_at.is_some_and(|end| end <= draw.at)
+    {
+        let what = "must be later than starts_at and earlier than ends_at";
+        return Err(Problem::invalid("draw.at", what));
+    }
+    Ok(())
 }
 
 fn check_order(starts_at: Option<UnixMs>, ends_at: Option<UnixMs>) -> Result<(), Problem> {

@@ -42,7 +42,7 @@ fn the_documented_example_is_parsed() {
             per_pin: Some(2),
             per_ip: Some(10),
             unpaid_per_pin: None,
-            ipv6_prefix: None,
+            ..Limits::default()
         },
         rate: Some(Rate {
             window_ms: 60_000,
@@ -55,6 +55,7 @@ fn the_documented_example_is_parsed() {
             promotion_cents: 449_900,
             currency: "CNY".to_owned(),
         }),
+        ..Terms::default()
     };
     assert_eq!(terms, expected);
 }

@@ -56,7 +56,9 @@ pub(crate) struct ImportArgs {
     /// COLUMN is a heading or a column letter. The fields are `promotion_id`, `title`, `quantity`,
     /// `starts_at`, `start_date`, `ends_at`, `end_date`, `time_zone`, `per_pin`, `per_order`,
     /// `per_ip`, `unpaid_per_pin`, `ipv6_prefix`, `original_price`, `promotion_price`, `currency`,
-    /// `sku_ids`, `channels`, `payment_timeout`, `rate_attempts`, `rate_window` and `kind`.
+    /// `sku_ids`, `channels`, `payment_timeout`, `rate_attempts`, `rate_window`, `kind`,
+    /// `waiting_list`, `draw_at`, `pools`, `per_key`, `limit_period`, `unpaid_counts_cancels`,
+    /// `rate_per_pin` and `rate_per_ip`.
     ///
     /// A field can state the unit of the column: `promotion_price(cents)=D`, `quantity(万)=B`,
     /// `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded.

@@ -16,18 +16,23 @@ use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;
 
 /// The fields of a promotion in display order.
-const MEMBERS: [&str; 26] = [
+const MEMBERS: [&str; 31] = [
     "promotion_id",
     "title",
     "state",
     "original",
     "remaining",
+    "available",
+    "waiting",
     "granted",
     "confirmed",
     "returned",
     "attempts",
     "starts_at",
     "ends_at",
+    "waiting_list",
+    "draw",
+    "pools",
     "limits",
     "rate",
     "payment_timeout_ms",
@@ -54,6 +59,9 @@ pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failur
             members
                 .entry(name)
                 .and_modify(|time| *time = json!(when(time, &zone)));
+        }
+        if let Some(draw) = members.get_mut("draw") {
+            draw["at"] = json!(when(&draw["at"], &zone));
         }
         let current = members.remove("current_price_cents").unwrap_or_default();
         members.insert("current_price".to_owned(), json!(money(&current, &price)));

@@ -9,6 +9,7 @@ use qiang_engine::PromotionId;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use super::fair_terms::FairTermsArgs;
 use crate::cli::grab::ChannelArg;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
 use crate::program::Failure;
@@ -20,6 +21,8 @@ use crate::sheets::cell::{COMMAS, money, sku_ids};
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("prices").multiple(true)
     .args(["price", "original_price", "promotion_cents"]))]
+#[command(group = ArgGroup::new("rates").multiple(true)
+    .args(["rate_attempts", "rate_per_pin", "rate_per_ip"]))]
 pub(super) struct TermsArgs {
     /// Display name
     #[arg(long)]
@@ -31,7 +34,7 @@ pub(super) struct TermsArgs {
     #[arg(long, value_name = "COUNT", requires = "rate_window_ms")]
     rate_attempts: Option<u64>,
     /// Length of the rate limit window, in milliseconds
-    #[arg(long, value_name = "MS", requires = "rate_attempts")]
+    #[arg(long, value_name = "MS", requires = "rates")]
     rate_window_ms: Option<u64>,
     /// How long an order is held for payment, in milliseconds
     #[arg(long, value_name = "MS")]
@@ -61,11 +64,13 @@ pub(super) struct TermsArgs {
     /// ISO 4217 currency code; defaults to the promotion's current currency, or CNY
     #[arg(long, value_name = "CODE", requires = "prices")]
     currency: Option<String>,
+    #[command(flatten)]
+    fair: FairTermsArgs,
 }
 
 /// The arguments that conflict with `--file`: all others of `promo create`. clap's `exclusive`
 /// would also reject the common options, even those from the environment.
-const IN_THE_FILE: [&str; 23] = [
+const IN_THE_FILE: [&str; 32] = [
     "promotion",
     "quantity",
     "per_order",
@@ -89,6 +94,15 @@ const IN_THE_FILE: [&str; 23] = [
     "original_cents",
     "promotion_cents",
     "currency",
+    "waiting_list",
+    "draw_at",
+    "pools",
+    "no_pools",
+    "per_key",
+    "limit_period_ms",
+    "unpaid_counts_cancels",
+    "rate_per_pin",
+    "rate_per_ip",
 ];
 
 /// A new promotion.
@@ -100,8 +114,8 @@ pub(crate) struct CreateArgs {
     /// Units offered
     #[arg(long, value_name = "UNITS", required_unless_present_any = ["file", "like"])]
     quantity: Option<u64>,
-    /// Copy this promotion's terms, except where other flags override them; the end moves with the
-    /// start
+    /// Copy this promotion's terms, except where other flags override them; the end and the draw
+    /// move with the start
     #[arg(long, value_name = "PROMOTION_ID")]
     pub(super) like: Option<PromotionId>,
     /// Maximum units per order; unlimited by default
@@ -228,11 +242,13 @@ impl TermsArgs {
             .map(|channel| channel.as_str())
             .collect();
         set("channels", (!channels.is_empty()).then(|| json!(channels)));
-        let rate = self.rate_attempts.zip(self.rate_window_ms);
-        set(
-            "rate",
-            rate.map(|(attempts, window_ms)| json!({"window_ms": window_ms, "attempts": attempts})),
-        );
+        let rate = self
+            .rate_window_ms
+            .map(|window_ms| match self.rate_attempts {
+                Some(attempts) => json!({"window_ms": window_ms, "attempts": attempts}),
+                None => json!({"window_ms": window_ms}),
+            });
+        set("rate", rate);
         set("price", self.price(&before["price"])?);
         Ok(())
     }
@@ -271,7 +287,7 @@ impl CreateArgs {
             "limits",
             (!limits.is_empty()).then_some(Value::Object(limits)),
         );
-        let body = Value::Object(body);
+        let body = merged(Value::Object(body), &self.terms.fair.to_json());
         Ok(merged(duplicate(model, &body["starts_at"]), &body))
     }
 
@@ -288,10 +304,9 @@ impl CreateArgs {
     }
 }
 
-/// Copies the terms of `model`. With a new `start`, the end moves so that the duration stays the
-/// same.
+/// Copies the terms of `model`. With a new `start`, the end and the draw move as far as the start.
 fn duplicate(model: &Value, start: &Value) -> Value {
-    const TERMS: [&str; 11] = [
+    const TERMS: [&str; 13] = [
         "quantity",
         "kind",
         "title",
@@ -303,17 +318,25 @@ fn duplicate(model: &Value, start: &Value) -> Value {
         "payment_timeout_ms",
         "channels",
         "price",
+        "waiting_list",
+        "pools",
     ];
     let terms = TERMS
         .into_iter()
         .filter_map(|name| Some((name, model.get(name)?.clone())));
     let mut copy: Value = terms.collect();
     let began = time_of(&model["starts_at"]).or_else(|| time_of(&model["created_at"]));
-    if let (Some(start), Some(began), Some(end)) =
-        (time_of(start), began, time_of(&model["ends_at"]))
-        && let Ok(end) = start.checked_add(end.duration_since(began))
-    {
-        copy["ends_at"] = json!(format!("{end:.3}"));
+    let moved = |time: &Value| {
+        let after_start = time_of(time)?.duration_since(began?);
+        let moved = time_of(start)?.checked_add(after_start).ok()?;
+        Some(json!(format!("{moved:.3}")))
+    };
+    if let Some(end) = moved(&model["ends_at"]) {
+        copy["ends_at"] = end;
+    }
+    // The copy gets a seed of its own.
+    if let Some(at) = model["draw"].get("at") {
+        copy["draw"] = json!({"at": moved(at).unwrap_or_else(|| at.clone())});
     }
     copy
 }
@@ -362,14 +385,15 @@ impl UpdateArgs {
         if !limits.is_empty() {
             body.insert("limits".to_owned(), Value::Object(limits));
         }
-        if body.is_empty() {
+        let mut body = merged(Value::Object(body), &self.terms.fair.to_json());
+        if body == json!({}) {
             let help = "nothing to change: name at least one of the flags that `qiang promo update --help` lists";
             return Err(Failure::Usage(help.to_owned()));
         }
         if let Some(version) = self.expected_version {
-            body.insert("expected_version".to_owned(), json!(version));
+            body["expected_version"] = json!(version);
         }
-        Ok(Value::Object(body))
+        Ok(body)
     }
 }
 

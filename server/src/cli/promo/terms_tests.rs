@@ -99,3 +99,18 @@ fn a_change_names_only_what_was_given() {
     };
     assert_eq!(args.body(&Value::Null).unwrap(), json!({"ends_at": null}));
 }
+
+#[test]
+fn a_copy_moves_its_draw_and_has_no_seed() {
+    let model = json!({
+        "quantity": 5, "starts_at": "2026-06-18T00:00:00.000Z", "waiting_list": {"max": 9},
+        "draw": {"at": "2026-06-18T02:00:00.000Z", "commitment": "00", "seed": "11"},
+        "pools": ["hall"], "waiting": 3,
+    });
+    let copy = duplicate(&model, &json!("2026-06-19T00:00:00.000Z"));
+    let expected = json!({
+        "quantity": 5, "starts_at": "2026-06-18T00:00:00.000Z", "waiting_list": {"max": 9},
+        "draw": {"at": "2026-06-19T02:00:00.000Z"}, "pools": ["hall"],
+    });
+    assert_eq!(copy, expected);
+}

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use qiang_engine::command::CommandResult;
-use qiang_engine::{Answer, Refusal, UnixMs};
+use qiang_engine::{Answer, Command, Refusal, UnixMs};
 
 use super::sale::RESULT_BYTES;
 use crate::api::authorization::authorize_element;
@@ -16,7 +16,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::batch_body::{Element, ParsedBatch, parse_requests};
 use crate::api::request::grab_body::parse_batch;
 use crate::api::request::query::Query;
-use crate::api::sale::write_answer;
+use crate::api::sale::{success_status, write_answer};
 use crate::api::{Problem, ServerContext};
 use crate::auth::Permission;
 use crate::service::{BatchRequest, GrabPermit};
@@ -27,13 +27,16 @@ const SUCCESS_START: &[u8] = b"{\"status\":200";
 /// Handles a batch of up to 8,192 independent grabs.
 pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
-    let batch = parse_batch(request.body)?;
+    let mut batch = parse_batch(request.body)?;
+    if !context.has_fair_sales() {
+        batch = batch.checked(|grab| context.check_protocol(&Command::Grab(grab.clone())));
+    }
     let count = batch.len();
     let _permit = admit(context, batch.valid.len()).inspect_err(|problem| {
         (0..count).for_each(|_| context.metrics.on_grab(problem.code()));
     })?;
-    let results = context.service.grab_batch(batch.valid).await;
-    let results = results.map(|result| result.map(Answer::Granted));
+    let commands = batch.valid.into_iter().map(Command::Grab).collect();
+    let results = context.service.execute_in_order(commands).await;
     let results = merge(count, batch.invalid, results);
     Ok(reply(context, request, results, |_| true))
 }
@@ -43,11 +46,19 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     Query::parse(request.query)?.finish()?;
     let mut elements = parse_requests(request.body)?;
     let is_grab: Vec<bool> = elements.iter().map(|element| element.is_grab).collect();
+    let has_fair_sales = context.has_fair_sales();
+    let check = |valid: &BatchRequest| {
+        authorize_element(request.identity, valid)?;
+        if !has_fair_sales {
+            context.check_protocol(&valid.to_command())?;
+        }
+        Ok::<(), Problem>(())
+    };
     for element in &mut elements {
         if let Ok(valid) = &element.request
-            && let Err(forbidden) = authorize_element(request.identity, valid)
+            && let Err(refused) = check(valid)
         {
-            element.request = Err(forbidden);
+            element.request = Err(refused);
         }
     }
     let _permit = admit_grabs(context, &mut elements);
@@ -125,7 +136,11 @@ fn write_result(result: Result<Answer, Problem>, now: UnixMs, out: &mut Vec<u8>)
     match result.and_then(|answer| write_answer(&answer, || now, out)) {
         Ok(label) => {
             // Replace the answer's opening brace, so that its fields continue this object.
-            out[start + SUCCESS_START.len()] = b',';
+            let end = start + SUCCESS_START.len();
+            out[end] = b',';
+            if success_status(label) == 202 {
+                out[end - 3..end].copy_from_slice(b"202");
+            }
             label
         }
         Err(problem) => {

@@ -101,10 +101,10 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
     loop {
         let mut text = String::new();
         for (id, last_sent) in ids.iter().zip(&mut last_sent) {
-            if let Some(promotion) = service.replica_promotion(id) {
-                let remaining = promotion.counters.remaining;
-                if last_sent.replace(remaining) != Some(remaining) {
-                    text += &remaining_message(&promotion, service.now());
+            if let Some(view) = service.replica_promotion(id) {
+                let stock = (view.promotion.counters.remaining, view.available());
+                if last_sent.replace(stock) != Some(stock) {
+                    text += &remaining_message(&view, service.now());
                 }
             }
         }
@@ -181,7 +181,7 @@ async fn scan_loop(context: &ServerContext) {
             && let Some(states) = context.service.node().promotion_states().await
         {
             let now = context.service.now();
-            let state_of = |id: &_| Some(context.service.read_view().get(id)?.state(now));
+            let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
             let (changes, closed) = known.scan(states, state_of);
             // Add changes in chunks, because each update blocks the readers.
             for part in changes.chunks(MESSAGES_MAX) {

@@ -24,7 +24,7 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 23] = [
+const BODIES: [(&str, &str); 25] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
@@ -41,6 +41,8 @@ const BODIES: [(&str, &str); 23] = [
     ("LimitsBody", "Limits"),
     ("RateBody", "Rate"),
     ("PriceBody", "Price"),
+    ("WaitingListBody", "WaitingList"),
+    ("DrawBody", "DrawTime"),
     ("ClusterConfig", "ConfigPut"),
     ("RollbackBody", "ConfigRollback"),
     ("AddBody", "NewNode"),

@@ -1,44 +1,20 @@
 //! `/v1/orders`: list orders, and change one. Reading, confirming and cancelling one order are
 //! [sale requests](crate::api::sale).
 
-use qiang_engine::command::{OrderChange, OrderFilter, OrderStage};
-use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
-use qiang_engine::order::{Item, Items, ReturnReason};
-use qiang_engine::{OrderId, Pin, PromotionId};
+use qiang_engine::command::{OrderFilter, OrderStage};
 
+use crate::api::authorization::authorize_order_change;
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::parse_time;
-use crate::api::request::json::{BoundedUint, List, Object, TimeText, parse, present};
+use crate::api::request::ApiRequest;
 use crate::api::request::order_body::parse_order_target;
+use crate::api::request::order_change_body::{is_exchange, parse_order_change};
 use crate::api::request::query::Query;
 use crate::api::sale::order_json;
 use crate::api::{Problem, ServerContext};
+use crate::auth::Permission;
 use crate::service::order_list::{ListRefusal, OrderCursor};
-
-/// The desired state of an order.
-#[derive(Debug, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ChangeOrderBody {
-    #[serde(default, deserialize_with = "present")]
-    items: Option<List<Object<KeptBody>, 1, ITEMS_MAX>>,
-    #[serde(default)]
-    refund: bool,
-    #[serde(default, deserialize_with = "present")]
-    restock: Option<bool>,
-    #[serde(default, deserialize_with = "present")]
-    pay_by: Option<TimeText>,
-    #[serde(default, deserialize_with = "present")]
-    pin: Option<Pin>,
-}
-
-/// The quantity of an item that the order keeps.
-#[derive(Debug, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeptBody {
-    promotion_id: PromotionId,
-    quantity: BoundedUint<0, QUANTITY_MAX>,
-}
 
 /// Maximum number of orders per page.
 const LIST_MAX: u64 = 1000;
@@ -57,6 +33,7 @@ struct OrdersJson<'a> {
 /// Lists orders.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let (filter, after, limit) = parse_list(query)?;
+    context.check_order_filter(&filter)?;
     let page = context.service.list_orders(filter, after, limit).await?;
     let shape = OrdersJson {
         orders: page.orders.iter().map(OrderJson::from).collect(),
@@ -80,7 +57,7 @@ pub(super) fn take_filter(query: &mut Query) -> Result<OrderFilter, Problem> {
     let state = |name: String| {
         let mut known = OrderStage::ALL.into_iter();
         let known = known.find(|known| known.as_str() == name);
-        let wrong = || format!("{name:?} is not one of held, confirmed, returned");
+        let wrong = || format!("{name:?} is not one of held, confirmed, returned, waiting");
         known.ok_or_else(|| Problem::invalid("state", &wrong()))
     };
     let time = |text: String| {
@@ -112,50 +89,17 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<OrderCursor>, 
 pub(crate) async fn change(
     context: &ServerContext,
     id: &str,
-    query: Option<&str>,
-    body: &[u8],
+    request: ApiRequest<'_>,
 ) -> ApiResult {
-    let (order_id, promotion_id) = parse_order_target(id, query)?;
-    let change = parse_change(order_id, promotion_id, body)?;
+    if !is_exchange(request.body) {
+        request.identity.check(Permission::ChangeOrders)?;
+    }
+    let (order_id, promotion_id) = parse_order_target(id, request.query)?;
+    let change = parse_order_change(order_id, promotion_id, request.body)?;
+    authorize_order_change(request.identity, &change)?;
+    context.check_fair_sales(change.exchange.0.is_some())?;
     let order = context.service.change_order(change).await?;
     Ok(Reply::json(200, &order_json(&order)?))
-}
-
-fn parse_change(
-    order_id: OrderId,
-    promotion_hint: Option<PromotionId>,
-    body: &[u8],
-) -> Result<OrderChange, Problem> {
-    let Object(body) = parse::<Object<ChangeOrderBody>>(body)?;
-    // Without `items` no units are returned, so the request would succeed without the intended
-    // effect.
-    if body.items.is_none() && (body.refund || body.restock.is_some()) {
-        let what = "is missing: refund and restock need the quantities that the order keeps";
-        return Err(Problem::invalid("items", what));
-    }
-    let mut items = Items::new();
-    for (at, Object(kept)) in body.items.into_iter().flat_map(|items| items.0).enumerate() {
-        let promotion_id = kept.promotion_id;
-        if items.iter().any(|item| item.promotion_id == promotion_id) {
-            let field = format!("items[{at}].promotion_id");
-            return Err(Problem::invalid(&field, "is given twice"));
-        }
-        let quantity = kept.quantity.u32();
-        items.push(Item {
-            promotion_id,
-            quantity,
-        });
-    }
-    Ok(OrderChange {
-        order_id,
-        promotion_hint,
-        items,
-        reason: ReturnReason::User,
-        refund: body.refund,
-        restock: body.restock.unwrap_or(true),
-        pay_by: body.pay_by.map(|time| time.0),
-        pin: body.pin,
-    })
 }
 
 #[cfg(test)]
@@ -164,6 +108,8 @@ mod tests {
     use crate::api::request::json::check_no_body;
     use crate::api::request::order_body::parse_cancel;
     use crate::service::CancelOrder;
+    use qiang_engine::OrderId;
+    use qiang_engine::order::ReturnReason;
 
     fn cancelled(body: &str) -> Result<CancelOrder, Problem> {
         parse_cancel(OrderId::new("o-1").unwrap(), None, body.as_bytes())
@@ -201,7 +147,7 @@ mod tests {
     #[test]
     fn a_change_describes_the_desired_order() {
         let changed =
-            |body: &str| parse_change(OrderId::new("o-1").unwrap(), None, body.as_bytes());
+            |body: &str| parse_order_change(OrderId::new("o-1").unwrap(), None, body.as_bytes());
         let change = changed(r#"{"items":[{"promotion_id":"A","quantity":0}]}"#).unwrap();
         assert_eq!((change.items[0].quantity, change.restock), (0, true));
         let change = changed(r#"{"pay_by":"1970-01-01T00:00:01Z","pin":"bob"}"#).unwrap();
@@ -214,6 +160,12 @@ mod tests {
             (
                 "items[1].promotion_id",
                 r#"{"items":[{"promotion_id":"A","quantity":1},{"promotion_id":"A","quantity":0}]}"#,
+            ),
+            ("take", r#"{"take":[]}"#),
+            ("take", r#"{"keys":{"card":"1"}}"#),
+            (
+                "take[0].promotion_id",
+                r#"{"items":[{"promotion_id":"A","quantity":0}],"take":[{"promotion_id":"A","quantity":2}]}"#,
             ),
             ("pay_by", r#"{"pay_by":null}"#),
             ("pin", r#"{"pin":""}"#),

@@ -18,7 +18,13 @@ pub(crate) async fn serve(
     route: Route<'_>,
     request: ApiRequest<'_>,
 ) -> Reply {
-    let outcome = match sale::parse(request.identity, route, request.query, request.body) {
+    let outcome = match sale::parse(
+        context,
+        request.identity,
+        route,
+        request.query,
+        request.body,
+    ) {
         Ok(command) => execute(context, command).await,
         Err(problem) => Err(problem),
     };

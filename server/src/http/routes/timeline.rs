@@ -47,6 +47,8 @@ struct Counts<T> {
     expired: T,
     cancelled: T,
     refunded: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<T>,
     refused: BTreeMap<&'static str, T>,
 }
 
@@ -66,6 +68,7 @@ impl<T> Counts<T> {
             expired: row(CountKind::Expired),
             cancelled: row(CountKind::Cancelled),
             refunded: row(CountKind::Refunded),
+            waiting: merged.counts.get(&CountKind::Waiting).map(|row| show(row)),
             refused: refused.collect(),
         }
     }

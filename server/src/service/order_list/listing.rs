@@ -7,7 +7,7 @@
 //! A deadline can change during the scan and move an order into a bucket that was already scanned.
 //! A second pass finds such orders.
 //!
-//! Closed orders come last, in the order in which the leader stores them. Those that were already
+//! Closed and waiting orders come last, in the order in which the leader stores them. Those that were already
 //! found as held orders are skipped.
 
 use std::collections::{BTreeMap, HashSet};
@@ -422,8 +422,12 @@ impl Listing {
 /// Whether an order matches a filter in its current state.
 fn is_match(filter: &OrderFilter, order: &Order) -> bool {
     let has_units_of = |id: &PromotionId| {
-        let mut items = order.all_items().iter();
-        items.any(|item| item.promotion_id == *id && item.quantity > 0)
+        let takes_from_pool = |member: &PromotionId| {
+            let mut links = order.extras().pools.iter();
+            links.any(|link| link.member == *member && link.pool == *id)
+        };
+        let mut items = order.all_items().iter().filter(|item| item.quantity > 0);
+        items.any(|item| item.promotion_id == *id || takes_from_pool(&item.promotion_id))
     };
     let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
     let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;

@@ -27,6 +27,14 @@ pub(in crate::sheets) enum Field {
     RateAttempts,
     RateWindow,
     Kind,
+    WaitingList,
+    DrawAt,
+    Pools,
+    PerKey,
+    LimitPeriod,
+    UnpaidCountsCancels,
+    RatePerPin,
+    RatePerIp,
 }
 
 /// A group of fields that can be mistaken for each other.
@@ -64,6 +72,14 @@ impl Field {
             Field::RateAttempts => "rate_attempts",
             Field::RateWindow => "rate_window",
             Field::Kind => "kind",
+            Field::WaitingList => "waiting_list",
+            Field::DrawAt => "draw_at",
+            Field::Pools => "pools",
+            Field::PerKey => "per_key",
+            Field::LimitPeriod => "limit_period",
+            Field::UnpaidCountsCancels => "unpaid_counts_cancels",
+            Field::RatePerPin => "rate_per_pin",
+            Field::RatePerIp => "rate_per_ip",
         }
     }
 
@@ -82,12 +98,16 @@ impl Field {
     /// What the cells measure. `None` means that no unit can change their meaning.
     pub(in crate::sheets) fn measure(self) -> Option<Measure> {
         match (self, self.topic()) {
-            (Field::PaymentTimeout | Field::RateWindow, _) => Some(Measure::Duration),
-            (Field::RateAttempts, _) | (_, Some(Topic::Stock | Topic::Limit)) => {
-                Some(Measure::Count)
+            (Field::PaymentTimeout | Field::RateWindow | Field::LimitPeriod, _) => {
+                Some(Measure::Duration)
             }
+            (
+                Field::RateAttempts | Field::RatePerPin | Field::RatePerIp | Field::WaitingList,
+                _,
+            )
+            | (_, Some(Topic::Stock | Topic::Limit)) => Some(Measure::Count),
             (_, Some(Topic::Money)) => Some(Measure::Money),
-            (_, Some(Topic::Time)) => Some(Measure::Time),
+            (Field::DrawAt, _) | (_, Some(Topic::Time)) => Some(Measure::Time),
             (_, None) => None,
         }
     }

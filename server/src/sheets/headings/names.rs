@@ -12,7 +12,7 @@ const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',', ';', '�
 
 /// The names of each field, in lower case and without spaces or punctuation. If two columns name
 /// the same field, the name that comes first here is read: 活动库存 rather than the warehouse's 库存.
-const NAMES: [(Field, &str); 22] = [
+const NAMES: [(Field, &str); 30] = [
     (
         Field::Id,
         "promotionid 活动编号 活动id 活动编码 活动号 活动代码 活動編號 促销编号 促销id 秒杀编号 \
@@ -98,6 +98,23 @@ const NAMES: [(Field, &str); 22] = [
     (Field::RateAttempts, "rateattempts 限流次数"),
     (Field::RateWindow, "ratewindow 限流窗口 ratewindowms"),
     (Field::Kind, "kind 类型编号"),
+    (
+        Field::WaitingList,
+        "waitinglist waitinglistmax 候补人数上限 候补上限",
+    ),
+    (Field::DrawAt, "drawat drawtime 抽签时间 开奖时间"),
+    (Field::Pools, "pools 库存池 共享库存池"),
+    (Field::PerKey, "perkey 按标识限购"),
+    (
+        Field::LimitPeriod,
+        "limitperiod 限购周期 limitperiodms periodms",
+    ),
+    (
+        Field::UnpaidCountsCancels,
+        "unpaidcountscancels 取消计入未支付",
+    ),
+    (Field::RatePerPin, "rateperpin 每人限流次数"),
+    (Field::RatePerIp, "rateperip 每ip限流次数"),
 ];
 
 /// Names that shops also use for things other than the sale, such as warehouse stock.

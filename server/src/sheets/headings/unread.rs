@@ -13,7 +13,7 @@ use crate::sheets::cell::{is_error, is_one_of, mentions, money, normalized, numb
 
 /// The counters of `promo list -o csv`, and other whole headings that are not terms.
 const REPORTS: &str = "added|remaining|held|confirmed|returned|追加数|剩余数|待支付|\
-    已支付|已退回|#|序|行";
+    已支付|已退回|available|waiting|当前可抢数|候补中|#|序|行";
 
 /// Words for facts about a product or a plan that are not terms of the sale.
 const UNRELATED: &str = "序号|排序|排名|备注|说明|描述|名称|标题|品牌|类目|分类|规格|负责|电话|手机|\

@@ -4,6 +4,7 @@
 //! named, so one round of corrections is enough.
 
 mod appearance;
+mod fair_terms;
 mod times;
 mod totals;
 
@@ -73,6 +74,8 @@ pub(super) fn read_all(
         reader.times()?;
         reader.price();
         reader.other_terms();
+        reader.rate();
+        reader.fair_terms();
         skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         if skus > skus_max {
             return Err(SheetError::TooLarge(format!("more than {skus_max} SKUs")));
@@ -172,12 +175,33 @@ impl<'a> RowReader<'a> {
         self.set("payment_timeout_ms", timeout);
         let kind = self.count(Field::Kind, 0, u32::MAX.into());
         self.set("kind", kind);
+    }
+
+    fn rate(&mut self) {
         let attempts = self.count(Field::RateAttempts, 0, ATTEMPTS_MAX);
+        let per_pin = self.count(Field::RatePerPin, 1, QUANTITY_MAX);
+        let per_ip = self.count(Field::RatePerIp, 1, QUANTITY_MAX);
         let window = self.duration(Field::RateWindow, WINDOW_MS_MAX);
-        if attempts.or(window).is_some() {
-            self.require(Field::RateAttempts, "the attempts of its rate limit");
+        let fields = [
+            ("attempts", attempts),
+            ("per_pin", per_pin),
+            ("per_ip", per_ip),
+            ("window_ms", window),
+        ];
+        for (name, number) in fields {
+            if let Some(number) = number {
+                self.promotion["rate"][name] = json!(number);
+            }
+        }
+        if self.promotion.get("rate").is_some() {
+            if self
+                .given(Field::RatePerPin)
+                .or(self.given(Field::RatePerIp))
+                .is_none()
+            {
+                self.require(Field::RateAttempts, "the attempts of its rate limit");
+            }
             self.require(Field::RateWindow, "the window of its rate limit");
-            self.promotion["rate"] = json!({"attempts": attempts, "window_ms": window});
         }
     }
 

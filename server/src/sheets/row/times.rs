@@ -5,6 +5,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use serde_json::json;
 
 use super::RowReader;
 use crate::sheets::cell::time::shape;
@@ -19,7 +20,7 @@ use crate::sheets::warnings::Warning;
 type FieldAndTime = (Field, String);
 
 impl RowReader<'_> {
-    /// Sets `starts_at` and `ends_at`.
+    /// Sets `starts_at`, `ends_at` and `draw`.
     pub(super) fn times(&mut self) -> Result<(), SheetError> {
         let zone = self.read(Field::Zone, |cell, _| {
             let unknown =
@@ -47,6 +48,9 @@ impl RowReader<'_> {
         }
         self.set("starts_at", starts_at.map(|at| format!("{at:.3}")));
         self.set("ends_at", ends_at.map(|at| format!("{at:.3}")));
+        let draw = self.time_text(Field::DrawAt, Field::DrawAt);
+        let draw_at = self.moment(draw.as_ref(), zone.as_ref())?;
+        self.set("draw", draw_at.map(|at| json!({"at": format!("{at:.3}")})));
         Ok(())
     }
 
@@ -102,10 +106,10 @@ impl RowReader<'_> {
             return Ok(None);
         };
         let default_zone = self.options.time_zone.as_ref();
-        let day = if matches!(field, Field::Start | Field::StartDay) {
-            Field::StartDay
-        } else {
-            Field::EndDay
+        let day = match field {
+            Field::Start | Field::StartDay => Field::StartDay,
+            Field::End | Field::EndDay => Field::EndDay,
+            other => *other,
         };
         let day_unit = self.given(day).map(|(_, unit)| unit);
         let read = self.read(*field, |_, unit| {

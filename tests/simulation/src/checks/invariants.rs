@@ -350,6 +350,7 @@ fn part(
         OrderState::Held => ItemState::Held,
         OrderState::Confirmed { .. } => ItemState::Confirmed,
         OrderState::Returned { .. } => ItemState::Returned,
+        OrderState::Waiting { .. } => return Err("waits although it did not ask to".to_owned()),
     })
 }
 
@@ -490,7 +491,7 @@ fn check_offer(shards: &[Shard], id: &PromotionId, quantity: u64) -> Result<(), 
     let shard = &shards[usize::from(shard_of(id).0)];
     let promotion = shard.promotion(id).ok_or("it is gone")?;
     let mut live = 0;
-    for order in shard.orders().filter(|order| order.state.live()) {
+    for order in shard.orders().filter(|order| order.state.holds_units()) {
         for item in order.items.iter().filter(|item| item.promotion_id == *id) {
             live += u64::from(item.quantity);
         }

@@ -57,7 +57,7 @@ pub async fn check(sim: &Arc<Sim>) -> Result<(), String> {
             .shards
             .iter()
             .filter_map(|shard| shard.order(&order_id(order)));
-        known.any(|order| order.state.live())
+        known.any(|order| order.state.holds_units())
     });
     sell(sim, &mut checker, "r", &observations).await?;
     grow_during_faults(sim, &mut checker).await?;

@@ -23,6 +23,7 @@ pub mod wrong_clock;
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::Channel;
@@ -181,6 +182,7 @@ async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result
         channel: Channel::App,
         items: [item].into_iter().collect(),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     };
     let service = process.service.clone();
     let granting = process.life.spawn(async move { service.grab(grab).await });

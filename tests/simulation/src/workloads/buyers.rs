@@ -7,6 +7,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Code, Grab, Granted, OrderChange};
 use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, PromotionView};
@@ -384,6 +385,7 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
         channel: Channel::App,
         items: observed.items.iter().map(item).collect::<Items>(),
         caller_limits: CallerLimits::default(),
+        options: Since(None),
     };
     let alone = alone(sim, &observed);
     let call = alone.map(|(offer, units)| sim.stock().begin(order, &offer.id, units));
@@ -523,6 +525,7 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
         restock: true,
         pay_by: None,
         pin: None,
+        exchange: Since(None),
     };
     let response = call_any_node(sim, move |service| async move {
         service.change_order(change).await
@@ -595,6 +598,8 @@ async fn read_order(sim: &Arc<Sim>, order: &str) {
             OrderState::Held => !observed.is_cancelled() && !observed.confirm.is_done(),
             OrderState::Confirmed { .. } => !observed.is_cancelled(),
             OrderState::Returned { .. } => observed.granted.is_none() || may_be_returned,
+            // These buyers never ask to wait.
+            OrderState::Waiting { .. } => false,
         },
         Some(Err(Refusal::Rejected(_))) => {
             let now = sim.observed(order);

@@ -14,6 +14,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange,
 };
@@ -198,6 +199,7 @@ impl TicketSale {
                 restock: true,
                 pay_by: None,
                 pin: None,
+                exchange: Since(None),
             };
             match action {
                 OrderAction::Pay => is_paid = true,
@@ -338,6 +340,7 @@ impl TicketSale {
             channel: Channel::App,
             items: items.iter().cloned().collect(),
             caller_limits: CallerLimits::default(),
+            options: Since(None),
         };
         let pending = self.retry(
             grab,

@@ -9,6 +9,7 @@ mod changes;
 mod clocks;
 mod discovery;
 mod failover;
+mod fair_sales;
 mod founder;
 mod full_disk;
 mod network_cut;

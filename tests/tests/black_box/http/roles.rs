@@ -98,6 +98,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("GRAB.CONFIRM o-1", "checkout client"),
     ("GRAB.CANCEL o-1 user", "checkout support client"),
     ("GRAB.CANCEL o-1 user REFUND", "support client"),
+    ("GRAB.TAKE o-1 A 2", "checkout support client"),
+    ("GRAB.TAKE o-1 A 2 REFUND", "support client"),
     ("HGETALL C_A_0", EVERY_ROLE),
     ("HGET C_A_0 b", EVERY_ROLE),
     ("HMGET C_A_0 o b", EVERY_ROLE),

@@ -11,7 +11,7 @@ mod transactions;
 use qiang_tests::{Node, NodeBuilder, free_port};
 
 /// Starts a node with a Redis listener. Returns the node and that listener's address.
-fn serving(builder: NodeBuilder) -> (Node, String) {
+pub(crate) fn serving(builder: NodeBuilder) -> (Node, String) {
     let address = format!("127.0.0.1:{}", free_port());
     let node = builder.env("QIANG_REDIS__LISTEN", &address).start();
     (node, address)

@@ -10,6 +10,7 @@ use qiang_engine::order::Item;
 
 use super::{ChannelName, GrabBody, ItemsBody, grab_of};
 use crate::api::Problem;
+use crate::api::request::keys::KeysBody;
 
 /// The fields of a grab other than its items.
 pub(crate) struct GrabFields<'a> {
@@ -17,6 +18,8 @@ pub(crate) struct GrabFields<'a> {
     pub(crate) pin: &'a [u8],
     pub(crate) ip: &'a [u8],
     pub(crate) channel: &'a [u8],
+    pub(crate) wait: bool,
+    pub(crate) keys: KeysBody,
 }
 
 /// Parses one grab. `items` are pairs of promotion id and quantity.
@@ -24,7 +27,7 @@ pub(crate) struct GrabFields<'a> {
 /// # Errors
 /// 400 `invalid_request`, naming the invalid field.
 pub(crate) fn parse_grab_fields<'a>(
-    args: &GrabFields<'a>,
+    args: GrabFields<'a>,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
 ) -> Result<Grab, Problem> {
     let ip = utf8_arg("ip", args.ip)?;
@@ -43,6 +46,8 @@ pub(crate) fn parse_grab_fields<'a>(
         channel: channel
             .ok_or_else(|| invalid("channel", "must be one of app, wechat, qq, web"))?,
         items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
+        wait: args.wait,
+        keys: args.keys,
     })
 }
 

@@ -9,6 +9,7 @@ use qiang_engine::order::{Item, Items};
 use qiang_engine::{OrderId, Pin, PromotionId};
 
 use super::{ChannelName, GrabBody, ItemsBody};
+use crate::api::request::keys::{KeyValue, KeysBody};
 use crate::service::BATCH_GRABS_MAX;
 
 /// Parses `body` as one grab.
@@ -56,6 +57,7 @@ impl<'a> Scanner<'a> {
     fn grab(&mut self) -> Option<GrabBody> {
         let (mut order_id, mut pin, mut ip, mut channel, mut items) =
             (None, None, None, None, None);
+        let (mut wait, mut keys) = (None, None);
         self.object(|reader| {
             if reader.field("\"order_id\"") {
                 set_once(&mut order_id, reader.id(OrderId::at_start_of))
@@ -67,6 +69,10 @@ impl<'a> Scanner<'a> {
                 set_once(&mut channel, ChannelName::of(reader.word()?))
             } else if reader.field("\"items\"") {
                 set_once(&mut items, reader.items())
+            } else if reader.field("\"wait\"") {
+                set_once(&mut wait, reader.boolean())
+            } else if reader.field("\"keys\"") {
+                set_once(&mut keys, reader.keys())
             } else {
                 None
             }
@@ -77,7 +83,28 @@ impl<'a> Scanner<'a> {
             ip: ip?,
             channel: channel?,
             items: items?,
+            wait: wait.unwrap_or_default(),
+            keys: keys.unwrap_or_default(),
         })
+    }
+
+    #[cold]
+    fn boolean(&mut self) -> Option<bool> {
+        let is_true = self.take("true").is_some();
+        (is_true || self.take("false").is_some()).then_some(is_true)
+    }
+
+    #[cold]
+    fn keys(&mut self) -> Option<KeysBody> {
+        let mut keys = KeysBody::default();
+        self.object(|reader| {
+            let name = reader.word()?;
+            reader.take(":")?;
+            // The value of a key follows the same rules as a pin.
+            let value = KeyValue(reader.id(Pin::at_start_of)?.as_str().to_owned());
+            keys.insert(name, value).ok()
+        })?;
+        Some(keys)
     }
 
     fn items(&mut self) -> Option<ItemsBody> {
@@ -152,8 +179,8 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// Returns a string up to the next quotation mark, for an IP address or a channel. Escapes and
-    /// forbidden characters need no check here, because no address or channel contains them.
+    /// Returns a string up to the next quotation mark, for an IP address, a channel or a key's
+    /// name. Escapes and forbidden characters need no check here, because none of these has them.
     #[inline]
     fn word(&mut self) -> Option<&'a str> {
         self.take("\"")?;

@@ -32,6 +32,11 @@ pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &
         first_line,
     } = parse_query(query)?;
     let lines = parse_lines(body)?;
+    let needed = lines
+        .offers
+        .iter()
+        .map(|offer| offer.terms.min_protocol_version());
+    context.require_protocol(needed.max().unwrap_or_default())?;
     let service = &context.service;
     let outcomes = if dry_run {
         service.import_dry_run(&lines.offers).await

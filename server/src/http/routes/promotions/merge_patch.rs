@@ -45,8 +45,9 @@ pub(super) async fn change(
         }
         let command = Command::ChangePromotion {
             promotion_id: promotion_id.clone(),
-            change: Box::new(change),
+            change: context.fit_to_protocol(change),
         };
+        context.check_protocol(&command)?;
         match context.service.promotion(promotion_id, command).await {
             Ok((view, _)) => return Ok(view),
             Err(Refusal::Rejected(rejection))
@@ -137,12 +138,26 @@ fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<Promotio
         let new = match (name.as_str(), new) {
             // A promotion always has `limits`, so null means an empty object.
             ("limits", Value::Null) => Value::Object(Map::new()),
+            // The other fields of a draw are not terms.
+            ("draw", _) => new.clone(),
+            ("rate", _) => null_if_unlimited(merged(&present[name], new)),
             _ => merged(&present[name], new),
         };
         (name.clone(), new)
     };
     let change: Map<String, Value> = patch.iter().map(merge).collect();
     parse_change(Value::Object(change).to_string().as_bytes())
+}
+
+/// Removes a merged `rate` whose last limit the patch has removed.
+fn null_if_unlimited(rate: Value) -> Value {
+    let fields = rate.as_object().into_iter().flatten();
+    let mut limits = fields.filter(|(name, _)| *name != "window_ms").peekable();
+    let is_removed = |(name, limit): (&String, &Value)| {
+        limit.is_null() && ["attempts", "per_pin", "per_ip"].contains(&name.as_str())
+    };
+    let is_unlimited = limits.peek().is_some() && limits.all(is_removed);
+    if is_unlimited { Value::Null } else { rate }
 }
 
 /// Merges a patch into a value. Removed fields become null instead of disappearing, so that the

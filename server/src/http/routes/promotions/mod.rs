@@ -81,6 +81,7 @@ struct ListQuery {
 pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let offer = parse_create(body)?;
+    context.require_protocol(offer.terms.min_protocol_version())?;
     let (view, created) = context
         .service
         .promotion(&offer.promotion_id, offer.create())
@@ -100,6 +101,8 @@ pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&
     let view = PromotionView {
         promotion,
         attempts: 0,
+        waiting: stale.waiting,
+        pool_remaining: stale.pool_remaining,
     };
     let shape = StalePromotionJson {
         promotion: PromotionJson::new(&view, context.service.now()),
@@ -128,8 +131,9 @@ pub(crate) async fn change(
     }
     let command = Command::ChangePromotion {
         promotion_id: promotion_id.clone(),
-        change: Box::new(parse_change(request.body)?),
+        change: context.fit_to_protocol(parse_change(request.body)?),
     };
+    context.check_protocol(&command)?;
     run(context, &promotion_id, command).await
 }
 

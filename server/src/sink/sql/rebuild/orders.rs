@@ -82,6 +82,7 @@ fn whole_order(OrderRows { order: row, lines }: &OrderRows) -> Result<Order, Fai
         cart: None,
         as_granted: None,
         prices: Prices::new(),
+        extras: None,
     };
     if let Some(promotion_id) = &row.cancelled_in_advance_of {
         order.items.push(item(id, promotion_id, 0, None)?);

@@ -1,0 +1,235 @@
+//! Checks a draw against the changes of its promotion.
+//!
+//! Invariant: this shares no code with the engine's draw, so a bug in one cannot hide in the other.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt::Write;
+
+use ring::digest::{Context, SHA256};
+use serde_json::Value;
+
+/// An entry's place in the waiting list. The lowest is served first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// An entry of the draw: the SHA-256 of the seed and its order id.
+    Drawn([u8; 32]),
+    /// An order that joined the list after the draw's time, numbered by arrival.
+    Late(u64),
+}
+
+/// Replays the changes of one promotion, from its creation on.
+#[derive(Debug)]
+pub(super) struct DrawCheck {
+    promotion_id: String,
+    seed: Vec<u8>,
+    /// Whether the change that revealed the seed was read.
+    pub(super) is_drawn: bool,
+    /// The rank and the quantity of each waiting order.
+    waiting: HashMap<String, (Rank, u64)>,
+    /// The waiting orders of each quantity, in the order of their ranks.
+    by_quantity: BTreeMap<u64, BTreeSet<(Rank, String)>>,
+    late_entries: u64,
+    /// The ranks of all entries of the draw.
+    entries: Vec<Rank>,
+    /// The entries of the draw that were served, in that order.
+    served: Vec<(Rank, String)>,
+    /// The first violation of the rules.
+    pub(super) fault: Option<String>,
+}
+
+impl DrawCheck {
+    /// Starts a check. Fails unless `commitment` is the SHA-256 of `seed`. Both are hexadecimal.
+    pub(super) fn new(promotion_id: &str, seed: &str, commitment: &str) -> Result<Self, String> {
+        let bytes =
+            from_hex(seed).ok_or_else(|| format!("the seed {seed:?} is not hexadecimal"))?;
+        let hash = to_hex(&sha256(&bytes, b""));
+        if !hash.eq_ignore_ascii_case(commitment) {
+            return Err(format!(
+                "the SHA-256 of the seed is {hash}, but the commitment is {commitment}"
+            ));
+        }
+        Ok(DrawCheck {
+            promotion_id: promotion_id.to_owned(),
+            seed: bytes,
+            is_drawn: false,
+            waiting: HashMap::new(),
+            by_quantity: BTreeMap::new(),
+            late_entries: 0,
+            entries: Vec::new(),
+            served: Vec::new(),
+            fault: None,
+        })
+    }
+
+    /// Applies the next change.
+    pub(super) fn apply(&mut self, change: &Value) {
+        let order_id = change["order_id"].as_str().unwrap_or_default();
+        let mut items = change["items"].as_array().into_iter().flatten();
+        let item = items.find(|item| item["promotion_id"] == self.promotion_id.as_str());
+        let quantity = item.and_then(|item| item["quantity"].as_u64());
+        match (change["type"].as_str().unwrap_or_default(), quantity) {
+            ("promotion.changed", _) => self.is_drawn |= change["draw"]["seed"].is_string(),
+            ("order.waiting", Some(quantity)) => {
+                self.join(order_id, quantity, change["draw_entry"] == true);
+            }
+            ("order.granted", Some(_)) => self.grant(order_id),
+            ("order.returned", Some(_)) => drop(self.leave(order_id)),
+            _ => {}
+        }
+    }
+
+    /// The number of entries in the draw.
+    pub(super) fn entries(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The entries of the draw that were served, each with its rank from 1, in the order of ranks.
+    pub(super) fn into_winners(mut self) -> Vec<(usize, String)> {
+        self.entries.sort_unstable();
+        self.served.sort_unstable();
+        let number = |rank| self.entries.partition_point(|other| *other < rank) + 1;
+        let served = self.served.into_iter();
+        served.map(|(rank, id)| (number(rank), id)).collect()
+    }
+
+    fn join(&mut self, order_id: &str, quantity: u64, is_draw_entry: bool) {
+        let rank = if is_draw_entry {
+            if self.is_drawn {
+                self.fail(format!(
+                    "order {order_id} entered the draw after it took place"
+                ));
+            }
+            let rank = Rank::Drawn(sha256(&self.seed, order_id.as_bytes()));
+            self.entries.push(rank);
+            rank
+        } else {
+            self.late_entries += 1;
+            Rank::Late(self.late_entries)
+        };
+        self.waiting.insert(order_id.to_owned(), (rank, quantity));
+        let same_size = self.by_quantity.entry(quantity).or_default();
+        same_size.insert((rank, order_id.to_owned()));
+    }
+
+    fn leave(&mut self, order_id: &str) -> Option<(Rank, u64)> {
+        let (order_id, (rank, quantity)) = self.waiting.remove_entry(order_id)?;
+        let same_size = self.by_quantity.get_mut(&quantity)?;
+        same_size.remove(&(rank, order_id));
+        Some((rank, quantity))
+    }
+
+    fn grant(&mut self, order_id: &str) {
+        if !self.is_drawn {
+            self.fail(format!("order {order_id} was granted before the draw"));
+        }
+        let Some((rank, quantity)) = self.leave(order_id) else {
+            return;
+        };
+        // A larger entry may be skipped, because too few units may have been free for it.
+        let fitting = self.by_quantity.range(..=quantity);
+        let first = fitting.filter_map(|(_, orders)| orders.first()).min();
+        if let Some((_, skipped)) = first.filter(|(other, _)| *other < rank) {
+            self.fail(format!(
+                "order {order_id} was served before order {skipped}, which ranks ahead of it and is not larger"
+            ));
+        }
+        if matches!(rank, Rank::Drawn(_)) {
+            self.served.push((rank, order_id.to_owned()));
+        }
+    }
+
+    fn fail(&mut self, fault: String) {
+        self.fault.get_or_insert(fault);
+    }
+}
+
+fn sha256(first: &[u8], second: &[u8]) -> [u8; 32] {
+    let mut hash = Context::new(&SHA256);
+    hash.update(first);
+    hash.update(second);
+    let hash = hash.finish();
+    hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// The seed is the string `abc`. `sha256sum` ranks the orders as b, a, c.
+    const SEED: &str = "616263";
+    const COMMITMENT: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    /// Replays steps such as `enter:a:1 draw grant:a:1`.
+    fn replay(steps: &str) -> DrawCheck {
+        let mut check = DrawCheck::new("A", SEED, COMMITMENT).unwrap();
+        for step in steps.split(' ') {
+            let [verb, order_id, quantity] = step.split(':').collect::<Vec<_>>()[..] else {
+                check.apply(&json!({"type": "promotion.changed", "draw": {"seed": SEED}}));
+                continue;
+            };
+            let kind = match verb {
+                "enter" | "join" => "order.waiting",
+                "grant" => "order.granted",
+                _ => "order.returned",
+            };
+            check.apply(&json!({
+                "type": kind, "order_id": order_id, "draw_entry": verb == "enter",
+                "items": [{"promotion_id": "A", "quantity": quantity.parse::<u64>().unwrap()}],
+            }));
+        }
+        check
+    }
+
+    #[test]
+    fn a_seed_must_match_its_commitment() {
+        let fault = |seed| DrawCheck::new("A", seed, COMMITMENT).unwrap_err();
+        assert!(fault("616264").contains("the commitment is ba78"));
+        assert!(fault("61626").contains("not hexadecimal"));
+    }
+
+    #[test]
+    fn cancelled_and_larger_entries_may_be_skipped() {
+        let check = replay("enter:c:1 enter:a:2 enter:b:1 cancel:b:1 draw grant:c:1");
+        assert_eq!((&check.fault, check.entries()), (&None, 3));
+        assert_eq!(check.into_winners(), [(3, "c".to_owned())]);
+    }
+
+    #[test]
+    fn each_kind_of_unfair_grant_is_named() {
+        for (steps, fault) in [
+            (
+                "enter:b:1 enter:a:1 draw grant:a:1",
+                "order a was served before order b",
+            ),
+            (
+                "enter:b:1 enter:a:2 draw grant:a:2",
+                "order a was served before order b",
+            ),
+            (
+                "enter:c:1 draw join:b:1 grant:b:1",
+                "order b was served before order c",
+            ),
+            (
+                "enter:b:1 grant:b:1 draw",
+                "order b was granted before the draw",
+            ),
+            ("draw enter:b:1", "order b entered the draw after"),
+        ] {
+            let found = replay(steps).fault.unwrap_or_default();
+            assert!(found.starts_with(fault), "{steps}: {found}");
+        }
+    }
+}

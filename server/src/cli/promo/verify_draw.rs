@@ -1,0 +1,137 @@
+//! `qiang promo verify-draw`: checks a promotion's draw against the change feed.
+//!
+//! Invariant: the command succeeds only if it has read every change since the promotion's creation.
+
+use std::time::Duration;
+
+use clap::Args;
+use qiang_engine::PromotionId;
+use serde_json::{Value, json};
+
+use super::draw_check::DrawCheck;
+use super::path;
+use crate::cli::output::Output;
+use crate::client::Client;
+use crate::client::change_reader::{ChangeFilter, ChangeReader, feed_end};
+use crate::program::Failure;
+use crate::program::terminal::cell;
+
+/// How long to wait for a follower's feed to reach the draw that the leader has reported.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
+
+/// The changes that decide who waits and who is served.
+const TYPES: [&str; 5] = [
+    "promotion.created",
+    "promotion.changed",
+    "order.waiting",
+    "order.granted",
+    "order.returned",
+];
+
+/// Arguments of `qiang promo verify-draw`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyDrawArgs {
+    /// The promotion
+    #[arg(value_name = "PROMOTION_ID")]
+    promotion: PromotionId,
+    /// The commitment that was published before the draw; defaults to the one in the change feed
+    #[arg(long, value_name = "HEX")]
+    commitment: Option<String>,
+}
+
+/// Checks the draw, and prints its winners.
+pub(super) async fn run(
+    args: &VerifyDrawArgs,
+    client: &Client,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let id = &args.promotion;
+    let promotion = client.get(&path(id, "")).await?.json()?;
+    let draw = &promotion["draw"];
+    let Some(seed) = draw["seed"].as_str() else {
+        return Err(Failure::Refused(match draw["at"].as_str() {
+            Some(at) => format!("promotion {id} has not been drawn; its draw is set for {at}"),
+            None => format!("promotion {id} has no draw"),
+        }));
+    };
+    let start = |commitment: &str| {
+        DrawCheck::new(id.as_str(), seed, commitment).map_err(|fault| invalid(id, &fault))
+    };
+    start(draw["commitment"].as_str().unwrap_or_default())?;
+    args.commitment.as_deref().map(start).transpose()?;
+    let check = replay(client, id, &promotion["created_at"], start).await?;
+    if let Some(fault) = &check.fault {
+        return Err(invalid(id, fault));
+    }
+    let (entries, winners) = (check.entries(), check.into_winners());
+    if out.is_json() {
+        let winners = winners.iter();
+        let winners = winners.map(|(rank, order_id)| json!({"rank": rank, "order_id": order_id}));
+        let report = json!({
+            "promotion_id": id, "commitment": draw["commitment"], "seed": seed,
+            "entries": entries, "winners": winners.collect::<Vec<_>>(),
+        });
+        return out.json(&report.to_string());
+    }
+    let row = |(rank, order_id): &(usize, String)| vec![rank.to_string(), cell(&json!(order_id))];
+    out.table(
+        &[">RANK", "ORDER"],
+        &winners.iter().map(row).collect::<Vec<_>>(),
+    )?;
+    out.text(&format!(
+        "The draw is valid: the seed matches the commitment, and {} of {entries} entries were served in the order of their ranks.",
+        winners.len()
+    ))
+}
+
+fn invalid(id: &PromotionId, fault: &str) -> Failure {
+    Failure::Check(format!("the draw of promotion {id} is not valid: {fault}"))
+}
+
+/// Applies the promotion's changes to a check. `start` creates the check from the commitment that
+/// the promotion had at its creation.
+async fn replay(
+    client: &Client,
+    id: &PromotionId,
+    created_at: &Value,
+    start: impl Fn(&str) -> Result<DrawCheck, Failure>,
+) -> Result<DrawCheck, Failure> {
+    let (history, end) = feed_end(client).await?;
+    let filter = ChangeFilter {
+        types: TYPES.map(str::to_owned).into(),
+        promotion_id: Some(id.to_string()),
+        ..ChangeFilter::default()
+    };
+    let mut reader = ChangeReader::new(client, 0, Some(history), filter);
+    let (mut check, mut wait) = (None::<DrawCheck>, Duration::ZERO);
+    loop {
+        let page = reader.next(wait).await?;
+        for change in page.changes() {
+            let change: Value = serde_json::from_str(change)
+                .map_err(|error| Failure::Server(format!("a change is not JSON: {error}")))?;
+            // A purged promotion may have had the same id.
+            if change["type"] == "promotion.created" && change["at"] == *created_at {
+                check = Some(start(
+                    change["draw"]["commitment"].as_str().unwrap_or_default(),
+                )?);
+            } else if let Some(check) = &mut check {
+                check.apply(&change);
+            }
+        }
+        if page.next < end && !page.is_last() {
+            continue;
+        }
+        if let Some(check) = check.take_if(|check| check.is_drawn) {
+            return Ok(check);
+        }
+        if page.changes().len() == 0 && !wait.is_zero() {
+            let missing = if check.is_some() { "draw" } else { "creation" };
+            return Err(Failure::Server(format!(
+                "cannot check the winners: the change feed of {} lacks the {missing} of promotion {id}; \
+                 the node may be behind, the changes may have been purged, or the cluster was restored",
+                client.server()
+            )));
+        }
+        wait = CATCH_UP_WAIT;
+    }
+}

@@ -1,0 +1,148 @@
+//! Pools: stock and limits that several promotions share.
+
+use super::{WITHIN, assert_flows_add_up, fields, item, states};
+use qiang_tests::{Node, id_on_another_shard, wait_until};
+use serde_json::{Value, json};
+
+/// Starts a node with the pool `hall` of three units, and the members `adult` and a second one on
+/// another shard. Returns the id of the second.
+fn hall() -> (Node, String) {
+    let node = Node::start();
+    let child = id_on_another_shard("child", &["hall", "adult"]);
+    node.promotion("hall").quantity(3).per_pin(2).create();
+    for id in ["adult", &child] {
+        node.promotion(id)
+            .price(900, 500)
+            .pools(&["hall"])
+            .waiting_list(9)
+            .create();
+    }
+    (node, child)
+}
+
+#[test]
+fn a_member_is_sold_out_everywhere_when_its_pool_is_empty() {
+    let (node, child) = hall();
+    let mut events = node.subscribe();
+    let mut await_event = |event: &str| while events.next_event().expect("an event") != event {};
+    await_event("active adult");
+    let granted = node.grab("o-1", "alice").of(&child, 2).granted();
+    assert_eq!(granted["items"].as_array().map(Vec::len), Some(1));
+    let refused = node
+        .grab("o-2", "alice")
+        .of("adult", 1)
+        .refused(409, "pin_limit");
+    assert_eq!(refused["promotion_id"], "hall");
+    node.grab("o-2", "bob").of(&child, 1).granted();
+    let refused = node
+        .grab("o-3", "eve")
+        .of("adult", 1)
+        .refused(409, "sold_out");
+    assert_eq!(refused["promotion_id"], "hall");
+    await_event("sold_out adult");
+
+    let shown = |view: &Value| fields(view, "state remaining available current_price_cents");
+    let expected = json!(["sold_out", 100, 0, 900]);
+    for path in [
+        "/v1/promotions/adult",
+        "/v1/promotions/adult?consistency=stale",
+    ] {
+        assert_eq!(shown(&node.get(path).expect(200)), expected, "{path}");
+    }
+    for query in ["state=sold_out", "state=sold_out&promotion_id=adult"] {
+        let listed = node.get(&format!("/v1/promotions?{query}")).expect(200);
+        assert_eq!(shown(&listed["promotions"][0]), expected, "{query}");
+    }
+    // The first read may go to the leader, and later ones to the replica.
+    for _ in 0..3 {
+        let availability = node.get("/v1/availability?promotion_id=adult").expect(200);
+        assert_eq!(shown(&availability), expected);
+    }
+    let granted = &node.changes("&order_id=o-1")[0];
+    let pool_item = json!([{"promotion_id": "hall", "members": [child], "quantity": 2}]);
+    assert_eq!(granted["pool_items"], pool_item);
+    let snapshot = node.get("/v1/changes/snapshot").text;
+    let mut lines = snapshot
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let adult = lines.clone().find(|line| line["promotion_id"] == "adult");
+    assert_eq!(shown(&adult.expect("the member")), expected);
+    let order = lines
+        .find(|line| line["order_id"] == "o-1")
+        .expect("the order");
+    assert_eq!(
+        (&order["pool_items"], order["items"].get(1)),
+        (&pool_item, None)
+    );
+
+    node.order("o-2").cancel("user").expect(200);
+    await_event("restocked adult");
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn units_freed_in_a_pool_serve_the_oldest_entry_of_any_member() {
+    let (node, child) = hall();
+    node.grab("o-1", "alice").of("adult", 2).granted();
+    node.grab("o-2", "bob").of("adult", 1).granted();
+    node.grab("w-1", "carol").of(&child, 1).waits();
+    node.grab("w-2", "dave").of("adult", 1).waits();
+    node.order("o-2").cancel("user").expect(200);
+    assert_eq!(states(&node, "w-1 w-2"), "held waiting");
+    let listed = node
+        .get("/v1/orders?promotion_id=hall&state=held")
+        .expect(200);
+    assert_eq!(
+        listed["orders"].as_array().map(Vec::len),
+        Some(2),
+        "{listed}"
+    );
+    wait_until(WITHIN, "the timeline has the served order", || {
+        let totals = &node.get("/v1/timeline?promotion_id=hall").expect(200)["totals"];
+        let counts = fields(totals, "orders granted waiting cancelled");
+        (counts == json!([3, 4, 2, 1]))
+            .then_some(())
+            .ok_or(counts.to_string())
+    });
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn calling_off_a_pool_releases_the_orders_of_its_members() {
+    let (node, child) = hall();
+    node.promotion("other").create();
+    node.grab("o-1", "alice")
+        .of("adult", 1)
+        .of("other", 1)
+        .granted();
+    node.grab("o-2", "bob")
+        .of(&child, 1)
+        .of("hall", 1)
+        .granted();
+    let called_off = node.promotion_by_id("hall").call_off(false).expect(200);
+    assert_eq!(fields(&called_off, "done held"), json!([true, 0]));
+    assert_eq!(node.order("o-1").view()["items"], json!([item("other", 1)]));
+    assert_eq!(node.order("o-2").state(), "returned");
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn pools_must_exist_cannot_nest_and_are_fixed_after_a_sale() {
+    let (node, _) = hall();
+    let with_pool = |pool| node.promotion("new").pools(&[pool]).response();
+    assert_eq!(
+        with_pool("nowhere").refused(404, "promotion_not_found")["promotion_id"],
+        "nowhere"
+    );
+    with_pool("adult").invalid_field("pools");
+    let adult = node.promotion_by_id("adult");
+    assert_eq!(
+        adult.patch(&json!({"pools": []})).expect(200).get("pools"),
+        None
+    );
+    adult.patch(&json!({"pools": ["hall"]})).expect(200);
+    node.grab("o-1", "alice").of("adult", 1).granted();
+    adult
+        .patch(&json!({"pools": null}))
+        .refused(409, "pools_fixed");
+}

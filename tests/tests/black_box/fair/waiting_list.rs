@@ -1,0 +1,160 @@
+//! Waiting lists: joining, being served, leaving, and how all of that is reported.
+
+use super::{WITHIN, assert_flows_add_up, fields, item, states, wait_for_states};
+use qiang_tests::{Node, wait_until};
+use serde_json::{Value, json};
+
+/// Starts a node whose promotion `A` has granted its only unit to the order `first`.
+fn sold_out(max: u64) -> Node {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(1).per_pin(2);
+    sale.waiting_list(max).create();
+    let first = node.grab("first", "alice").of("A", 1);
+    first.with("wait", true).granted();
+    node
+}
+
+#[test]
+fn a_freed_unit_goes_to_the_oldest_entry_that_fits() {
+    let node = sold_out(3);
+    let join = |order: &str, units| node.grab(order, order).of("A", units);
+    assert_eq!(join("large", 2).waits(), Some(1));
+    assert_eq!(join("old", 1).waits(), Some(2));
+    assert_eq!(join("new", 1).waits(), Some(3));
+    let full = join("late", 1).with("wait", true);
+    full.refused(409, "waiting_list_full");
+    let retry = join("new", 1).with("wait", true).response().expect(202);
+    let expected =
+        json!({"order_id": "new", "outcome": "waiting", "position": 3, "replayed": true});
+    assert_eq!(retry, expected);
+    let shown = fields(
+        &node.order("old").view(),
+        "state position pay_by granted_at served",
+    );
+    assert_eq!(shown, json!(["waiting", 2, null, null, false]));
+
+    node.order("first").cancel("user").expect(200);
+    join("script", 1).refused(409, "sold_out");
+    assert_eq!(states(&node, "large old new"), "waiting held waiting");
+    let granted = join("old", 1).with("wait", true).replayed();
+    assert_eq!(granted["pay_by"], node.order("old").view()["pay_by"]);
+    let changes = node.changes("&order_id=old");
+    let changes: Vec<Value> = changes
+        .iter()
+        .map(|change| fields(change, "type served"))
+        .collect();
+    assert_eq!(
+        changes,
+        [
+            json!(["order.waiting", false]),
+            json!(["order.granted", true])
+        ]
+    );
+
+    node.order("large").cancel("user").expect(200);
+    let listed = node.get("/v1/orders?state=waiting").expect(200);
+    assert_eq!(listed["orders"], json!([node.order("new").view()]));
+    assert_eq!(listed["orders"][0]["position"], 1);
+    for path in ["/v1/promotions/A", "/v1/promotions/A?consistency=stale"] {
+        let view = node.get(path).expect(200);
+        assert_eq!(
+            fields(&view, "waiting held available"),
+            json!([1, 1, 0]),
+            "{path}"
+        );
+    }
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn a_waiting_order_counts_towards_limits_and_can_only_be_cancelled() {
+    let node = sold_out(9);
+    node.grab("w", "bob").of("A", 2).waits();
+    let more = node.grab("more", "bob").of("A", 1).with("wait", true);
+    assert_eq!(more.refused(409, "pin_limit")["orders"], json!(["w"]));
+    let order = node.order("w");
+    order.confirm().refused(409, "order_waiting");
+    order
+        .change(&json!({"items": [item("A", 1)]}))
+        .refused(409, "order_waiting");
+    order.cancel("not_served").invalid_field("reason");
+    order.cancel("user").expect(200);
+    assert_eq!(more.waits(), Some(1));
+    let returned = node.changes("&order_id=w&type=order.returned");
+    assert_eq!(
+        fields(&returned[0]["items"][0], "quantity released"),
+        json!([2, 0])
+    );
+    node.promotion("B").create();
+    let cart = node.grab("cart", "eve").of("A", 1).of("B", 1);
+    cart.with("wait", true).response().invalid_field("wait");
+}
+
+#[test]
+fn a_stopped_sale_serves_nobody_and_a_call_off_returns_the_list() {
+    let node = sold_out(9);
+    let sale = node.promotion_by_id("A");
+    node.grab("w-1", "bob").of("A", 1).waits();
+    node.grab("w-2", "eve").of("A", 1).waits();
+    sale.stop().expect(200);
+    node.order("first").cancel("user").expect(200);
+    assert_eq!(states(&node, "w-1 w-2"), "waiting waiting");
+    sale.resume().expect(200);
+    wait_for_states(&node, "w-1 w-2", "held waiting");
+    let called_off = sale.call_off(false).expect(200);
+    assert_eq!(
+        fields(&called_off, "done waiting held"),
+        json!([true, 0, 0])
+    );
+    let shown = fields(&node.order("w-2").view(), "state reason granted_at");
+    assert_eq!(shown, json!(["returned", "not_served", null]));
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn waiting_grabs_of_batches_count_as_neither_granted_nor_refused() {
+    let node = sold_out(2);
+    let grab = |order: &str| node.grab(order, order).of("A", 1).with("wait", true).body();
+    let batch = node.post("/v1/grabs/batch", &json!({"grabs": [grab("w-1")]}));
+    let result = &batch.expect(200)["results"][0];
+    assert_eq!(
+        fields(result, "status outcome position"),
+        json!([202, "waiting", 1])
+    );
+    let requests =
+        json!([{"grab": grab("w-2")}, {"confirm": {"order_id": "w-2"}}, {"grab": grab("w-3")}]);
+    let batch = node
+        .post("/v1/batch", &json!({"requests": requests}))
+        .expect(200);
+    let results = batch["results"].as_array().expect("results").iter();
+    let results: Value = results
+        .map(|result| fields(result, "status code"))
+        .collect();
+    assert_eq!(
+        results,
+        json!([
+            [202, null],
+            [409, "order_waiting"],
+            [409, "waiting_list_full"]
+        ])
+    );
+    wait_until(
+        WITHIN,
+        "the timeline and the metrics have the grabs",
+        || {
+            let totals = &node.get("/v1/timeline?promotion_id=A").expect(200)["totals"];
+            let metrics = node.get("/metrics").text;
+            let lines = [
+                "qiang_grabs_total{result=\"waiting\"} 2\n",
+                "qiang_grabs_total{result=\"granted\"} 1\n",
+                "qiang_promotion_waiting{promotion=\"A\"} 2\n",
+            ];
+            let is_counted =
+                fields(totals, "orders waiting refused") == json!([1, 2, {"waiting_list_full": 1}]);
+            let is_exported = lines.iter().all(|line| metrics.contains(line));
+            (is_counted && is_exported)
+                .then_some(())
+                .ok_or(format!("{totals}\n{metrics}"))
+        },
+    );
+}
