@@ -56,7 +56,11 @@ pub fn refuse(
     if terms.pending_draw().is_some() && !grab.waits() {
         return refused(Code::DrawPending, false);
     }
-    if grab.waits() && terms.waiting_list.is_some() || !terms.limits.per_key.is_empty() {
+    // Only the shard actor knows the waiting entries, the keys and the attempts of each caller.
+    if grab.waits() && terms.waiting_list.is_some()
+        || !terms.limits.per_key.is_empty()
+        || terms.caller_rate.is_some()
+    {
         return None;
     }
     if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {

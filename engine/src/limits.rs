@@ -78,6 +78,10 @@ pub const PURGE_SCAN_BUDGET: usize = 2048;
 /// replica.
 pub const IPS_RECOUNTED_MAX: usize = 100_000;
 
+/// A period can be set only while its promotion has at most this many orders. The change indexes
+/// them by time, which stalls every replica.
+pub const ORDERS_INDEXED_MAX: usize = 100_000;
+
 /// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
 /// microseconds.
 pub const HOLDERS_SCAN_BUDGET: u32 = 16_384;

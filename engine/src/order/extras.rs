@@ -23,6 +23,9 @@ pub struct OrderExtras {
     /// The units that exchanges have added, oldest first. The first shard keeps those of the whole
     /// order, and every other shard those of its own lines.
     pub additions: Vec<Addition>,
+    /// The promotions on this shard for which the order counts as unpaid, although it did not expire
+    /// with their units (`unpaid_counts_cancels`). Responses have none.
+    pub abandoned: Vec<PromotionId>,
 }
 
 /// Units that an exchange added to an item. The item's quantity includes them.
@@ -44,6 +47,7 @@ static NO_EXTRAS: OrderExtras = OrderExtras {
     pools: Vec::new(),
     keys: Vec::new(),
     additions: Vec::new(),
+    abandoned: Vec::new(),
 };
 
 impl OrderExtras {
@@ -54,7 +58,7 @@ impl OrderExtras {
 
     /// The number of order items that take as many bytes, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
-        self.pools.len() + self.keys.len().div_ceil(2) + self.additions.len()
+        self.pools.len() + self.keys.len().div_ceil(2) + self.additions.len() + self.abandoned.len()
     }
 }
 
@@ -91,6 +95,7 @@ impl Order {
             *items = requested;
         }
         extras.keys.clear();
+        extras.abandoned.clear();
         self.extras = extras.boxed();
         self
     }

@@ -10,6 +10,7 @@ mod against_model;
 mod changes;
 mod early_refusal;
 mod legacy_orders;
+mod limits;
 mod model;
 mod multi_shard_orders;
 mod order_search;

@@ -25,6 +25,7 @@ impl Shard {
         let slot = self.slot_in(order_id, state)?;
         let as_granted = self.as_granted.remove(&slot);
         let as_granted = as_granted.unwrap_or_else(|| self.current_grant(slot));
+        self.count_for_limits(slot, false);
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
             self.return_units(slot, item, Units::of(state), forward)?;
         }
@@ -41,6 +42,7 @@ impl Shard {
         if let Some((before, after)) = &changed.pin {
             self.transfer_order(slot, if forward { after } else { before });
         }
+        self.count_for_limits(slot, true);
         if let Some((before, after)) = changed.pay_by {
             let pay_by = if forward { after } else { before };
             self.leave_state(slot, state);

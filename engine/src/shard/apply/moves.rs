@@ -225,6 +225,7 @@ impl Shard {
 
     /// Removes the order from the digest and from its deadline list or waiting list.
     pub(crate) fn leave_state(&mut self, slot: u32, state: OrderState) {
+        self.count_for_limits(slot, false);
         let order_id = self.texts.get(self.orders.get(slot).id);
         self.digest = self
             .digest
@@ -256,6 +257,7 @@ impl Shard {
         if has_expired(state) {
             self.count_unpaid(slot, true);
         }
+        self.count_for_limits(slot, true);
         self.note_unsettled(slot);
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, Order, OrderExtras, OrderState, ReturnReason};
-use crate::promotion::{CloseReason, Promotion};
+use crate::promotion::{CloseReason, Limits, Promotion};
 use crate::record::{FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
 use crate::shard::state::orders::{Line, stored_remaining};
@@ -114,7 +114,11 @@ impl Shard {
                 };
                 let slot = self.slot_in(order_id, returned)?;
                 match from {
-                    ReturnedFrom::Held => self.move_order(slot, OrderState::Held),
+                    ReturnedFrom::Held => {
+                        self.move_order(slot, OrderState::Held)?;
+                        self.unmark_abandoned(slot);
+                        Ok(())
+                    }
                     ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
                     ReturnedFrom::Confirmed { at } => {
                         self.move_order(slot, OrderState::Confirmed { at: *at })
@@ -174,6 +178,7 @@ impl Shard {
         self.promotion_digests[number as usize] = term;
         self.prices.set(number, &promotion.terms);
         self.attempts_of(number).reset();
+        self.index_period(number, &Limits::default());
         self.promotion_index
             .insert(self.hasher.hash(promotion.id.as_bytes()), number);
         self.mark_dirty(number);
@@ -189,6 +194,7 @@ impl Shard {
         let term = self.promotion_digests[number as usize];
         self.digest = self.digest.wrapping_sub(term);
         self.promotions.remove(number);
+        self.limit_usage.periods.remove(&number);
         self.promotion_index
             .remove(self.hasher.hash(promotion_id.as_bytes()), number);
         Ok(())
@@ -245,7 +251,7 @@ impl Shard {
         forward: bool,
     ) -> Result<(), ApplyError> {
         let number = self.number(&changed.promotion_id)?;
-        let prefix = self.promotion_at(number).terms.limits.ipv6_prefix;
+        let before = self.promotion_at(number).terms.clone();
         self.change_promotion(&changed.promotion_id, |promotion| {
             let (terms, stopped, add) = if forward {
                 (
@@ -275,9 +281,10 @@ impl Shard {
         })?;
         let terms = self.promotion_at(number).terms.clone();
         self.prices.set(number, &terms);
-        if terms.limits.ipv6_prefix != prefix {
+        if terms.limits.ipv6_prefix != before.limits.ipv6_prefix {
             self.recount_networks(number);
         }
+        self.index_period(number, &before.limits);
         Ok(())
     }
 
@@ -376,6 +383,9 @@ impl Shard {
             }
         };
         let slot = self.slot_in(order_id, from)?;
+        if from == OrderState::Held {
+            self.mark_abandoned(slot, reason);
+        }
         self.move_order(slot, returned)
     }
 

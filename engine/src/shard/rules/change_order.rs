@@ -74,7 +74,7 @@ impl ShardSet<'_> {
             }
             let before = shard.pin_of(first.slot);
             if let Some(pin) = change.pin.as_ref().filter(|pin| **pin != before) {
-                self.check_new_pin(&kept, pin)?;
+                self.check_new_pin(&kept, pin, context.now)?;
                 changed.pin = Some((before, pin.clone()));
             }
             if !grows && back.is_empty() && changed.pay_by.is_none() && changed.pin.is_none() {
@@ -175,11 +175,11 @@ impl ShardSet<'_> {
     }
 
     /// Checks that the new pin's limits allow these items.
-    fn check_new_pin(&self, items: &Items, pin: &Pin) -> Result<(), Rejection> {
+    fn check_new_pin(&self, items: &Items, pin: &Pin, now: UnixMs) -> Result<(), Rejection> {
         for item in items.iter().filter(|item| item.quantity > 0) {
             let shard = self.shard(self.shard_index_of(&item.promotion_id));
             let number = shard.known_promotion(&item.promotion_id)?;
-            shard.check_pin(number, item.quantity, pin, None)?;
+            shard.check_pin(number, item.quantity, pin, None, now)?;
             shard.check_capacity()?;
         }
         Ok(())

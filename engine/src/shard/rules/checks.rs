@@ -175,10 +175,18 @@ impl Shard {
     }
 
     /// Counts an attempt on a promotion, if the promotion exists.
-    pub(crate) fn count_attempt(&self, promotion_id: &PromotionId, context: &DecisionContext) {
+    pub(crate) fn count_attempt(
+        &self,
+        promotion_id: &PromotionId,
+        grab: &Grab,
+        context: &DecisionContext,
+    ) {
         if let Some(number) = self.promotion_number(promotion_id) {
             let terms = &self.promotions[number as usize].terms;
             self.attempts_of(number).count(terms, context);
+            if let Some(rate) = &terms.caller_rate {
+                self.count_caller(number, rate, grab, context.now);
+            }
         }
     }
 
@@ -218,7 +226,7 @@ impl Shard {
     }
 
     /// Checks that the promotion exists, is on sale on the grab's channel and is within its rate
-    /// limit. Returns its number.
+    /// limits. Returns its number.
     pub(crate) fn check_open(
         &self,
         item: &Item,
@@ -227,9 +235,11 @@ impl Shard {
     ) -> Result<u32, Rejection> {
         let number =
             self.check_on_sale(&item.promotion_id, grab.channel, grab.waits(), context.now)?;
-        let promotion = &self.promotions[number as usize];
+        let terms = &self.promotions[number as usize].terms;
         let attempts = self.attempts_of(number);
-        let used_up = attempts.used_up(&promotion.terms, grab.caller_limits.attempts, context);
+        let used_up = (terms.caller_rate.as_ref())
+            .and_then(|rate| self.caller_used_up(number, rate, grab, context.now))
+            .or_else(|| attempts.used_up(terms, grab.caller_limits.attempts, context));
         if let Some(retry_after_ms) = used_up {
             return reject(
                 Code::RateLimited { retry_after_ms },

@@ -222,6 +222,14 @@ impl ShardSet<'_> {
                 .additions
                 .retain(|added| is_here(&added.promotion_id));
         }
+        if let (Some(OrderState::Held), OrderState::Returned { reason, .. }) =
+            (before.map(|before| before.state), after.state)
+        {
+            let ids = after.items.iter().map(|line| &line.promotion_id);
+            let promotions = ids.filter_map(|id| self.shard_of(id).promotion(id));
+            let abandoned = promotions.filter(|promotion| promotion.is_abandoned_by(reason, 0));
+            extras.abandoned = abandoned.map(|promotion| promotion.id.clone()).collect();
+        }
         after.extras = extras.boxed();
         let price = |line: &GrantedItem| {
             let id = &line.promotion_id;

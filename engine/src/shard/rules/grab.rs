@@ -63,7 +63,7 @@ impl ShardSet<'_> {
             .take(attempts_of(grab, granted))
         {
             let shard = self.shard(shard_index);
-            shard.count_attempt(&item.promotion_id, context);
+            shard.count_attempt(&item.promotion_id, grab, context);
         }
     }
 

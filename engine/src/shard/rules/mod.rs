@@ -1,6 +1,7 @@
 //! The business rules. They read the shards and return records or a rejection. They never change a
 //! shard. Start at [`shard_set::ShardSet::decide`].
 
+pub(super) mod caller_rate;
 pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;

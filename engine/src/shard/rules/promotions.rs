@@ -6,7 +6,9 @@ use super::checks::{PromotionDecision, reject};
 use super::shard_set::ShardSet;
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
-use crate::limits::{HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, QUANTITY_MAX};
+use crate::limits::{
+    HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, ORDERS_INDEXED_MAX, QUANTITY_MAX,
+};
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::record::{FlowRecord, PromotionChanged};
@@ -100,7 +102,10 @@ impl Shard {
         let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
             && prefix.is_some()
             && self.promotions.has_orders(number);
-        if needs_recount && self.ips.len() > IPS_RECOUNTED_MAX {
+        let needs_index = terms.limits.reindexes_period(&promotion.terms.limits);
+        if needs_recount && self.ips.len() > IPS_RECOUNTED_MAX
+            || needs_index && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
+        {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
         // Flow consumers recognise a reopening by the terms in the record.

@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use super::checks::reject;
 use crate::command::{Basis, CallerLimits, Code, Rejection, lower_of};
-use crate::ids::{Pin, UnixMs};
+use crate::ids::{Pin, PromotionId, UnixMs};
 use crate::keys::{OrderKey, RequestKey};
 use crate::shard::Shard;
 use crate::shard::state::holders::UsageKind;
+use crate::shard::state::limit_usage::PeriodUsage;
 
 /// The units that a grab or an exchange wants of one promotion, and their buyer.
 #[derive(Debug, Clone, Copy)]
@@ -24,8 +25,8 @@ pub(crate) struct Purchase<'a> {
 }
 
 impl Shard {
-    /// Checks that no limited key is missing. Then checks the limits per order, per pin and per IP
-    /// address, in that order. `keys` holds the order's hashed keys, and new ones are added to it.
+    /// Checks that no limited key is missing. Then checks the limits per order, pin, IP address and
+    /// key, in that order. `keys` holds the order's hashed keys, and new ones are added to it.
     pub(crate) fn check_limits(
         &self,
         number: u32,
@@ -34,6 +35,7 @@ impl Shard {
     ) -> Result<(), Rejection> {
         let promotion = self.promotion_at(number);
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
+        let known_keys = keys.len();
         if !limits.per_key.is_empty() {
             self.add_keys(number, purchase.keys, keys)?;
         }
@@ -44,15 +46,94 @@ impl Shard {
             return reject(Code::OrderLimit, Some(id));
         }
         let (units, caller_limits) = (purchase.new_units, purchase.caller_limits);
-        self.check_pin(number, units, purchase.pin, caller_limits.per_pin)?;
+        self.check_pin(
+            number,
+            units,
+            purchase.pin,
+            caller_limits.per_pin,
+            purchase.now,
+        )?;
         if let Some(limit) = lower_of(limits.per_ip, caller_limits.per_ip)
-            && u64::from(self.units_from(number, purchase.ip)) + u64::from(units) > u64::from(limit)
+            && let Some(basis) = self.ip_over_limit(number, purchase, limit)
         {
-            let entries = self.entries_from(number, purchase.ip);
-            return Err(Rejection {
-                basis: self.holders(number, entries, UsageKind::Ip),
-                ..Rejection::new(Code::IpLimit, Some(id.clone()))
-            });
+            return reject_with(Code::IpLimit, id, basis);
+        }
+        if limits.per_key.is_empty() {
+            return Ok(());
+        }
+        self.check_keys(number, purchase, keys, known_keys)
+    }
+
+    /// If the purchase would take its IP address over `limit`, the orders that count for it.
+    #[inline]
+    fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
+        let (ip, new_units) = (purchase.ip, purchase.new_units);
+        if let Some((period, start)) = self.period_of(number, purchase.now) {
+            let ip = self.counted_ip(number, ip);
+            return is_over(period.ips.units_since(ip, start), new_units, limit)
+                .then(|| self.holders_at(period.ips.slots_since(ip, start)));
+        }
+        is_over(self.units_from(number, ip).into(), new_units, limit)
+            .then(|| self.holders(number, self.entries_from(number, ip), UsageKind::Ip))
+    }
+
+    /// If `new_units` would take a pin over `limit`, the orders that count for it. `pin` is the slot
+    /// of the pin's usage.
+    #[inline]
+    fn pin_over_limit(
+        &self,
+        number: u32,
+        pin: Option<u32>,
+        new_units: u32,
+        limit: u32,
+        now: UnixMs,
+    ) -> Option<Basis> {
+        if !is_over(self.pins.used(pin).0.into(), new_units, limit) {
+            return None;
+        }
+        let Some((pin, (period, start))) = pin.zip(self.period_of(number, now)) else {
+            return Some(self.holders(number, pin, UsageKind::Pin));
+        };
+        is_over(period.pins.units_since(pin, start), new_units, limit)
+            .then(|| self.holders_at(period.pins.slots_since(pin, start)))
+    }
+
+    /// The grants of a promotion and the start of its period, if it has one.
+    #[inline]
+    fn period_of(&self, number: u32, now: UnixMs) -> Option<(&PeriodUsage, UnixMs)> {
+        let limits = &self.promotion_at(number).terms.limits;
+        let period = limits
+            .period_ms
+            .and_then(|_| self.limit_usage.periods.get(&number))?;
+        Some((period, limits.period_start(now)))
+    }
+
+    /// Checks the limits per key. The order had the first `known_keys` of its `keys` before. A key
+    /// that is new to a line counts for all of the line's units.
+    #[inline(never)]
+    fn check_keys(
+        &self,
+        number: u32,
+        purchase: &Purchase<'_>,
+        keys: &[OrderKey],
+        known_keys: usize,
+    ) -> Result<(), Rejection> {
+        let promotion = self.promotion_at(number);
+        let (id, limits) = (&promotion.id, &promotion.terms.limits);
+        let start = limits.period_start(purchase.now);
+        for limit in &limits.per_key {
+            let is_limited = |key: &OrderKey| key.promotion_id == *id && key.name == limit.name;
+            let at = keys.iter().position(is_limited);
+            let at = at.expect("every limited key was added");
+            let new_units = if at < known_keys {
+                purchase.new_units
+            } else {
+                purchase.order_units
+            };
+            let used = self.limit_usage.keys.units_since(keys[at].hash, start);
+            if is_over(used, new_units, limit.units) {
+                return reject_with(Code::KeyLimit, id, Basis::Key(limit.name.clone()));
+            }
         }
         Ok(())
     }
@@ -73,10 +154,8 @@ impl Shard {
                 continue;
             }
             let Some(key) = given.iter().find(|key| key.name == limit.name) else {
-                return Err(Rejection {
-                    basis: Basis::Key(limit.name.clone()),
-                    ..Rejection::new(Code::MissingKey, Some(promotion.id.clone()))
-                });
+                let basis = Basis::Key(limit.name.clone());
+                return reject_with(Code::MissingKey, &promotion.id, basis);
             };
             keys.push(key.hashed_for(promotion));
         }
@@ -91,6 +170,7 @@ impl Shard {
         new_units: u32,
         pin: &Pin,
         caller_limit: Option<u32>,
+        now: UnixMs,
     ) -> Result<(), Rejection> {
         let promotion = self.promotion_at(number);
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
@@ -101,17 +181,30 @@ impl Shard {
         let entry = self
             .pins
             .entry(&self.hasher, &self.texts, number, pin.as_bytes());
-        let (units, unpaid) = self.pins.used(entry);
-        let units = u64::from(units) + u64::from(new_units);
-        if per_pin.is_some_and(|limit| units > u64::from(limit)) {
-            return Err(Rejection {
-                basis: self.holders(number, entry, UsageKind::Pin),
-                ..Rejection::new(Code::PinLimit, Some(id.clone()))
-            });
+        if let Some(limit) = per_pin
+            && let Some(basis) = self.pin_over_limit(number, entry, new_units, limit, now)
+        {
+            return reject_with(Code::PinLimit, id, basis);
         }
-        if limits.unpaid_per_pin.is_some_and(|limit| unpaid >= limit) {
-            return reject(Code::UnpaidLimit, Some(id));
+        if let Some(limit) = limits.unpaid_per_pin {
+            let (_, expired) = self.pins.used(entry);
+            let abandoned = self.abandoned_orders(entry.filter(|_| limits.unpaid_counts_cancels));
+            if expired + abandoned >= limit {
+                return reject(Code::UnpaidLimit, Some(id));
+            }
         }
         Ok(())
     }
+}
+
+fn is_over(used: u64, new_units: u32, limit: u32) -> bool {
+    used + u64::from(new_units) > u64::from(limit)
+}
+
+fn reject_with(code: Code, promotion_id: &PromotionId, basis: Basis) -> Result<(), Rejection> {
+    Err(Rejection {
+        code,
+        promotion_id: Some(promotion_id.clone()),
+        basis,
+    })
 }

@@ -11,6 +11,7 @@
 use super::orders::{Line, NONE};
 use super::usage::Usages;
 use crate::command::Basis;
+use crate::ids::OrderId;
 use crate::shard::Shard;
 
 /// The most orders that a rejection lists.
@@ -44,6 +45,14 @@ impl Line {
     }
 }
 
+fn listed(order_ids: Vec<OrderId>) -> Basis {
+    if order_ids.is_empty() {
+        Basis::NoOrder
+    } else {
+        Basis::Holders(order_ids)
+    }
+}
+
 impl Shard {
     /// Some of the orders that hold units of a promotion for the given pins or IP addresses. The
     /// orders of each pin or address are listed newest first.
@@ -73,11 +82,26 @@ impl Shard {
             }
             next = *line.earlier(kind);
         }
-        if order_ids.is_empty() {
-            Basis::NoOrder
-        } else {
-            Basis::Holders(order_ids)
+        listed(order_ids)
+    }
+
+    /// The first few distinct orders at these slots.
+    pub(crate) fn holders_at(&self, slots: impl Iterator<Item = u32>) -> Basis {
+        let mut distinct = Vec::new();
+        for slot in slots {
+            if distinct.len() == LISTED_MAX {
+                break;
+            }
+            if !distinct.contains(&slot) {
+                distinct.push(slot);
+            }
         }
+        listed(
+            distinct
+                .iter()
+                .map(|slot| self.order_id_at(*slot))
+                .collect(),
+        )
     }
 
     /// Adds a line of the new order at `slot` to the front of its pin's and its address's chain.

@@ -54,12 +54,12 @@ impl Shard {
     fn count_in_network(&mut self, of: (u32, Ipv6Addr), ip: u32, units: u32, add: bool) {
         let network = self.networks.entry(of).or_default();
         if add {
-            network.units += units;
+            network.units = network.units.wrapping_add(units);
             network.ips.insert(ip);
             self.register_network(of.1);
             return;
         }
-        network.units -= units;
+        network.units = network.units.wrapping_sub(units);
         if self.ips.used(Some(ip)).0 == 0 {
             network.ips.remove(&ip);
         }
@@ -95,6 +95,11 @@ impl Shard {
     pub(crate) fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
         let limits = &self.promotions[promotion as usize].terms.limits;
         limits.network_of(ip)
+    }
+
+    /// The address under which a promotion counts `ip`: that of its network, or `ip` itself.
+    pub(crate) fn counted_ip(&self, promotion: u32, ip: IpAddr) -> IpAddr {
+        self.network_from(promotion, ip).map_or(ip, IpAddr::V6)
     }
 
     fn ip_entry(&self, promotion: u32, ip: IpAddr) -> Option<u32> {

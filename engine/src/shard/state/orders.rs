@@ -140,6 +140,10 @@ impl OrderSlot {
         self.stamp & EXTRAS != 0
     }
 
+    pub(crate) fn set_has_extras(&mut self, has_extras: bool) {
+        self.stamp = self.stamp & !EXTRAS | if has_extras { EXTRAS } else { 0 };
+    }
+
     pub(crate) fn listing(&self) -> Option<Listing> {
         (self.stamp & LISTED != 0).then_some(Listing {
             in_draw: self.stamp & IN_DRAW != 0,

@@ -162,6 +162,11 @@ impl Promotions {
         self.slots[number as usize].orders > 0
     }
 
+    /// The number of orders, in any state, that have a line of this promotion.
+    pub(crate) fn order_count(&self, number: u32) -> usize {
+        self.slots[number as usize].orders as usize
+    }
+
     /// Increments or decrements a promotion's order count.
     pub(crate) fn count_order(&mut self, number: u32, add: bool) {
         let before = self.slots[number as usize].orders;

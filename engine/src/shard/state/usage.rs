@@ -5,7 +5,7 @@
 //! is the number of its expired orders that are not purged yet. The entry exists while any order
 //! refers to it, live or not, because orders store their pin and address here.
 
-use std::hash::{BuildHasher, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
 
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
@@ -32,6 +32,11 @@ impl KeyHasher {
         let mut hasher = self.0.build_hasher();
         hasher.write(bytes);
         hasher.finish()
+    }
+
+    /// The hash of a key with several parts.
+    pub(crate) fn hash_value(&self, key: impl Hash) -> u64 {
+        self.0.hash_one(key)
     }
 
     /// The hash of a key within a promotion.
@@ -159,14 +164,17 @@ impl Usages {
         self.slots.len()
     }
 
-    /// Adds units to an entry.
+    /// Adds units to an entry. Stock does not bound the units of waiting orders, so the sum may
+    /// wrap. It cannot while a limit is in effect.
     pub(crate) fn add(&mut self, slot: u32, units: u32) {
-        self.slots.get_mut(slot).units += units;
+        let usage = self.slots.get_mut(slot);
+        usage.units = usage.units.wrapping_add(units);
     }
 
     /// Takes units from an entry.
     pub(crate) fn subtract(&mut self, slot: u32, units: u32) {
-        self.slots.get_mut(slot).units -= units;
+        let usage = self.slots.get_mut(slot);
+        usage.units = usage.units.wrapping_sub(units);
     }
 
     /// Increments or decrements the entry's count of expired orders.

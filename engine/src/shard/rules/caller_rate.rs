@@ -1,0 +1,71 @@
+//! The rate limit for each pin and IP address.
+//!
+//! Invariant: a caller's attempts are counted exactly when they count for the promotion's shared
+//! rate limit. So a grab that either limit refuses uses up neither.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::command::Grab;
+use crate::ids::UnixMs;
+use crate::promotion::CallerRate;
+use crate::shard::state::caller_windows::{CallerWindows, LimitedCaller};
+use crate::shard::{Shard, ip_bytes};
+
+/// The windows of a shard's pins, then those of its IP addresses. They are separate, so that a flood
+/// of pins cannot displace the address that it comes from. A clone of the shard shares them.
+///
+/// Only the shard's actor takes the lock. It lets a decision count through a shared reference.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CallerAttempts(Arc<Mutex<[CallerWindows; 2]>>);
+
+impl CallerAttempts {
+    fn lock(&self) -> MutexGuard<'_, [CallerWindows; 2]> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shard {
+    /// If the grab's pin or IP address has reached its limit, the milliseconds until both may try
+    /// again.
+    #[inline(never)]
+    pub(crate) fn caller_used_up(
+        &self,
+        number: u32,
+        rate: &CallerRate,
+        grab: &Grab,
+        now: UnixMs,
+    ) -> Option<u64> {
+        let tables = self.caller_attempts.lock();
+        let callers = tables.iter().zip(self.callers(number, rate, grab));
+        let left_ms = callers.filter_map(|(windows, caller)| windows.used_up(caller?, now));
+        left_ms.max()
+    }
+
+    /// Counts an attempt of the grab's pin and IP address.
+    #[inline(never)]
+    pub(crate) fn count_caller(&self, number: u32, rate: &CallerRate, grab: &Grab, now: UnixMs) {
+        let mut tables = self.caller_attempts.lock();
+        for (windows, caller) in tables.iter_mut().zip(self.callers(number, rate, grab)) {
+            if let Some(caller) = caller {
+                windows.count(caller, now);
+            }
+        }
+    }
+
+    /// The grab's pin and IP address, each if it is limited.
+    fn callers(&self, number: u32, rate: &CallerRate, grab: &Grab) -> [Option<LimitedCaller>; 2] {
+        let scope = (number, self.promotions.generation(number), rate.window_ms);
+        let caller = |attempts_max: Option<u32>, name: &[u8]| {
+            attempts_max.map(|attempts_max| LimitedCaller {
+                hash: self.hasher.hash_value((scope, name)),
+                window_ms: rate.window_ms,
+                attempts_max,
+            })
+        };
+        let (ip, length) = ip_bytes(self.counted_ip(number, grab.ip));
+        [
+            caller(rate.per_pin, grab.pin.as_bytes()),
+            caller(rate.per_ip, &ip[..length]),
+        ]
+    }
+}

@@ -1,0 +1,76 @@
+//! Abandoned orders, for `unpaid_counts_cancels`: held orders that their buyer cancelled.
+//!
+//! A returned order does not show whether it was paid before. So it is marked when it is returned,
+//! for each of its promotions that has the option then.
+//!
+//! Invariant: a line counts as expired or as abandoned, never as both.
+
+use smallvec::SmallVec;
+
+use crate::ids::PromotionId;
+use crate::order::ReturnReason;
+use crate::promotion::Promotion;
+use crate::shard::Shard;
+use crate::shard::state::orders::Line;
+
+impl Promotion {
+    /// Whether a held order that is returned with `units` of this promotion is marked for it. A line
+    /// without units is marked on expiry too, or a buyer could empty it just before the deadline.
+    pub(crate) fn is_abandoned_by(&self, reason: ReturnReason, units: u32) -> bool {
+        self.terms.limits.unpaid_counts_cancels
+            && (reason == ReturnReason::User || reason == ReturnReason::Expired && units == 0)
+    }
+}
+
+impl Shard {
+    /// Marks a held order that is about to be returned.
+    pub(crate) fn mark_abandoned(&mut self, slot: u32, reason: ReturnReason) {
+        let abandoned = |line: Line| {
+            let promotion = self.promotion_at(line.promotion);
+            let is_abandoned = promotion.is_abandoned_by(reason, line.quantity);
+            is_abandoned.then(|| promotion.id.clone())
+        };
+        let abandoned: Vec<PromotionId> = self.lines(slot).filter_map(abandoned).collect();
+        if !abandoned.is_empty() {
+            self.extras.entry(slot).or_default().abandoned = abandoned;
+            self.orders.get_mut(slot).set_has_extras(true);
+        }
+    }
+
+    /// Removes the marks of an order that is held again, because its return was reverted.
+    pub(crate) fn unmark_abandoned(&mut self, slot: u32) {
+        let Some(extras) = self.extras.get_mut(&slot) else {
+            return;
+        };
+        extras.abandoned.clear();
+        if extras.item_count() == 0 {
+            self.extras.remove(&slot);
+            self.orders.get_mut(slot).set_has_extras(false);
+        }
+    }
+
+    /// Adds the marks of a returned order to the counts of its pin, or removes them.
+    pub(super) fn count_abandoned(&mut self, slot: u32, add: bool) {
+        let Some(extras) = self.extras_at(slot) else {
+            return;
+        };
+        let is_marked = |line: &Line| {
+            let id = &self.promotion_at(line.promotion).id;
+            extras.abandoned.contains(id)
+        };
+        let lines: SmallVec<[Line; 1]> = self.lines(slot).filter(is_marked).collect();
+        for line in lines {
+            let orders = self.limit_usage.abandoned.entry(line.pin).or_default();
+            *orders = if add { *orders + 1 } else { *orders - 1 };
+            if *orders == 0 {
+                self.limit_usage.abandoned.remove(&line.pin);
+            }
+        }
+    }
+
+    /// The abandoned orders of a pin, given the slot of its usage.
+    pub(crate) fn abandoned_orders(&self, pin: Option<u32>) -> u32 {
+        let orders = pin.and_then(|pin| self.limit_usage.abandoned.get(&pin));
+        orders.copied().unwrap_or_default()
+    }
+}

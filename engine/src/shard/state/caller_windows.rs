@@ -1,0 +1,156 @@
+//! The rate limit windows of single callers, in a table of bounded size. Like the shared windows,
+//! they exist only in the leader's memory.
+//!
+//! A hash selects a bucket of a few windows. If the bucket is full, a new caller replaces the one
+//! with the fewest attempts. So a flood of new callers mostly replaces itself.
+//!
+//! Invariants:
+//! - A caller that has reached its limit is kept until its window ends.
+//! - A caller is refused only for its own attempts. If it finds no space, it is not counted.
+
+use crate::ids::UnixMs;
+
+/// The buckets of one table. With full buckets, a table takes 3 MiB for 131,072 callers.
+const BUCKETS: usize = 1 << 14;
+
+/// The windows in one bucket. They are searched one by one.
+const BUCKET_WINDOWS: usize = 8;
+
+/// A caller of one promotion, and its limit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LimitedCaller {
+    /// A seeded hash of the promotion, the window's length and the pin or address.
+    pub(crate) hash: u64,
+    pub(crate) window_ms: u64,
+    pub(crate) attempts_max: u32,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Window {
+    caller: u64,
+    started_at: UnixMs,
+    length_ms: u32,
+    /// The attempts so far, and the flag `USED_UP`.
+    attempts: u32,
+}
+
+/// The caller reached the limit that applied at its last attempt.
+const USED_UP: u32 = 1 << 31;
+
+impl Window {
+    /// The time until the window ends. `None` if it has ended, or the clock has gone back.
+    fn left_ms(&self, now: UnixMs) -> Option<u64> {
+        let elapsed_ms = now.0.checked_sub(self.started_at.0)?;
+        let left_ms = u64::from(self.length_ms).checked_sub(elapsed_ms)?;
+        (left_ms > 0).then_some(left_ms)
+    }
+}
+
+/// The windows of all pins, or of all IP addresses, of a shard. Buckets are allocated on first use.
+#[derive(Debug, Default)]
+pub(crate) struct CallerWindows(Vec<Option<Box<[Window; BUCKET_WINDOWS]>>>);
+
+impl CallerWindows {
+    /// If the caller has reached its limit, the milliseconds until its window ends.
+    pub(crate) fn used_up(&self, caller: LimitedCaller, now: UnixMs) -> Option<u64> {
+        let bucket = self.0.get(bucket_of(caller)).and_then(Option::as_deref);
+        let mut windows = bucket.into_iter().flatten();
+        let window = windows.find(|window| window.caller == caller.hash);
+        let open = window.and_then(|window| Some((window.attempts, window.left_ms(now)?)));
+        let (attempts, left_ms) = open.unwrap_or((0, caller.window_ms));
+        (attempts & !USED_UP >= caller.attempts_max).then_some(left_ms)
+    }
+
+    /// Counts one attempt, and starts a window if the caller has none.
+    pub(crate) fn count(&mut self, caller: LimitedCaller, now: UnixMs) {
+        self.0.resize_with(BUCKETS, || None);
+        let bucket = self.0[bucket_of(caller)].get_or_insert_default();
+        let own = bucket.iter().position(|own| own.caller == caller.hash);
+        let Some(at) = own.or_else(|| replaceable(bucket, now)) else {
+            return;
+        };
+        let window = &mut bucket[at];
+        if own.is_none() || window.left_ms(now).is_none() {
+            *window = Window {
+                caller: caller.hash,
+                started_at: now,
+                length_ms: u32::try_from(caller.window_ms).unwrap_or(u32::MAX),
+                attempts: 0,
+            };
+        }
+        let attempts = ((window.attempts & !USED_UP) + 1).min(!USED_UP);
+        let is_used_up = attempts >= caller.attempts_max;
+        window.attempts = attempts | if is_used_up { USED_UP } else { 0 };
+    }
+}
+
+fn bucket_of(caller: LimitedCaller) -> usize {
+    usize::try_from(caller.hash % BUCKETS as u64).expect("there are few buckets")
+}
+
+/// The window that a new caller may take: one that has ended, or else the oldest of those with the
+/// fewest attempts.
+fn replaceable(bucket: &[Window; BUCKET_WINDOWS], now: UnixMs) -> Option<usize> {
+    let worth = |window: &Window| {
+        let is_open = window.left_ms(now).is_some();
+        (if is_open { window.attempts } else { 0 }, window.started_at)
+    };
+    let (at, window) = bucket
+        .iter()
+        .enumerate()
+        .min_by_key(|(_, one)| worth(one))?;
+    (worth(window).0 & USED_UP == 0).then_some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: UnixMs = UnixMs(1_000);
+
+    /// All these callers share one bucket.
+    fn caller(number: u64, attempts_max: u32) -> LimitedCaller {
+        LimitedCaller {
+            hash: number * BUCKETS as u64 + 1,
+            window_ms: 100,
+            attempts_max,
+        }
+    }
+
+    #[test]
+    fn a_flood_of_new_callers_does_not_reset_a_caller_with_more_attempts() {
+        let mut windows = CallerWindows::default();
+        let known = caller(0, 3);
+        windows.count(known, NOW);
+        windows.count(known, NOW);
+        (1..1_000).for_each(|number| windows.count(caller(number, 3), NOW));
+        assert_eq!(windows.used_up(known, NOW), None);
+        windows.count(known, NOW);
+        assert_eq!(windows.used_up(known, NOW), Some(100));
+    }
+
+    #[test]
+    fn no_flood_frees_a_caller_at_its_limit_or_refuses_a_new_one() {
+        let mut windows = CallerWindows::default();
+        let known = caller(0, 1);
+        windows.count(known, NOW);
+        for flooder in (1..100).map(|number| caller(number, 5)) {
+            assert_eq!(windows.used_up(flooder, NOW), None);
+            (0..5).for_each(|_| windows.count(flooder, NOW));
+        }
+        assert_eq!(windows.used_up(known, NOW.plus_ms(99)), Some(1));
+        assert_eq!(windows.0.iter().flatten().count(), 1);
+        // The windows of the flood end, and their space is used again.
+        let (later, newcomer) = (NOW.plus_ms(100), caller(100, 1));
+        assert_eq!(windows.used_up(known, later), None);
+        windows.count(newcomer, later);
+        assert_eq!(windows.used_up(newcomer, later), Some(100));
+    }
+
+    #[test]
+    fn a_window_ends_when_the_clock_goes_back() {
+        let mut windows = CallerWindows::default();
+        windows.count(caller(0, 1), NOW);
+        assert_eq!(windows.used_up(caller(0, 1), UnixMs(NOW.0 - 1)), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! The usage that only some promotions need: grants by time for `period_ms`, units per key, and
+//! abandoned orders per pin.
+//!
+//! Invariant: all of it follows from the shard's orders and the present terms. An order is removed
+//! from it before the order changes, and added again afterwards.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use fxhash::FxHashMap;
+
+use super::orders::Line;
+use super::timed_usage::{TimedUnits, TimedUsage};
+use crate::ids::UnixMs;
+use crate::keys::KeyHash;
+use crate::order::OrderState;
+use crate::promotion::Limits;
+use crate::shard::Shard;
+
+/// The time under which a waiting order is counted, so that it is in every period.
+const WHILE_WAITING: UnixMs = UnixMs(u64::MAX);
+
+/// The usage of a shard for limits by period, by key and on abandoned orders.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LimitUsage {
+    /// By promotion number, for exactly those promotions that have a period.
+    pub(crate) periods: FxHashMap<u32, PeriodUsage>,
+    /// The keys of all promotions. The salt of a hash tells the promotions apart.
+    pub(crate) keys: TimedUsage<KeyHash>,
+    /// The number of abandoned orders, by the slot of a pin's usage. See `abandoned`.
+    pub(crate) abandoned: BTreeMap<u32, u32>,
+}
+
+/// The grants of one promotion.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PeriodUsage {
+    /// By the slot of a pin's usage.
+    pub(crate) pins: TimedUsage<u32>,
+    /// By [counted address](Shard::counted_ip).
+    pub(crate) ips: TimedUsage<IpAddr>,
+}
+
+impl Limits {
+    /// The time of the oldest grant that still counts at `now`.
+    pub(crate) fn period_start(&self, now: UnixMs) -> UnixMs {
+        let period_ms = self.period_ms.unwrap_or(u64::MAX);
+        UnixMs(now.0.saturating_add(1).saturating_sub(period_ms))
+    }
+
+    /// Whether a change from `before` to these limits must index the promotion's orders again.
+    pub(crate) fn reindexes_period(&self, before: &Limits) -> bool {
+        self.period_ms.is_some()
+            && (before.period_ms.is_none() || before.ipv6_prefix != self.ipv6_prefix)
+    }
+}
+
+impl Shard {
+    /// Adds an order in its present state, or removes it.
+    #[inline]
+    pub(crate) fn count_for_limits(&mut self, slot: u32, add: bool) {
+        if !(self.extras.is_empty() && self.limit_usage.periods.is_empty()) {
+            self.count_lines_for_limits(slot, add);
+        }
+    }
+
+    #[inline(never)]
+    fn count_lines_for_limits(&mut self, slot: u32, add: bool) {
+        if !self.orders.get(slot).state().live() {
+            self.count_abandoned(slot, add);
+            return;
+        }
+        let keys = self.extras_at(slot).map_or(&[][..], |extras| &extras.keys);
+        let has_period = |line: Line| self.limit_usage.periods.contains_key(&line.promotion);
+        if keys.is_empty() && !self.lines(slot).any(has_period) {
+            return;
+        }
+        let mut usage = std::mem::take(&mut self.limit_usage);
+        let keys = self.extras_at(slot).map_or(&[][..], |extras| &extras.keys);
+        for line in self.lines(slot) {
+            if let Some(period) = usage.periods.get_mut(&line.promotion) {
+                self.count_in_period(period, slot, line, add);
+            }
+            let id = &self.promotion_at(line.promotion).id;
+            for key in keys.iter().filter(|key| key.promotion_id == *id) {
+                for grant in self.grants_of(slot, line) {
+                    usage.keys.count(key.hash, grant, add);
+                }
+            }
+        }
+        self.limit_usage = usage;
+    }
+
+    fn count_in_period(&self, period: &mut PeriodUsage, slot: u32, line: Line, add: bool) {
+        let ip = self.counted_ip(line.promotion, self.ip_of(slot));
+        for grant in self.grants_of(slot, line) {
+            period.pins.count(line.pin, grant, add);
+            period.ips.count(ip, grant, add);
+        }
+    }
+
+    /// The units of a live order's line by time: each addition, and the rest of the first grant.
+    fn grants_of(&self, slot: u32, line: Line) -> impl Iterator<Item = TimedUnits> {
+        let order = self.orders.get(slot);
+        let granted_at = match order.state() {
+            OrderState::Waiting { .. } => WHILE_WAITING,
+            _ => order.granted_at(),
+        };
+        let id = &self.promotion_at(line.promotion).id;
+        let additions = self.extras_at(slot).into_iter();
+        let additions = additions.flat_map(|extras| extras.additions.iter().rev());
+        let additions = additions.filter(move |added| added.promotion_id == *id);
+        let parts = additions.map(|added| (added.at, added.quantity));
+        let mut left = line.quantity;
+        let parts = parts.chain([(granted_at, u32::MAX)]);
+        parts.filter_map(move |(at, units)| {
+            let units = units.min(left);
+            left -= units;
+            (units > 0).then_some(TimedUnits { at, slot, units })
+        })
+    }
+
+    /// Updates the index of a promotion that has just been inserted, or whose limits were `before`.
+    /// Starting a period scans every order on the shard, which is acceptable for a rare operator
+    /// action.
+    pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
+        let limits = &self.promotion_at(number).terms.limits;
+        if limits.period_ms.is_none() {
+            self.limit_usage.periods.remove(&number);
+        } else if limits.reindexes_period(before) {
+            let mut period = PeriodUsage::default();
+            let slots = (0..self.orders.end()).filter(|slot| self.orders.get(*slot).taken());
+            let lines = slots.flat_map(|slot| self.lines(slot).map(move |line| (slot, line)));
+            let lines = lines.filter(|(_, line)| line.promotion == number);
+            for (slot, line) in lines.take(self.promotions.order_count(number)) {
+                if self.orders.get(slot).state().live() {
+                    self.count_in_period(&mut period, slot, line, true);
+                }
+            }
+            self.limit_usage.periods.insert(number, period);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Usage with the time of each grant, so that the units of any recent period can be summed.
+//!
+//! Invariant: the content depends only on which grants were added and not removed. Nothing is
+//! dropped as time passes, so a revert, a longer period or a clock that steps back finds every
+//! grant.
+
+use std::collections::BTreeMap;
+
+use crossbeam::atomic::AtomicCell;
+
+use crate::ids::UnixMs;
+
+/// Units of one order that were granted at one time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TimedUnits {
+    pub(crate) at: UnixMs,
+    pub(crate) slot: u32,
+    pub(crate) units: u32,
+}
+
+/// The grants of each buyer. `B` identifies a buyer, such as a pin or the hash of a key.
+#[derive(Debug, Clone)]
+pub(crate) struct TimedUsage<B> {
+    totals: BTreeMap<B, Total>,
+    /// Units by buyer, time and order slot.
+    grants: BTreeMap<(B, UnixMs, u32), u32>,
+}
+
+#[derive(Debug, Default)]
+struct Total {
+    units: u64,
+    /// Caches the last query, so that the next one reads only the grants that have left the period
+    /// since. It is atomic only so that several threads can read a shard.
+    earlier: AtomicCell<Earlier>,
+}
+
+/// The units that were granted before a time, in milliseconds of Unix time.
+#[derive(Debug, Clone, Copy, Default)]
+struct Earlier {
+    than: u64,
+    units: u64,
+}
+
+impl Clone for Total {
+    fn clone(&self) -> Self {
+        Total {
+            units: self.units,
+            earlier: AtomicCell::new(self.earlier.load()),
+        }
+    }
+}
+
+impl<B> Default for TimedUsage<B> {
+    fn default() -> Self {
+        TimedUsage {
+            totals: BTreeMap::new(),
+            grants: BTreeMap::new(),
+        }
+    }
+}
+
+impl<B: Ord + Copy> TimedUsage<B> {
+    /// Adds a grant, or removes one that was added.
+    pub(crate) fn count(&mut self, buyer: B, grant: TimedUnits, add: bool) {
+        let key = (buyer, grant.at, grant.slot);
+        let change = if add { 1 } else { -1 } * i64::from(grant.units);
+        let changed = |units: u64| units.checked_add_signed(change);
+        let changed = |units| changed(units).expect("only a grant that was added is removed");
+        let units = self.grants.entry(key).or_default();
+        *units = u32::try_from(changed(u64::from(*units))).expect("a line's units fit 32 bits");
+        if *units == 0 {
+            self.grants.remove(&key);
+        }
+        let total = self.totals.entry(buyer).or_default();
+        total.units = changed(total.units);
+        let mut earlier = total.earlier.take();
+        if grant.at.0 < earlier.than {
+            earlier.units = changed(earlier.units);
+        }
+        total.earlier = AtomicCell::new(earlier);
+        if total.units == 0 {
+            self.totals.remove(&buyer);
+        }
+    }
+
+    /// The units that a buyer was granted at `start` or later.
+    pub(crate) fn units_since(&self, buyer: B, start: UnixMs) -> u64 {
+        let Some(total) = self.totals.get(&buyer) else {
+            return 0;
+        };
+        let between = |from: u64, to: u64| -> u64 {
+            let range = (buyer, UnixMs(from), 0)..(buyer, UnixMs(to), 0);
+            let grants = self.grants.range(range);
+            grants.map(|(_, units)| u64::from(*units)).sum()
+        };
+        let Earlier { than, units } = total.earlier.load();
+        let units = if than <= start.0 {
+            units + between(than, start.0)
+        } else {
+            units - between(start.0, than)
+        };
+        let than = start.0;
+        total.earlier.store(Earlier { than, units });
+        total.units - units
+    }
+
+    /// The order slots of a buyer's grants at `start` or later, newest first. An order appears once
+    /// for each of its grants.
+    pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = u32> {
+        let range = (buyer, start, 0)..=(buyer, UnixMs(u64::MAX), u32::MAX);
+        self.grants.range(range).rev().map(|((.., slot), _)| *slot)
+    }
+
+    /// Whether no grant is left.
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.totals.is_empty() && self.grants.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_period_sums_to_a_recount(
+            steps in vec((0..3_u8, 0..12_u64, 1..4_u32, any::<Option<usize>>(), 0..13_u64), 0..60),
+        ) {
+            let mut usage = TimedUsage::default();
+            let mut grants: Vec<(u8, TimedUnits)> = Vec::new();
+            for (buyer, at, units, removed, start) in steps {
+                if let Some(removed) = removed.filter(|_| !grants.is_empty()) {
+                    let (buyer, grant) = grants.swap_remove(removed % grants.len());
+                    usage.count(buyer, grant, false);
+                }
+                for slot in 0..units {
+                    let grant = TimedUnits { at: UnixMs(at), slot, units };
+                    usage.count(buyer, grant, true);
+                    grants.push((buyer, grant));
+                }
+                let recent = grants.iter().filter(|(of, grant)| *of == buyer && grant.at.0 >= start);
+                let recount: u64 = recent.map(|(_, grant)| u64::from(grant.units)).sum();
+                prop_assert_eq!(usage.units_since(buyer, UnixMs(start)), recount);
+            }
+            for (buyer, grant) in grants {
+                usage.count(buyer, grant, false);
+            }
+            prop_assert!(usage.is_empty());
+        }
+    }
+}
