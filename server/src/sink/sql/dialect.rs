@@ -37,7 +37,8 @@ pub(super) struct Statement {
 /// The text of a statement, by how it takes its rows.
 #[derive(Debug)]
 pub(super) enum StatementText {
-    /// Its one parameter is a JSON array of the rows.
+    /// The text is the same for any number of rows. MySQL takes one JSON array of the rows, and
+    /// PostgreSQL takes one array per column.
     OfArray(String),
     /// The text before and after the `VALUES` rows, in which each value is a parameter. MySQL and
     /// MariaDB insert rows three times as fast this way.
@@ -166,21 +167,22 @@ impl Dialect {
         }
     }
 
-    /// An expression that turns the JSON parameter into a table `given` with the columns of
-    /// `table`.
+    /// An expression that turns the parameters into a table `given` with the columns of `table`.
     fn given(self, table: &SqlTable) -> String {
-        let column = |column: &SqlColumn| {
-            let (name, holds) = (column.name, self.type_of(column.holds));
+        let column = |(column, number): (&SqlColumn, usize)| {
+            let name = column.name;
             match self {
-                Self::MySql => format!("{name} {holds} PATH '$.{name}'"),
-                Self::Postgres => format!("{name} {holds}"),
+                Self::MySql => format!("{name} {} PATH '$.{name}'", self.type_of(column.holds)),
+                // The subquery hides the array's length from the planner, so that it looks up each
+                // row in an index. For thousands of rows, it would scan the whole table instead.
+                Self::Postgres => format!("unnest((SELECT ${number})) AS {name}"),
             }
         };
-        let columns: Vec<String> = table.columns.iter().map(column).collect();
+        let columns: Vec<String> = table.columns.iter().zip(1..).map(column).collect();
         let columns = columns.join(", ");
         match self {
             Self::MySql => format!("JSON_TABLE(?, '$[*]' COLUMNS({columns})) AS given"),
-            Self::Postgres => format!("json_to_recordset($1::text::json) AS given({columns})"),
+            Self::Postgres => format!("(SELECT {columns}) AS given"),
         }
     }
 

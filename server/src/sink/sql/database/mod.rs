@@ -5,13 +5,13 @@
 
 pub(super) mod mysql;
 pub(super) mod postgres;
+mod postgres_arrays;
 mod postgres_tls;
 mod postgres_verifier;
 
 use std::time::Duration;
 
 use super::dialect::Statement;
-use super::tables::{ColumnType, SqlColumn};
 use crate::program::Failure;
 
 /// The connect timeout.
@@ -124,38 +124,6 @@ pub(super) enum Param {
 
 /// The parameters of one row, in the order of its columns.
 pub(super) type RowParams = Vec<Param>;
-
-/// Rows as a JSON array of objects, without the null values. `zone` is appended to every time.
-fn in_json(columns: &[SqlColumn], rows: &[RowParams], zone: &str) -> String {
-    let mut out = vec![b'['];
-    for row in rows {
-        out.push(b'{');
-        for (column, value) in columns.iter().zip(row) {
-            if *value == Param::Null {
-                continue;
-            }
-            out.push(b'"');
-            out.extend_from_slice(column.name.as_bytes());
-            out.extend_from_slice(b"\":");
-            let written = match value {
-                Param::Text(time) if column.holds == ColumnType::Time => {
-                    serde_json::to_writer(&mut out, &[time, zone].concat())
-                }
-                Param::Text(text) => serde_json::to_writer(&mut out, text),
-                Param::Number(number) => serde_json::to_writer(&mut out, number),
-                Param::Flag(flag) => serde_json::to_writer(&mut out, flag),
-                Param::Null => Ok(()),
-            };
-            written.expect("writing to memory cannot fail");
-            out.push(b',');
-        }
-        out.pop_if(|last| *last == b',');
-        out.extend_from_slice(b"},");
-    }
-    out.pop_if(|last| *last == b',');
-    out.push(b']');
-    String::from_utf8(out).expect("JSON is UTF-8")
-}
 
 /// One result row, with each column as text.
 pub(super) type ResultRow = Vec<Option<String>>;

@@ -6,11 +6,10 @@ use std::time::Duration;
 use mysql::prelude::Queryable;
 use mysql::{Conn, Opts, OptsBuilder, SslOpts, Value};
 
-use super::{
-    CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, Param, ResultRow, RowParams, in_json,
-};
+use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, Param, ResultRow, RowParams};
 use crate::client::trust;
 use crate::sink::sql::dialect::{Statement, StatementText};
+use crate::sink::sql::tables::SqlColumn;
 
 /// Session settings, which replace the server's defaults.
 const SESSION_SETUP: [&str; 4] = [
@@ -113,7 +112,7 @@ impl Database for MySql {
     ) -> Result<u64, DatabaseError> {
         let (begin, end) = match &statement.text {
             StatementText::OfArray(text) => {
-                let rows = in_json(statement.columns, &rows, "");
+                let rows = in_json(statement.columns, &rows);
                 return self.execute_prepared(text, vec![rows.into()]);
             }
             StatementText::OfValues { begin, end } => (begin, end),
@@ -202,4 +201,33 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
         _ => ErrorCause::Other,
     };
     DatabaseError::new(cause, format!("{message} ({})", refused.code))
+}
+
+/// Rows as a JSON array of objects, without the null values.
+fn in_json(columns: &[SqlColumn], rows: &[RowParams]) -> String {
+    let mut out = vec![b'['];
+    for row in rows {
+        out.push(b'{');
+        for (column, value) in columns.iter().zip(row) {
+            if *value == Param::Null {
+                continue;
+            }
+            out.push(b'"');
+            out.extend_from_slice(column.name.as_bytes());
+            out.extend_from_slice(b"\":");
+            let written = match value {
+                Param::Text(text) => serde_json::to_writer(&mut out, text),
+                Param::Number(number) => serde_json::to_writer(&mut out, number),
+                Param::Flag(flag) => serde_json::to_writer(&mut out, flag),
+                Param::Null => Ok(()),
+            };
+            written.expect("writing to memory cannot fail");
+            out.push(b',');
+        }
+        out.pop_if(|last| *last == b',');
+        out.extend_from_slice(b"},");
+    }
+    out.pop_if(|last| *last == b',');
+    out.push(b']');
+    String::from_utf8(out).expect("JSON is UTF-8")
 }

@@ -1,7 +1,7 @@
 //! PostgreSQL.
 //!
 //! Invariant: no statement depends on the state of the session, so a connection pooler may run each
-//! transaction in another session. Statements are unnamed, and times carry their zone.
+//! transaction in another session. Statements are unnamed, and times are sent in binary.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
+use super::postgres_arrays::column_arrays;
 use super::postgres_tls::{MakeTls, TlsPolicy};
-use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, ResultRow, RowParams, in_json};
+use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, ResultRow, RowParams};
 use crate::sink::sql::dialect::{Statement, StatementText};
 
 /// A startup option that reaches the server only over a direct connection. A pooler such as
@@ -134,14 +135,14 @@ impl Database for Postgres {
         rows: Vec<RowParams>,
     ) -> Result<u64, DatabaseError> {
         let StatementText::OfArray(text) = &statement.text else {
-            unreachable!("PostgreSQL takes rows as an array: see Dialect::add");
+            unreachable!("PostgreSQL takes rows as arrays: see Dialect::add");
         };
-        let rows = in_json(statement.columns, &rows, "Z");
-        let run = async {
-            self.client
-                .execute_typed(text, &[(&rows, Type::TEXT)])
-                .await
-        };
+        let arrays = column_arrays(statement.columns, &rows)?;
+        let params: Vec<(&(dyn ToSql + Sync), Type)> = arrays
+            .iter()
+            .map(|(array, array_type)| (&**array as _, array_type.clone()))
+            .collect();
+        let run = self.client.execute_typed(text, &params);
         call(&self.runtime, self.timeout, run)
     }
 
