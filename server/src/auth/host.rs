@@ -77,8 +77,9 @@ fn is_plain_name(mut name: &[u8]) -> bool {
             [b'%', high, low, rest @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
                 rest
             }
+            [b'.', rest @ ..] => rest,
             [byte, rest @ ..]
-                if byte.is_ascii_alphanumeric() || b".-_~!$&'()*+,;=".contains(byte) =>
+                if byte.is_ascii_alphanumeric() || b"-_~!$&'()*+,;=".contains(byte) =>
             {
                 rest
             }

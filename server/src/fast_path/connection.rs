@@ -34,7 +34,7 @@ use crate::redis::Replies;
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The capacity that an empty write buffer keeps.
-const WRITE_BUFFER_BYTES_KEPT: usize = 8 << 10;
+const WRITE_BUFFER_BYTES_KEPT: usize = 16 << 10;
 
 /// How long an incomplete HTTP request may stay on the fast path. Then hyper takes over.
 const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);

@@ -3,6 +3,8 @@
 //! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
 //! is left to hyper.
 
+use std::mem::MaybeUninit;
+
 use hyper::Method;
 
 use crate::api::Route;
@@ -57,9 +59,10 @@ pub(super) fn parse(input: &[u8]) -> HttpParse<'_> {
 fn read(input: &[u8]) -> Option<HttpParse<'_>> {
     let starts_like = |start: &[u8]| input.starts_with(start) || start.starts_with(input);
     let (method, _) = METHODS.into_iter().find(|(_, start)| starts_like(start))?;
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut request = httparse::Request::new(&mut headers);
-    let httparse::Status::Complete(head) = request.parse(input).ok()? else {
+    let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut []);
+    let status = request.parse_with_uninit_headers(input, &mut headers);
+    let httparse::Status::Complete(head) = status.ok()? else {
         return Some(HttpParse::Incomplete);
     };
     let target = request.path.filter(|target| is_plain_target(target))?;
@@ -124,7 +127,8 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
 /// Whether a request target has only characters that every URL parser treats alike.
 fn is_plain_target(target: &str) -> bool {
     let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'?'..=b'Z' | b'$'..=b';' | b'=' | b'_' | b'~' | b'!');
-    target.bytes().all(is_plain)
+    // Without an early exit, the compiler checks many bytes at once.
+    target.bytes().fold(true, |all, byte| all & is_plain(byte))
 }
 
 fn parse_decimal(text: &[u8]) -> Option<usize> {
