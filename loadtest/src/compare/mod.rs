@@ -8,6 +8,7 @@ mod bare;
 mod contender;
 mod disk;
 mod figures;
+mod grab_rows;
 pub(crate) mod node;
 mod print;
 pub(crate) mod process;
