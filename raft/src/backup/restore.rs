@@ -77,6 +77,14 @@ pub enum RestoreError {
         /// One of its entries.
         found: String,
     },
+    /// The disk of the data directory is full.
+    #[error(
+        "no space left for {}: nothing was restored. Free some space or choose a data directory on another disk, then run the restore again", .dir.display()
+    )]
+    NoSpace {
+        /// The data directory.
+        dir: PathBuf,
+    },
     /// The store could not be created.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -98,6 +106,20 @@ pub enum RestoreError {
         /// The cause.
         source: io::Error,
     },
+}
+
+impl RestoreError {
+    /// Replaces an error about a full disk. The store's own advice is to restart the node, but a
+    /// failed restore leaves no node.
+    fn or_no_space(self, dir: &Path) -> Self {
+        // RocksDB reports system errors only as text.
+        let message = self.to_string();
+        if message.contains("No space left on device") || message.contains("Disk quota exceeded") {
+            let dir = dir.to_path_buf();
+            return RestoreError::NoSpace { dir };
+        }
+        self
+    }
 }
 
 /// Creates the data directory of a new one-node cluster from the backup at `path`.
@@ -161,6 +183,13 @@ pub fn fill(
 
 /// Creates the data directory of a new cluster, whose store `fill` fills. Returns the cluster's id.
 fn create(
+    options: &RestoreOptions,
+    fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
+) -> Result<String, RestoreError> {
+    create_staged(options, fill).map_err(|error| error.or_no_space(&options.data_dir))
+}
+
+fn create_staged(
     options: &RestoreOptions,
     fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
 ) -> Result<String, RestoreError> {
@@ -375,5 +404,34 @@ impl Restored {
     /// The header of the restored backup.
     pub fn header(&self) -> &Header {
         &self.contents.header
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use qiang_storage::WriteError;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_onto_a_full_disk_advises_to_run_it_again() {
+        let parent = tempfile::tempdir().unwrap();
+        let options = RestoreOptions {
+            data_dir: parent.path().join("new"),
+            node_id: 1,
+            info: NodeInfo::default(),
+            storage: Options {
+                wal_warm_bytes: 0,
+                ..Options::default()
+            },
+        };
+        let reason = "IO error: No space left on device".into();
+        let full = RestoreError::Write {
+            group: "sales".to_owned(),
+            source: io::Error::other(WriteError::Faulted { reason }),
+        };
+        let message = create(&options, |_| Err(full)).unwrap_err().to_string();
+        assert!(message.ends_with("run the restore again"), "{message}");
+        assert!(!message.contains("restart") && !options.data_dir.exists());
     }
 }
