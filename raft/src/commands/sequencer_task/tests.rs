@@ -14,6 +14,7 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
+use crate::commands::early_response::EarlyResponder;
 use crate::log::group_id::SALES_GROUP;
 use crate::mailbox::Mailbox;
 use crate::mailbox::command_list::{CommandList, chunks_of};
@@ -204,6 +205,45 @@ async fn the_read_view_is_complete_up_to_its_index() {
         task.run_iteration().await;
     }
     assert_eq!(reader.join().expect("the reader finishes"), PROMOTIONS);
+}
+
+#[tokio::test]
+async fn no_read_is_answered_early_while_the_read_view_lacks_a_revealed_entry() {
+    let (_dir, groups) = crate::testing::groups();
+    let group = groups.shards.clone();
+    let mut task = SequencerTask {
+        group: group.clone(),
+        ..task()
+    };
+    let responder = EarlyResponder {
+        read_view: task.context.read_view.clone(),
+        policy: task.context.policy.clone(),
+        clock: task.context.clock.clone(),
+        lease: Lease::of(Timing::default()),
+    };
+    let read = Command::GetPromotion {
+        promotion_id: PromotionId::new("A").expect("an id"),
+    };
+    let is_answered = || responder.answer(&group, None, &read).is_some();
+    let mut run_until_answered = async || {
+        while !is_answered() {
+            task.run_iteration().await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let raft = groups.start(SALES_GROUP).await.expect("it starts");
+    groups.lead_as_sole_voter(SALES_GROUP, true).await.unwrap();
+    run_until_answered().await;
+
+    // Raft commits an entry, but the sequencer does not run.
+    let before = group.read_view_index.load(Ordering::Acquire);
+    raft.write_blank().await.expect("it is committed");
+    while group.revealed_index.load(Ordering::Acquire) <= before {
+        tokio::task::yield_now().await;
+    }
+    assert!(!is_answered());
+    run_until_answered().await;
+    assert!(group.read_view_index.load(Ordering::Acquire) > before);
 }
 
 #[tokio::test]

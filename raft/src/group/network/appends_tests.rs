@@ -1,4 +1,5 @@
-//! Tests when a commit index is sent with entries, and when it is sent alone.
+//! Tests when a commit index is sent with entries, when it is sent alone, and what sending it
+//! means for the leader's reads.
 
 use futures::channel::mpsc;
 use openraft::entry::RaftEntry;
@@ -6,7 +7,11 @@ use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 
 use super::*;
+use crate::cluster::member::NodeInfo;
+use crate::group::network::Network;
+use crate::log::group_id::SALES_GROUP;
 use crate::log::types::{Entry, LogId};
+use crate::peer::{Credentials, Peers, Tcp, TrafficClass};
 
 /// A request with `entries` entries after index `prev`, and the commit index `commit`.
 fn request(prev: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {
@@ -68,4 +73,23 @@ async fn a_commit_index_is_sent_alone_when_no_entries_follow() {
     drop(input);
     assert_eq!(sent.next().await.as_ref().map(committed), Some((0, 2)));
     assert!(sent.next().await.is_none());
+}
+
+#[tokio::test]
+async fn sending_a_commit_index_makes_an_older_read_view_outdated() {
+    let group = crate::testing::shard_group();
+    let credentials = Credentials::new("tested", 1, 1);
+    let network = Network {
+        group: SALES_GROUP,
+        peers: Peers::new(credentials, Arc::new(Tcp::default())),
+        follower_acks: Arc::default(),
+        revealed_index: group.revealed_index.clone(),
+    };
+    let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
+    group.read_view_index.store(4, Ordering::Release);
+    // The follower's change feed does not show uncommitted entries.
+    drop(follower.append(&request(4, 1, 4)));
+    assert!(group.is_read_view_current());
+    drop(follower.append(&request(5, 0, 5)));
+    assert!(!group.is_read_view_current());
 }
