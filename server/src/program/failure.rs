@@ -73,6 +73,11 @@ impl Failure {
         }
     }
 
+    /// Whether this is an [error response](Failure::from_problem) with exactly this `code`.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        self.to_string().contains(&format!(" ({code})"))
+    }
+
     /// Converts an error response. The message is its `detail`, followed by its stable `code`.
     pub(crate) fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Option<Value> = serde_json::from_slice(body).ok();
@@ -180,6 +185,14 @@ mod tests {
             failure.to_string(),
             "the server gave no reason (status 502)"
         );
+    }
+
+    #[test]
+    fn a_code_is_not_confused_with_a_longer_code_or_with_the_detail() {
+        let body = br#"{"code":"promotion_not_found","detail":"no promotion other_history"}"#;
+        let failure = Failure::from_problem(404, body);
+        assert!(failure.has_code("promotion_not_found"));
+        assert!(!failure.has_code("not_found") && !failure.has_code("other_history"));
     }
 
     #[test]

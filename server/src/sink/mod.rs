@@ -221,7 +221,7 @@ pub(crate) fn backup_of(
         BufWriter::new(&file),
     )?;
     print_stderr(format_args!(
-        "{} promotions and {} orders were read from the database",
+        "read from the database: promotions: {}, orders: {}",
         found.promotions, found.orders
     ));
     for warning in found.warnings {

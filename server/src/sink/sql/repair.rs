@@ -31,13 +31,13 @@ impl fmt::Display for Repairs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} orders were corrected, {} were added, and {} that the cluster does not know were removed",
+            "orders corrected: {}, added: {}, removed because the cluster does not know them: {}",
             self.corrected, self.added, self.removed
         )?;
         if self.unresolved > 0 {
             write!(
                 f,
-                "; {} held orders were purged before the sink read their outcome",
+                ", purged while held before the sink read their outcome: {}",
                 self.unresolved
             )?;
         }

@@ -152,8 +152,7 @@ impl SqlWriter {
             match end {
                 Ok(()) | Err(SessionEnd::Stopped) => return Ok(()),
                 Err(SessionEnd::Failed(failure)) => {
-                    let message = failure.to_string();
-                    if message.contains("other_history") || message.contains("flows_forgotten") {
+                    if failure.has_code("other_history") || failure.has_code("flows_forgotten") {
                         print_stderr(
                             "--reconcile FILE repairs the tables and continues: see docs/guides/sql.md",
                         );
@@ -164,7 +163,7 @@ impl SqlWriter {
                     print_stderr("another sink has written to these tables");
                 }
                 Err(SessionEnd::Unreachable(failure)) => {
-                    let hint = if failure.to_string().contains("not_found") {
+                    let hint = if failure.has_code("not_found") {
                         " (this sink needs GET /v1/changes: upgrade the nodes)"
                     } else {
                         ""

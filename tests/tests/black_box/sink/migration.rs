@@ -123,7 +123,7 @@ fn migrates(kind: DatabaseKind) {
     for part in [
         "not at one point",
         "configuration",
-        "only some of their items: half",
+        "no payment and only some of the items: half",
     ] {
         assert!(rebuilt.report.contains(part), "{}", rebuilt.report);
     }

@@ -250,7 +250,7 @@ fn units_of_orders_from_before_the_sink_are_reported_and_not_held() {
     for part in [
         "A: 4 units were held",
         "A: 2 paid units",
-        "1 orders were left out",
+        "1 order left out",
     ] {
         assert!(rebuilt.report.contains(part), "{}", rebuilt.report);
     }

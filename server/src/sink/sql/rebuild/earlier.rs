@@ -156,13 +156,11 @@ impl EarlierFacts {
             }
             true
         });
-        let what =
-            "were left out, because they are unpaid and the tables have only some of their items";
+        let what = "left out, because the tables have no payment and only some of the items";
         warn_about(&unpaid_parts, what, warnings);
-        let what = "have only some of their items, because the tables lack the others";
+        let what = "rebuilt in part, because the tables have only some of the items";
         warn_about(&paid_parts, what, warnings);
-        let what =
-            "have the current prices of their promotions, because the tables lack the prices paid";
+        let what = "rebuilt with the current prices, because the tables lack the prices paid";
         warn_about(&repriced, what, warnings);
     }
 }

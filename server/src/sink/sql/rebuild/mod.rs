@@ -167,7 +167,7 @@ fn leave_out_incomplete(
     };
     let left_out = orders.extract_if(.., |rows| !is_complete(rows));
     let left_out: Vec<String> = left_out.map(|rows| rows.order.order_id).collect();
-    let what = "were left out, because the tables lack their grant or one of their promotions";
+    let what = "left out, because the tables lack the grant or one of the promotions";
     warn_about(&left_out, what, warnings);
 }
 
@@ -178,7 +178,8 @@ fn warn_about(order_ids: &[String], what: &str, warnings: &mut Vec<String>) {
         let (count, named) = (order_ids.len(), order_ids.len().min(NAMED_MAX));
         let more = if count > named { ", …" } else { "" };
         let named = order_ids[..named].join(", ");
-        warnings.push(format!("{count} orders {what}: {named}{more}"));
+        let orders = if count == 1 { "order" } else { "orders" };
+        warnings.push(format!("{count} {orders} {what}: {named}{more}"));
     }
 }
 
