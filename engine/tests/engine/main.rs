@@ -8,6 +8,7 @@
 
 mod against_model;
 mod changes;
+mod draws;
 mod early_refusal;
 mod legacy_orders;
 mod limits;
@@ -19,6 +20,7 @@ mod replay;
 mod required_shards;
 mod retention;
 mod routing;
+mod sale_script;
 mod scenario;
 mod script;
 mod sequenced_shards;

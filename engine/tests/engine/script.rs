@@ -4,15 +4,22 @@
 use std::str::FromStr;
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Granted, PromotionChange, Rejection, sum_items};
+use qiang_engine::command::{
+    CallerLimits, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange, PromotionChange,
+    Rejection, sum_items,
+};
 use qiang_engine::order::{GrantedItem, Items, Order, OrderState, ReturnReason};
-use qiang_engine::promotion::{Channel, Channels, Limits, PromotionView, Rate, Terms};
-use qiang_engine::{Answer, Command, Refusal, UnixMs};
+use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionView, Rate, Terms};
+use qiang_engine::waiting_list::{Draw, WaitingList};
+use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};
 
 use crate::support::{ip, order_id, pin, promotion_id};
 
 /// When scripts begin, in milliseconds of Unix time.
 pub const BEGINNING: UnixMs = UnixMs(1_750_000_000_000);
+
+/// The seed of every draw.
+pub const SEED: [u8; 32] = [7; 32];
 
 /// One line, split: a verb, plain words and `key=value` pairs.
 pub struct ScriptLine<'l> {
@@ -88,6 +95,52 @@ impl<'l> ScriptLine<'l> {
         Some(self.text("channels")?.split(',').map(channel).collect())
     }
 
+    fn price(&self) -> Option<Price> {
+        self.number("price").map(|cents| Price {
+            original_cents: cents,
+            promotion_cents: cents,
+            currency: "CNY".into(),
+        })
+    }
+
+    fn pools(&self) -> Option<Vec<PromotionId>> {
+        Some(
+            self.text("pools")?
+                .split_terminator(',')
+                .map(promotion_id)
+                .collect(),
+        )
+    }
+
+    /// `list=0` means no waiting list.
+    fn waiting_list(&self) -> Option<WaitingList> {
+        self.number("list")
+            .filter(|max| *max > 0)
+            .map(|max| WaitingList { max })
+    }
+
+    fn items(&self, key: &str) -> Option<Items> {
+        Some(items(self.text(key)?.split(',')))
+    }
+
+    fn order_change(&self) -> OrderChange {
+        let exchange = self.items("take").map(|take| Exchange {
+            take,
+            ..Exchange::default()
+        });
+        OrderChange {
+            order_id: order_id(self.word(0)),
+            promotion_hint: None,
+            items: self.items("keep").unwrap_or_default(),
+            reason: ReturnReason::User,
+            refund: self.says("refund"),
+            restock: !self.says("no-restock"),
+            pay_by: self.time("pay_by"),
+            pin: self.text("pin").map(pin),
+            exchange: Since(exchange),
+        }
+    }
+
     fn terms(&self) -> Terms {
         let plain = Terms::default();
         Terms {
@@ -97,11 +150,21 @@ impl<'l> ScriptLine<'l> {
             rate: self.rate(),
             payment_timeout_ms: self.number("pay_ms").unwrap_or(plain.payment_timeout_ms),
             channels: self.channels().unwrap_or(plain.channels),
+            price: self.price(),
+            waiting_list: self.waiting_list(),
+            draw: self.time("draw").map(|at| Draw::new(at, SEED)),
+            pools: self.pools().unwrap_or_default(),
             ..plain
         }
     }
 
     fn change(&self) -> PromotionChange {
+        let extras = ExtraTermsChange {
+            waiting_list: self.text("list").map(|_| self.waiting_list()),
+            draw_at: self.time("draw"),
+            pools: self.pools(),
+            ..ExtraTermsChange::default()
+        };
         PromotionChange {
             expected_version: self.number("version"),
             add_quantity: self.number("add"),
@@ -112,8 +175,8 @@ impl<'l> ScriptLine<'l> {
             rate: self.rate().map(Some),
             payment_timeout_ms: self.number("pay_ms"),
             channels: self.channels(),
-            price: None,
-            extras: Since::default(),
+            price: self.price().map(Some),
+            extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
         }
     }
 
@@ -154,6 +217,7 @@ impl<'l> ScriptLine<'l> {
                 limit: self.number("limit").unwrap_or(100),
             },
             "grab" => Command::Grab(self.grab()),
+            "patch" => Command::ChangeOrder(Box::new(self.order_change())),
             "confirm" => Command::Confirm {
                 order_id: order(),
                 promotion_hint: self.text("lead").map(promotion_id),
@@ -177,14 +241,23 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn grab(&self) -> qiang_engine::command::Grab {
+        let options = GrabOptions {
+            wait: true,
+            ..GrabOptions::default()
+        };
         qiang_engine::command::Grab {
             order_id: order_id(self.word(0)),
             pin: pin(self.word(1)),
             ip: ip(self.word(2)),
             channel: self.text("channel").map_or(Channel::App, channel),
-            items: items(self.plain[3..].iter().copied()),
+            items: items(
+                self.plain[3..]
+                    .iter()
+                    .copied()
+                    .filter(|word| *word != "wait"),
+            ),
             caller_limits: CallerLimits::default(),
-            options: Since::default(),
+            options: Since(self.says("wait").then(|| Box::new(options))),
         }
     }
 }
@@ -309,19 +382,29 @@ fn format_order(order: &Order) -> String {
         .buyer
         .as_ref()
         .map_or("nobody".to_owned(), |buyer| buyer.pin.to_string());
+    let added = order.extras().additions.iter().map(|added| {
+        let cents = added.price.map_or(0, |price| price.cents);
+        format!("; added {}:{}@{cents}", added.promotion_id, added.quantity)
+    });
     format!(
-        "order {} of {buyer}, {state}: {}",
+        "order {} of {buyer}, {state}: {}{}",
         order.order_id,
-        format_items(order.all_items())
+        format_items(order.all_items()),
+        added.collect::<Vec<_>>().concat(),
     )
 }
 
 fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
     let (promotion, counters) = (&view.promotion, &view.promotion.counters);
+    let waiting = view.waiting.0.map(|entries| format!(", {entries} waiting"));
+    let available = view
+        .pool_remaining
+        .0
+        .map(|_| format!(", {} available", view.available()));
     format!(
-        "{} {}: {}{:+} offered = {} remaining + {} held + {} confirmed; {} granted, {} returned, {} attempts, version {}",
+        "{} {}: {}{:+} offered = {} remaining + {} held + {} confirmed; {} granted, {} returned, {} attempts, version {}{}{}",
         promotion.id,
-        promotion.state(now).as_str(),
+        view.state(now).as_str(),
         counters.original,
         counters.added,
         counters.remaining,
@@ -331,5 +414,7 @@ fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
         counters.returned,
         view.attempts,
         promotion.version,
+        waiting.unwrap_or_default(),
+        available.unwrap_or_default(),
     )
 }

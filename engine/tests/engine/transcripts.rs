@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::sale_script::SaleScript;
 use crate::sequencer_script::SequencerScript;
 use crate::shard_script::ShardScript;
 
@@ -76,4 +77,9 @@ fn shards_match_their_transcripts() {
 #[test]
 fn the_sequencer_matches_its_transcripts() {
     play_all("actor", SequencerScript::new);
+}
+
+#[test]
+fn sales_match_their_transcripts() {
+    play_all("sale", SaleScript::new);
 }

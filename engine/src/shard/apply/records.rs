@@ -300,17 +300,19 @@ impl Shard {
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &granted.items {
             let number = self.number(&item.promotion_id)?;
-            if state.holds_units() {
-                self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
-            }
-            let remaining = self.promotions[number as usize].counters.remaining;
-            lines.push(Line {
+            let mut line = Line {
                 promotion: number,
                 quantity: item.quantity,
-                remaining: stored_remaining(remaining),
-                price: self.prices.now(number),
                 ..Line::default()
-            });
+            };
+            // A waiting order gets its price when it is served.
+            if state.holds_units() {
+                self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
+                let remaining = self.promotions[number as usize].counters.remaining;
+                (line.remaining, line.price) =
+                    (stored_remaining(remaining), self.prices.now(number));
+            }
+            lines.push(line);
         }
         let order = NewOrder {
             order_id: &granted.order_id,

@@ -193,7 +193,14 @@ impl ShardSet<'_> {
             return reject(Code::ShardFull, None);
         }
         let pay_within_ms = if ticket.is_some() { 0 } else { pay_within_ms };
-        let mut record = |(shard_index, grant): (ShardIndex, GrantRecord)| {
+        let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
+            // A waiting order takes no units, so nothing "remains after its grant".
+            if ticket.is_some()
+                && let Some(CartRole::First { items, .. }) =
+                    grant.cart.as_mut().map(|cart| &mut cart.role)
+            {
+                items.iter_mut().for_each(|item| item.remaining = 0);
+            }
             let is_here = |key: &mut OrderKey| units_in(&grant.items, &key.promotion_id) > 0;
             let placed = PlacedOrder {
                 keys: placement.keys.extract_if(.., is_here).collect(),
