@@ -4,13 +4,14 @@
 //! chunks of at most [`CHUNK_MAX`], so grabs on the same shards can run between the chunks.
 //! Promotions with pools are sent last, so their pools may be anywhere in the same import.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures::future::join_all;
 use qiang_engine::command::Code;
 use qiang_engine::promotion::{CloseReason, Promotion, Terms};
+use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
-use qiang_raft::{CommandList, CommandResult, own_shard};
+use qiang_raft::{CommandList, CommandResult};
 use tokio::time::Instant;
 
 use super::{Service, as_read};
@@ -22,6 +23,9 @@ const CHUNK_MAX: usize = 256;
 /// The size limit for the promotion terms in one chunk. Grabs wait until a chunk has been
 /// replicated, which takes long for a large chunk on a slow link.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// The assumed size of a pool's terms. A chunk then reads at most 64 pools.
+const POOL_BYTES: usize = 1 << 10;
 
 /// A promotion to be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +67,33 @@ impl Offer {
     }
 }
 
+/// One command of an import.
+struct ImportStep {
+    shard: ShardId,
+    /// The expected size of the terms in the command or its result.
+    bytes: usize,
+    command: Command,
+}
+
+impl ImportStep {
+    fn create(offer: &Offer) -> Self {
+        ImportStep {
+            shard: shard_of(&offer.promotion_id),
+            bytes: offer.terms.bytes(),
+            command: offer.create(),
+        }
+    }
+
+    fn look_up(id: &PromotionId, bytes: usize) -> Self {
+        let promotion_id = id.clone();
+        ImportStep {
+            shard: shard_of(id),
+            bytes,
+            command: Command::GetPromotion { promotion_id },
+        }
+    }
+}
+
 /// The result of importing one promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Imported {
@@ -81,7 +112,7 @@ impl Service {
         let deadline = self.deadline();
         let mut outcomes = vec![Err(Refusal::Unavailable); offers.len()];
         for positions in creation_rounds(offers) {
-            let creates = positions.iter().map(|at| offers[*at].create());
+            let creates = positions.iter().map(|at| ImportStep::create(&offers[*at]));
             let results = self.execute_each(creates.collect(), deadline).await;
             for (position, result) in positions.into_iter().zip(results) {
                 outcomes[position] = result;
@@ -98,14 +129,12 @@ impl Service {
 
     /// Returns what [`Service::import`] would return, without changing anything.
     pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
-        let own = offers.iter().map(|offer| &offer.promotion_id);
         let pools = offers.iter().flat_map(|offer| &offer.terms.pools);
-        let pools: Vec<&PromotionId> = pools.collect::<HashSet<_>>().into_iter().collect();
-        let reads = own
-            .chain(pools.iter().copied())
-            .map(|id| Command::GetPromotion {
-                promotion_id: id.clone(),
-            });
+        let pools: Vec<&PromotionId> = pools.collect::<BTreeSet<_>>().into_iter().collect();
+        let of_offer =
+            |offer: &Offer| ImportStep::look_up(&offer.promotion_id, offer.terms.bytes());
+        let of_pools = pools.iter().map(|id| ImportStep::look_up(id, POOL_BYTES));
+        let reads = offers.iter().map(of_offer).chain(of_pools);
         let outcomes = self.execute_each(reads.collect(), self.deadline()).await;
         let found = outcomes.into_iter().map(|outcome| match outcome {
             Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
@@ -120,32 +149,32 @@ impl Service {
         predict(offers, &found, &pools.collect())
     }
 
-    /// Runs each command on its promotion's shard. The results are in the order of the commands.
+    /// Runs each command on its shard. The results are in the order of the steps.
     async fn execute_each(
         &self,
-        mut commands: Vec<Command>,
+        mut steps: Vec<ImportStep>,
         deadline: Instant,
     ) -> Vec<CommandResult> {
-        let mut outcomes = Vec::with_capacity(commands.len());
-        while !commands.is_empty() {
-            let later = commands.split_off(chunk_len(&commands));
-            outcomes.extend(self.execute_chunk(commands, deadline).await);
-            commands = later;
+        let mut outcomes = Vec::with_capacity(steps.len());
+        while !steps.is_empty() {
+            let later = steps.split_off(chunk_len(&steps));
+            outcomes.extend(self.execute_chunk(steps, deadline).await);
+            steps = later;
         }
         outcomes
     }
 
-    async fn execute_chunk(&self, commands: Vec<Command>, deadline: Instant) -> Vec<CommandResult> {
+    async fn execute_chunk(&self, steps: Vec<ImportStep>, deadline: Instant) -> Vec<CommandResult> {
         // Do not send commands whose results would arrive too late.
         if Instant::now() >= deadline {
-            return vec![Err(Refusal::Unavailable); commands.len()];
+            return vec![Err(Refusal::Unavailable); steps.len()];
         }
-        let mut outcomes = vec![Err(Refusal::OutcomeUnknown); commands.len()];
+        let mut outcomes = vec![Err(Refusal::OutcomeUnknown); steps.len()];
         let mut by_shard: HashMap<ShardId, (Vec<usize>, Vec<Command>)> = HashMap::new();
-        for (position, command) in commands.into_iter().enumerate() {
-            let (positions, commands) = by_shard.entry(own_shard(&command)).or_default();
+        for (position, step) in steps.into_iter().enumerate() {
+            let (positions, commands) = by_shard.entry(step.shard).or_default();
             positions.push(position);
-            commands.push(command);
+            commands.push(step.command);
         }
         let requests = by_shard
             .into_iter()
@@ -163,17 +192,15 @@ impl Service {
     }
 }
 
-/// The number of commands in the next chunk, which is at least one.
-fn chunk_len(commands: &[Command]) -> usize {
+/// The number of steps in the next chunk, which is at least one.
+fn chunk_len(steps: &[ImportStep]) -> usize {
     let mut bytes = 0;
-    let fits = |command: &&Command| {
+    let fits = |step: &&ImportStep| {
         let before = bytes;
-        if let Command::CreatePromotion { terms, .. } = command {
-            bytes += terms.bytes();
-        }
+        bytes += step.bytes;
         before < CHUNK_BYTES
     };
-    commands.iter().take(CHUNK_MAX).take_while(fits).count()
+    steps.iter().take(CHUNK_MAX).take_while(fits).count()
 }
 
 /// The positions of the offers that are created first, and of those that must wait for them: the

@@ -3,6 +3,7 @@
 mod draw;
 mod exchange;
 mod interfaces;
+mod limits;
 mod pools;
 mod waiting_list;
 

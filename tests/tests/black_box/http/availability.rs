@@ -46,7 +46,8 @@ fn availability_shows_the_state_the_stock_and_the_current_price() {
     let sale = sale.ends_in_ms(3_600_000).create().view();
     let response = node.get(PATH);
     let expected = json!({
-        "promotion_id": "A", "state": "active", "remaining": 2, "price_state": "promotion",
+        "promotion_id": "A", "state": "active", "remaining": 2, "available": 2,
+        "price_state": "promotion",
         "current_price_cents": 500, "currency": "CNY", "starts_at": null,
         "ends_at": sale["ends_at"], "server_time": response.header("qiang-server-time"),
     });
