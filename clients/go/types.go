@@ -9,7 +9,7 @@ type Grab struct {
 	// Pin is the buyer's account id.
 	Pin string `json:"pin"`
 	IP  string `json:"ip"`
-	// Channel is "app", "wechat", "qq" or "web".
+	// Channel is "app", "wechat", "qq", "web", or one that the cluster declares.
 	Channel string  `json:"channel"`
 	Items   []Units `json:"items"`
 }

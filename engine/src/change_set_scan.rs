@@ -13,6 +13,10 @@ use crate::record::FlowRecord;
 /// The variant index of [`FlowRecord::Granted`] in the stored format.
 const GRANTED: u64 = 3;
 
+/// The variant index of [`Channel::Declared`](crate::promotion::Channel::Declared), which a name
+/// follows.
+const DECLARED_CHANNEL: u64 = 4;
+
 /// A record, possibly only partly decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScannedRecord<'a> {
@@ -51,7 +55,10 @@ impl<'a> ByteReader<'a> {
         self.take_number().filter(|kind| *kind == GRANTED)?;
         let (_order_id, _pin) = (self.take_text()?, self.take_text()?);
         let ip_bytes = if self.take_number()? == 0 { 4 } else { 16 };
-        let (_ip, _channel) = (self.0.split_off(..ip_bytes)?, self.take_number()?);
+        let (_ip, channel) = (self.0.split_off(..ip_bytes)?, self.take_number()?);
+        if channel == DECLARED_CHANNEL {
+            self.take_text()?;
+        }
         self.take_number().filter(|items| *items == 1)?;
         let item = Item {
             promotion_id: PromotionId::new(str::from_utf8(self.take_text()?).ok()?).ok()?,
@@ -91,7 +98,6 @@ mod tests {
     use crate::change_set::ChangeSetId;
     use crate::ids::{ShardIndex, TryId};
     use crate::order::{CartRole, SubOrderLink};
-    use crate::promotion::Channel;
     use crate::record::GrantRecord;
 
     fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
@@ -103,9 +109,10 @@ mod tests {
         (
             id,
             vec(item, 1..3),
+            "app|web|[a-z][a-z0-9_-]{0,31}",
             any::<(std::net::IpAddr, u64, u32, bool)>(),
         )
-            .prop_map(|(id, items, rest)| {
+            .prop_map(|(id, items, channel, rest)| {
                 let (ip, at, pay_within_ms, is_cart) = rest;
                 let first_promotion = id.parse().unwrap();
                 let cart = Box::new(SubOrderLink {
@@ -117,7 +124,7 @@ mod tests {
                     order_id: id.parse().unwrap(),
                     pin: id.parse().unwrap(),
                     ip,
-                    channel: Channel::Web,
+                    channel: channel.parse().unwrap(),
                     items: items.into(),
                     at: UnixMs(at),
                     pay_within_ms,

@@ -50,7 +50,7 @@ pub fn refuse(
             counts_as_attempt,
         })
     };
-    if let Some(code) = published.sale_rejection(grab.channel, context.now) {
+    if let Some(code) = published.sale_rejection(&grab.channel, context.now) {
         return refused(code, false);
     }
     if terms.pending_draw().is_some() && !grab.waits() {

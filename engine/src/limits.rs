@@ -15,6 +15,12 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// part of the API.
 pub const ITEMS_MAX: usize = 32;
 
+/// Longest name of a declared channel, in bytes. Every grab has space for such a name.
+pub const CHANNEL_BYTES_MAX: usize = 32;
+
+/// The most channels that a cluster may declare. They count towards [`TERMS_EXTRAS_BYTES_MAX`].
+pub const DECLARED_CHANNELS_MAX: usize = 32;
+
 /// The most pools of one promotion. Each pool of each item counts towards [`ITEMS_MAX`].
 pub const POOLS_MAX: usize = 4;
 

@@ -301,11 +301,13 @@ impl Command {
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
         let has_extras = match self {
-            Command::Grab(grab) => grab.options.0.is_some(),
+            Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => change.exchange.0.is_some(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
             Command::ChangePromotion { change, .. } => {
-                change.extras.0.is_some() || change.limits.as_ref().is_some_and(Limits::has_extras)
+                change.extras.0.is_some()
+                    || change.limits.as_ref().is_some_and(Limits::has_extras)
+                    || change.channels.as_ref().is_some_and(Channels::has_declared)
             }
             Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),
             _ => false,

@@ -1,12 +1,14 @@
 //! Promotions: the terms that a shop sets and the counters that the engine keeps. The state is
 //! derived from both and the current time. It is never stored, so it cannot be stale.
 
+mod channel;
 mod encoding;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::channel::{Channel, ChannelNameError, Channels, DeclaredName};
 use self::encoding::{EncodedLimits, EncodedTerms};
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
@@ -17,66 +19,6 @@ use crate::limits::{
 };
 use crate::protocol;
 use crate::waiting_list::{Draw, WaitingList};
-
-/// The sales channel of a grab.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Channel {
-    /// The shop's own application.
-    App,
-    /// WeChat.
-    Wechat,
-    /// QQ.
-    Qq,
-    /// The web site.
-    Web,
-}
-
-impl Channel {
-    /// Every channel, in the order they are written.
-    pub const ALL: [Channel; 4] = [Channel::App, Channel::Wechat, Channel::Qq, Channel::Web];
-
-    /// The channel's name in the public contract.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Channel::App => "app",
-            Channel::Wechat => "wechat",
-            Channel::Qq => "qq",
-            Channel::Web => "web",
-        }
-    }
-}
-
-/// A set of channels, kept as bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Channels(u8);
-
-impl Channels {
-    /// All channels. This is the default for a promotion.
-    pub const ALL: Channels = Channels(0b1111);
-
-    /// Whether `channel` is in the set.
-    pub fn contains(self, channel: Channel) -> bool {
-        self.0 & (1 << channel as u8) != 0
-    }
-
-    /// The channels of the set.
-    pub fn iter(self) -> impl Iterator<Item = Channel> {
-        Channel::ALL
-            .into_iter()
-            .filter(move |channel| self.contains(*channel))
-    }
-}
-
-impl FromIterator<Channel> for Channels {
-    fn from_iter<I: IntoIterator<Item = Channel>>(channels: I) -> Self {
-        Channels(
-            channels
-                .into_iter()
-                .fold(0, |bits, channel| bits | 1 << channel as u8),
-        )
-    }
-}
 
 /// Purchase limits per order, pin, IP address and key. `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -184,7 +126,7 @@ impl Terms {
 
     /// The protocol version that a cluster must use before these terms may be sent or written.
     pub fn min_protocol_version(&self) -> u16 {
-        if self.has_extras() || self.limits.has_extras() {
+        if self.has_extras() || self.limits.has_extras() || self.channels.has_declared() {
             protocol::FAIR_SALES
         } else {
             protocol::OLDEST
@@ -347,6 +289,9 @@ impl Promotion {
         // Every request has a new random seed, so only the time of a draw is compared.
         if terms.draw.map(|draw| draw.at) == self.created_terms.draw.map(|draw| draw.at) {
             terms.draw = self.created_terms.draw;
+        }
+        if terms.channels.is_same_request(&self.created_terms.channels) {
+            terms.channels.clone_from(&self.created_terms.channels);
         }
         self.counters.original == quantity && *self.created_terms == terms
     }

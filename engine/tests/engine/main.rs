@@ -8,6 +8,7 @@
 
 mod against_model;
 mod changes;
+mod channels;
 mod draws;
 mod early_refusal;
 mod legacy_orders;

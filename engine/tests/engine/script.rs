@@ -263,10 +263,7 @@ impl<'l> ScriptLine<'l> {
 }
 
 fn channel(name: &str) -> Channel {
-    let all = Channel::ALL.into_iter();
-    all.into_iter()
-        .find(|channel| channel.as_str() == name)
-        .expect("a channel")
+    name.parse().expect("a channel")
 }
 
 fn reason(name: &str) -> ReturnReason {

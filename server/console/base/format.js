@@ -55,3 +55,9 @@ export const toAmount = (cents, currency) => (cents / 10 ** digits(currency)).to
 
 /** @type {(amount: string, currency: string) => number} */
 export const toCents = (amount, currency) => Math.round(Number(amount) * 10 ** digits(currency));
+
+/**
+ * The entries of a list that somebody typed.
+ * @param {string} text
+ */
+export const namesIn = (text) => text.split(/\s*[,，、;；]\s*/).filter(Boolean);

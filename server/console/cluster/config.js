@@ -3,7 +3,7 @@
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
-import { count } from "../base/format.js";
+import { count, namesIn } from "../base/format.js";
 import { DAY_MS, span } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
@@ -112,6 +112,12 @@ const change = (config) =>
         ...WHOLE,
       },
       { legend: t("setting.rate"), fields: rateFields(config.rate, t("hint.no_limit")) },
+      {
+        name: "channels",
+        label: t("setting.channels"),
+        value: config.channels?.join(", "),
+        placeholder: t("hint.commas"),
+      },
       { name: "order_retention_ms", label: t("config.order_days"), value: config.order_retention_ms / DAY_MS, ...DAYS },
       { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DAYS },
     ],
@@ -122,6 +128,7 @@ const change = (config) =>
         grab_concurrency: Number(values.grab_concurrency),
         degraded_percent: Number(values.degraded_percent),
         rate: rateOf(values),
+        channels: values.channels ? namesIn(values.channels) : undefined,
         order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
         flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),
       }),

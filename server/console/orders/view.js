@@ -24,7 +24,7 @@ import {
   table,
 } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
-import { t } from "../texts/language.js";
+import { t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 
 /** Orders on one page. */
@@ -133,7 +133,7 @@ function found(order, place) {
     facts([
       [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
       [t("order.ip"), order.ip],
-      [t("order.channel"), order.channel && t(`channel.${order.channel}`)],
+      [t("order.channel"), order.channel && (textIfKnown(`channel.${order.channel}`) ?? order.channel)],
       [t("order.granted"), moment(order.granted_at)],
       [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],

@@ -5,7 +5,7 @@
 
 import { api } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
-import { digits, money, toAmount, toCents, toNumber } from "../base/format.js";
+import { digits, money, namesIn, toAmount, toCents, toNumber } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { DAY_MS, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
@@ -15,8 +15,7 @@ import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { questions } from "./doubts.js";
 
-/** @type {Schemas["Channel"][]} */
-const CHANNELS = ["app", "wechat", "qq", "web"];
+const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
 /** @type {Terms} */
 const SUGGESTED = { limits: { ipv6_prefix: 64 } };
@@ -37,13 +36,15 @@ export function createPromotion(model) {
     sku_ids: values.sku_ids === skus ? terms.sku_ids : skusOf(values.sku_ids),
     kind: Number(values.kind),
     ...checkEnd(termsOf(values)),
+    // By default, a promotion also gets the declared channels, which not every role may read.
+    ...(!model && String(channelsOf(values)) === String(CHANNELS) && { channels: undefined }),
   });
   const dialog = openDialog({
     title: model ? t("duplicate.title", { id: model.promotion_id }) : t("create.button"),
     fields: [
       { name: "promotion_id", label: t("terms.id"), required: true, maxlength: 128 },
       titleField(terms),
-      { name: "quantity", label: t("terms.quantity"), value: terms.quantity, required: true, ...UNITS },
+      { name: "quantity", label: t("terms.quantity"), value: terms.quantity, required: true, ...UNITS, min: 0 },
       { name: "sku_ids", label: t("terms.skus"), value: skus, placeholder: t("hint.commas") },
       startField(terms),
       ...laterFields(terms, {
@@ -68,7 +69,7 @@ export function createPromotion(model) {
 
 /** @param {string} text */
 function skusOf(text) {
-  const skus = text.split(/\s*[,，、;；]\s*/).filter(Boolean);
+  const skus = namesIn(text);
   // Pasted from a spreadsheet: 1.00012E+11.
   if (skus.some((sku) => /^\d(\.\d+)?e\+\d+$/i.test(sku))) throw mistake("sku_ids", t("cell.mangled_number"));
   return skus;
@@ -195,6 +196,13 @@ function laterFields(
         { ...limit("unpaid_per_pin"), hint: t("hint.unpaid") },
         ...rateFields(rate, t("hint.rate")),
         { ...limit("ipv6_prefix"), max: 128, hint: t("hint.ipv6") },
+        {
+          name: "declared_channels",
+          label: t("setting.channels"),
+          value: channels.filter((name) => CHANNELS.every((known) => known !== name)).join(", "),
+          placeholder: t("hint.commas"),
+          hint: t("hint.declared_channels"),
+        },
         ...seldom,
       ],
     },
@@ -206,7 +214,7 @@ function laterFields(
  * @param {Values} values
  */
 function termsOf(values) {
-  const channels = CHANNELS.filter((name) => values[name]);
+  const channels = channelsOf(values);
   if (channels.length === 0) throw mistake("channels", t("mistake.no_channel"));
   return {
     title: values.title,
@@ -225,6 +233,9 @@ function termsOf(values) {
     price: priceOf(values),
   };
 }
+
+/** @param {Values} values */
+const channelsOf = (values) => [...CHANNELS.filter((name) => values[name]), ...namesIn(values.declared_channels)];
 
 /** @param {Values} values */
 function priceOf(values) {

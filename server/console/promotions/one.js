@@ -8,7 +8,7 @@ import { span } from "../base/time.js";
 import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
 import { rateText } from "../parts/rate.js";
 import { loadPicture, picture } from "../picture/picture.js";
-import { t } from "../texts/language.js";
+import { t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { limit, saleTime, stock } from "./cells.js";
 import { startOf } from "./find.js";
@@ -55,7 +55,7 @@ function terms(promotion) {
     [t("terms.starts"), momentAndHowFar(startOf(promotion))],
     [t("terms.ends"), ends_at ? momentAndHowFar(ends_at) : t("word.never")],
     [t("terms.time_to_pay"), span(promotion.payment_timeout_ms)],
-    [t("terms.channels"), promotion.channels.map((name) => t(`channel.${name}`)).join(", ")],
+    [t("terms.channels"), promotion.channels.map((name) => textIfKnown(`channel.${name}`) ?? name).join(", ")],
     [t("terms.per_pin"), limit(limits.per_pin)],
     [t("terms.per_order"), limit(limits.per_order)],
     [t("terms.per_ip"), limit(limits.per_ip)],

@@ -68,7 +68,7 @@ pub(crate) fn parse(
     Ok(match route {
         Route::Grabs => {
             Query::parse(query)?.finish()?;
-            let grab = Command::Grab(parse_grab(body)?);
+            let grab = Command::Grab(parse_grab(body, &context.service)?);
             context.check_protocol(&grab)?;
             grab
         }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use qiang_engine::promotion::Channel;
 use qiang_engine::{OrderId, Pin};
 use serde_json::{Value, json};
 
@@ -12,31 +13,6 @@ use super::values::{ItemArg, KeyArg};
 use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::cell;
-
-/// Where the grab comes from.
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(crate) enum ChannelArg {
-    /// The shop's own application
-    App,
-    /// WeChat
-    Wechat,
-    /// QQ
-    Qq,
-    /// The web site
-    Web,
-}
-
-impl ChannelArg {
-    /// The channel's name in the API.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            ChannelArg::App => "app",
-            ChannelArg::Wechat => "wechat",
-            ChannelArg::Qq => "qq",
-            ChannelArg::Web => "web",
-        }
-    }
-}
 
 /// Arguments of `qiang grab`.
 #[derive(Debug, Args)]
@@ -54,9 +30,9 @@ pub(crate) struct GrabArgs {
     /// The buyer's IP address
     #[arg(long)]
     ip: IpAddr,
-    /// The sales channel
-    #[arg(long, value_enum, default_value_t = ChannelArg::App)]
-    channel: ChannelArg,
+    /// The sales channel: app, wechat, qq, web, or one that the cluster's configuration declares
+    #[arg(long, default_value = "app")]
+    channel: Channel,
     /// If too few units are free, join the promotion's waiting list or enter its draw
     #[arg(long)]
     wait: bool,

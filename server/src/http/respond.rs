@@ -102,7 +102,7 @@ pub(super) async fn respond(
             token_name: identity.name(),
             ids: &ids,
         };
-        log.record(&entry, || order_id(route, body.as_deref().ok()));
+        log.record(&entry, || order_id(context, route, body.as_deref().ok()));
     }
     reply.into_response()
 }
@@ -161,9 +161,9 @@ fn method_name(method: &Method) -> &str {
 }
 
 /// The order that a request is about, if there is exactly one.
-fn order_id(route: Route<'_>, body: Option<&[u8]>) -> Option<OrderId> {
+fn order_id(context: &ServerContext, route: Route<'_>, body: Option<&[u8]>) -> Option<OrderId> {
     match route {
-        Route::Grabs => Some(parse_grab(body?).ok()?.order_id),
+        Route::Grabs => Some(parse_grab(body?, &context.service).ok()?.order_id),
         _ => order_in_path(route),
     }
 }

@@ -14,6 +14,7 @@ use super::rollback::Rollback;
 use super::session::Session;
 use super::{options, orders, script};
 use crate::api::authorization::{authorize_order_change, authorize_refund, authorize_route};
+use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::request_ids::RequestIds;
 use crate::api::request_trace::RequestTrace;
@@ -77,7 +78,7 @@ pub(super) fn parse(
     context: &ServerContext,
 ) -> SaleCommand {
     session.with_identity(context, |identity| {
-        let mut sale = parse_as(identity, name, args, session.protocol);
+        let mut sale = parse_as(context, identity, name, args, session.protocol);
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
                 if let Ok(valid) = command
@@ -97,6 +98,7 @@ pub(super) fn parse(
 }
 
 fn parse_as(
+    context: &ServerContext,
     identity: &ClientIdentity,
     name: SaleName,
     args: &[&[u8]],
@@ -136,7 +138,7 @@ fn parse_as(
         Err(problem) => json(Err(problem)),
     };
     match name {
-        SaleName::Grab => json(parse_grab(args)),
+        SaleName::Grab => json(parse_grab(args, &context.service)),
         SaleName::Order => json(orders::parse_read(args)),
         SaleName::Confirm => json(orders::parse_confirm(args)),
         SaleName::Cancel => json(orders::parse_cancel(args).and_then(|cancel| {
@@ -149,7 +151,7 @@ fn parse_as(
         })),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
-            let grab = script::parse_grab(args).map(Command::Grab);
+            let grab = script::parse_grab(args, &context.service).map(Command::Grab);
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))
         }
         SaleName::RollbackScript => match Rollback::parse(args) {
@@ -166,7 +168,7 @@ fn parse_as(
 
 /// `GRAB order pin ip channel promotion quantity [promotion quantity …] [WAIT]
 /// [KEY name value …]`
-fn parse_grab(args: &[&[u8]]) -> Result<Command, Problem> {
+fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Command, Problem> {
     let (about, items) = args.split_at(5);
     let rest = options::parse(items, "items", "WAIT")?;
     let grab = GrabFields {
@@ -178,7 +180,7 @@ fn parse_grab(args: &[&[u8]]) -> Result<Command, Problem> {
         keys: rest.keys,
     };
     let items = rest.items.iter().map(|[id, quantity]| (*id, *quantity));
-    parse_grab_fields(grab, items).map(Command::Grab)
+    parse_grab_fields(grab, items, declared).map(Command::Grab)
 }
 
 impl RedisFormat {

@@ -13,6 +13,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::counters::tagged_promotion;
 use super::reply::Replies;
 use crate::api::Problem;
+use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::request::keys::KeysBody;
 
@@ -157,7 +158,7 @@ pub(super) fn parse_call<'a, 'w>(
 ///
 /// # Errors
 /// `invalid_request`, naming the invalid argument.
-pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
+pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
     let (promotion, arguments) = parse_call(args)?;
     let wanted = arguments.split_at_checked(GRAB_ARGUMENTS);
     let (about, channel) = match wanted {
@@ -184,7 +185,7 @@ pub(super) fn parse_grab(args: &[&[u8]]) -> Result<Grab, Problem> {
             per_pin: parse_limit("per_pin", per_pin)?,
             per_ip: parse_limit("per_ip", per_ip)?,
         },
-        ..parse_grab_fields(about, [item].into_iter())?
+        ..parse_grab_fields(about, [item].into_iter(), declared)?
     })
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 fn parsed(call: &str) -> Result<Grab, Problem> {
     let args: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
-    parse_grab(&args)
+    parse_grab(&args, &Vec::new())
 }
 
 #[test]

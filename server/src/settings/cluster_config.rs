@@ -7,8 +7,8 @@
 
 use std::fmt;
 
-use qiang_engine::limits::WINDOW_MS_MAX;
-use qiang_engine::promotion::Rate;
+use qiang_engine::limits::{DECLARED_CHANNELS_MAX, WINDOW_MS_MAX};
+use qiang_engine::promotion::{Channel, Rate};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -31,7 +31,7 @@ pub const ATTEMPTS_MAX: u64 = (1 << 53) - 1;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// What an operator sets for the whole cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
     /// Maximum number of grabs in flight per node. Further grabs are refused with `overloaded`.
@@ -45,6 +45,10 @@ pub struct ClusterConfig {
     pub degraded: bool,
     /// The percentage of the limits that applies while degraded, from 1 to 100.
     pub degraded_percent: u32,
+    /// The names of sales channels in addition to the built-in ones. An empty list is omitted, so
+    /// that nodes of older versions accept the document.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub channels: Vec<String>,
     /// How long a closed order is retained, in milliseconds. For a paid order, the time starts when
     /// its promotions have ended. A returned order is retained for at least a day while one of its
     /// promotions is still on sale.
@@ -73,6 +77,7 @@ impl Default for ClusterConfig {
             rate: None,
             degraded: false,
             degraded_percent: 50,
+            channels: Vec::new(),
             order_retention_ms: 30 * DAY_MS,
             flow_retention_ms: 90 * DAY_MS,
         }
@@ -91,7 +96,7 @@ impl ClusterConfig {
             read.filter(|read| read.validate().is_ok())
         };
         let names = json!(Self::default());
-        let is_unknown = |name: &str| names.get(name).is_none();
+        let is_unknown = |name: &str| name != "channels" && names.get(name).is_none();
         let later = fields.clone().into_iter();
         let later = later.filter(|(name, _)| is_unknown(name)).collect();
         fields.retain(|name, _| !is_unknown(name));
@@ -99,11 +104,15 @@ impl ClusterConfig {
             return (document, later);
         }
         let known = json!(before());
-        for (name, value) in &mut fields {
-            if read(json!({ name: value })).is_none() {
-                *value = known[name].clone();
+        fields.retain(|name, value| {
+            if read(json!({ name: value })).is_some() {
+                return true;
             }
-        }
+            known
+                .get(name)
+                .map(|known| value.clone_from(known))
+                .is_some()
+        });
         (read(Value::Object(fields)).unwrap_or_else(before), later)
     }
 
@@ -127,9 +136,35 @@ impl ClusterConfig {
             within("rate.window_ms", rate.window_ms, 1, WINDOW_MS_MAX)?;
             within("rate.attempts", rate.attempts, 0, ATTEMPTS_MAX)?;
         }
+        self.validate_channels().map_err(|detail| InvalidConfig {
+            field: "channels",
+            detail,
+        })?;
         let (least, most) = (*retention.start(), *retention.end());
         within("order_retention_ms", self.order_retention_ms, least, most)?;
         within("flow_retention_ms", self.flow_retention_ms, least, most)
+    }
+
+    fn validate_channels(&self) -> Result<(), String> {
+        if self.channels.len() > DECLARED_CHANNELS_MAX {
+            return Err(format!("has more than {DECLARED_CHANNELS_MAX} names"));
+        }
+        for (at, name) in self.channels.iter().enumerate() {
+            let channel: Channel = name.parse().map_err(|error| format!("{name:?} {error}"))?;
+            if !channel.is_declared() {
+                return Err(format!("{name:?} is built in: list only further channels"));
+            }
+            if self.channels[..at].contains(name) {
+                return Err(format!("{name:?} is given twice"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The channels that `channels` declares.
+    pub fn declared_channels(&self) -> Vec<Channel> {
+        let names = self.channels.iter();
+        names.filter_map(|name| name.parse().ok()).collect()
     }
 
     /// The limit of grabs in flight per node. It is lowered while degraded, and is at least 1.
@@ -249,7 +284,7 @@ mod tests {
 
     #[test]
     fn the_out_of_range_field_is_named() {
-        let good = ClusterConfig::default();
+        let good = ClusterConfig::default;
         let rate = |window_ms, attempts| {
             Some(Rate {
                 window_ms,
@@ -260,62 +295,83 @@ mod tests {
             (
                 ClusterConfig {
                     grab_concurrency: 0,
-                    ..good
+                    ..good()
                 },
                 "grab_concurrency",
             ),
             (
                 ClusterConfig {
                     degraded_percent: 0,
-                    ..good
+                    ..good()
                 },
                 "degraded_percent",
             ),
             (
                 ClusterConfig {
                     degraded_percent: 101,
-                    ..good
+                    ..good()
                 },
                 "degraded_percent",
             ),
             (
                 ClusterConfig {
                     rate: rate(0, 1),
-                    ..good
+                    ..good()
                 },
                 "rate.window_ms",
             ),
             (
                 ClusterConfig {
                     rate: rate(WINDOW_MS_MAX + 1, 1),
-                    ..good
+                    ..good()
                 },
                 "rate.window_ms",
             ),
             (
                 ClusterConfig {
                     rate: rate(1, u64::MAX),
-                    ..good
+                    ..good()
                 },
                 "rate.attempts",
             ),
             (
                 ClusterConfig {
                     order_retention_ms: 59_999,
-                    ..good
+                    ..good()
                 },
                 "order_retention_ms",
             ),
             (
                 ClusterConfig {
                     flow_retention_ms: u64::MAX,
-                    ..good
+                    ..good()
                 },
                 "flow_retention_ms",
             ),
         ];
         for (document, field) in cases {
             assert_eq!(document.validate().unwrap_err().field, field);
+        }
+    }
+
+    #[test]
+    fn channels_must_be_well_formed_new_and_distinct() {
+        let with = |channels: Value| {
+            let config = serde_json::from_value::<ClusterConfig>(json!({"channels": channels}));
+            config.unwrap().validate().map_err(|error| error.field)
+        };
+        let names = |count: usize| (0..count).map(|at| json!(format!("c{at}"))).collect();
+        assert_eq!(with(names(DECLARED_CHANNELS_MAX)), Ok(()));
+        assert_eq!(with(json!(["box-office", "a".repeat(32)])), Ok(()));
+        for wrong in [
+            names(DECLARED_CHANNELS_MAX + 1),
+            json!(["app"]),
+            json!(["kiosk", "kiosk"]),
+            json!(["Box Office"]),
+            json!([""]),
+            json!(["a".repeat(33)]),
+        ] {
+            assert_eq!(with(wrong), Err("channels"));
         }
     }
 

@@ -20,6 +20,7 @@ pub(crate) mod warnings;
 pub(crate) mod write;
 
 use jiff::tz::TimeZone;
+use qiang_engine::promotion::Channel;
 use serde::Serialize;
 
 pub(crate) use error::SheetError;
@@ -40,6 +41,9 @@ pub(crate) struct SheetOptions {
     pub(crate) sheet: Option<String>,
     pub(crate) mapping: Mapping,
     pub(crate) bounds: FileBounds,
+    /// The channels that the cluster declares. `None` if they are unknown, so that the node must
+    /// check the names.
+    pub(crate) channels: Option<Vec<Channel>>,
 }
 
 /// The content of a file of promotions.

@@ -52,6 +52,14 @@ pub(crate) struct RowProblem {
 }
 
 impl Row {
+    /// Whether the row has a cell with channels, valid or not.
+    pub(crate) fn names_channels(&self) -> bool {
+        let mut problems = self.problems.iter();
+        let promotion = self.promotion.as_ref();
+        promotion.is_some_and(|promotion| promotion.get("channels").is_some())
+            || problems.any(|problem| problem.code == "unknown_channel")
+    }
+
     /// A row that no node has checked yet.
     pub(crate) fn new(
         number: u32,

@@ -22,7 +22,7 @@ pub(crate) struct NewOrder<'a> {
     /// The index position for its id. See [`Shard::vacancy`].
     pub(crate) vacancy: Vacancy,
     /// Absent for a tombstone.
-    pub(crate) buyer: Option<(&'a Pin, IpAddr, Channel)>,
+    pub(crate) buyer: Option<(&'a Pin, IpAddr, &'a Channel)>,
     pub(crate) granted_at: UnixMs,
     pub(crate) pay_within_ms: u32,
     pub(crate) state: OrderState,
@@ -76,7 +76,7 @@ impl Shard {
             buyer: order
                 .buyer
                 .as_ref()
-                .map(|buyer| (&buyer.pin, buyer.ip, buyer.channel)),
+                .map(|buyer| (&buyer.pin, buyer.ip, &buyer.channel)),
             granted_at: order.granted_at,
             pay_within_ms: u32::try_from(order.pay_by.ms_since(order.granted_at))
                 .unwrap_or(u32::MAX),
@@ -103,12 +103,10 @@ impl Shard {
     /// digest. Returns its slot.
     pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
         self.register_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
-        let mut channel = Channel::App;
         for line in lines.iter_mut() {
             self.promotions.count_order(line.promotion, true);
             (line.pin, line.ip) = (NONE, NONE);
-            if let Some((pin, ip, from)) = new.buyer {
-                channel = from;
+            if let Some((pin, ip, _)) = new.buyer {
                 let (ip, bytes) = ip_bytes(ip);
                 line.pin = self.pins.refer(
                     &self.hasher,
@@ -129,7 +127,12 @@ impl Shard {
             }
         }
         let (first, more) = lines.split_first().expect("an order has an item");
-        let mut order = OrderSlot::new(id, new.granted_at, new.pay_within_ms, channel, *first);
+        let channel = new.buyer.map_or(&Channel::App, |(_, _, channel)| channel);
+        let built_in = channel.built_in_index();
+        if built_in.is_none() {
+            self.declared_channels.insert(slot, *channel);
+        }
+        let mut order = OrderSlot::new(id, new.granted_at, new.pay_within_ms, built_in, *first);
         order.mark(new.cart.is_some(), !more.is_empty());
         if let Some(extras) = new.extras {
             let has_extras = extras.item_count() > 0;
@@ -183,6 +186,9 @@ impl Shard {
         remove_and_shrink(&mut self.as_granted, slot);
         if order.has_extras() {
             self.extras.remove(&slot);
+        }
+        if order.built_in_channel().is_none() {
+            self.declared_channels.remove(&slot);
         }
         self.unsettled.remove(&slot);
         self.orders.remove(slot);

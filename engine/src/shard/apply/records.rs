@@ -317,7 +317,7 @@ impl Shard {
         let order = NewOrder {
             order_id: &granted.order_id,
             vacancy,
-            buyer: Some((&granted.pin, granted.ip, granted.channel)),
+            buyer: Some((&granted.pin, granted.ip, &granted.channel)),
             granted_at: granted.at,
             pay_within_ms: granted.pay_within_ms,
             state,

@@ -178,7 +178,7 @@ impl PublishedPromotion {
     }
 
     /// The rejection code if the promotion is not on sale on this channel at `now`.
-    pub(crate) fn sale_rejection(&self, channel: Channel, now: UnixMs) -> Option<Code> {
+    pub(crate) fn sale_rejection(&self, channel: &Channel, now: UnixMs) -> Option<Code> {
         sale_rejection(&self.promotion, channel, now)
     }
 
@@ -308,10 +308,14 @@ impl Shard {
 
 /// The first check of a grab. Returns the rejection code if the promotion is not on sale on this
 /// channel at `now`.
-pub(crate) fn sale_rejection(promotion: &Promotion, channel: Channel, now: UnixMs) -> Option<Code> {
+pub(crate) fn sale_rejection(
+    promotion: &Promotion,
+    channel: &Channel,
+    now: UnixMs,
+) -> Option<Code> {
     match promotion.state(now) {
         PromotionState::Active | PromotionState::SoldOut => {
-            (!promotion.terms.channels.contains(channel)).then_some(Code::ChannelClosed)
+            (!promotion.terms.channels.contains(*channel)).then_some(Code::ChannelClosed)
         }
         PromotionState::Scheduled => Some(Code::NotStarted),
         PromotionState::Ended => Some(Code::Ended),

@@ -210,7 +210,7 @@ impl Shard {
     pub(crate) fn check_on_sale(
         &self,
         promotion_id: &PromotionId,
-        channel: Channel,
+        channel: &Channel,
         waits: bool,
         now: UnixMs,
     ) -> Result<u32, Rejection> {
@@ -234,7 +234,7 @@ impl Shard {
         context: &DecisionContext,
     ) -> Result<u32, Rejection> {
         let number =
-            self.check_on_sale(&item.promotion_id, grab.channel, grab.waits(), context.now)?;
+            self.check_on_sale(&item.promotion_id, &grab.channel, grab.waits(), context.now)?;
         let terms = &self.promotions[number as usize].terms;
         let attempts = self.attempts_of(number);
         let used_up = (terms.caller_rate.as_ref())

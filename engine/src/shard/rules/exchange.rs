@@ -181,7 +181,7 @@ impl ShardSet<'_> {
     ) -> Result<(), Rejection> {
         let buyer = order.buyer.as_ref().expect("a live order has a buyer");
         let shard = self.shard_of(&line.promotion_id);
-        let number = shard.check_on_sale(&line.promotion_id, buyer.channel, false, now)?;
+        let number = shard.check_on_sale(&line.promotion_id, &buyer.channel, false, now)?;
         let exchange = change.exchange.0.as_ref();
         let purchase = Purchase {
             pin: &buyer.pin,

@@ -179,7 +179,7 @@ impl ShardSet<'_> {
         {
             let shard_index = self.shard_index_of(&line.promotion_id);
             let shard = self.shard(shard_index);
-            let number = shard.check_on_sale(&line.promotion_id, grab.channel, false, now)?;
+            let number = shard.check_on_sale(&line.promotion_id, &grab.channel, false, now)?;
             let purchase = Purchase {
                 caller_limits: CallerLimits::default(),
                 ..purchase_of(grab, line, now)

@@ -319,8 +319,8 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     if let Some(payment_timeout_ms) = change.payment_timeout_ms {
         terms.payment_timeout_ms = payment_timeout_ms;
     }
-    if let Some(channels) = change.channels {
-        terms.channels = channels;
+    if let Some(channels) = &change.channels {
+        terms.channels.clone_from(channels);
     }
     if let Some(price) = &change.price {
         terms.price.clone_from(price);

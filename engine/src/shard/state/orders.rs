@@ -85,15 +85,16 @@ const REASONS: [ReturnReason; 5] = [
 ];
 
 impl OrderSlot {
+    /// `channel` is the index of a built-in channel, or `None` for a declared one.
     pub(crate) fn new(
         id: TextAddress,
         granted_at: UnixMs,
         pay_within_ms: u32,
-        channel: Channel,
+        channel: Option<u8>,
         line: Line,
     ) -> Self {
         OrderSlot {
-            stamp: granted_at.0 << 16 | (channel as u64) << CHANNEL_SHIFT,
+            stamp: granted_at.0 << 16 | channel.map_or(FIELD, u64::from) << CHANNEL_SHIFT,
             links: [NONE; 2],
             id,
             pay_within_ms,
@@ -114,8 +115,10 @@ impl OrderSlot {
         self.granted_at().plus_ms(u64::from(self.pay_within_ms))
     }
 
-    pub(crate) fn channel(&self) -> Channel {
-        Channel::ALL[(self.stamp >> CHANNEL_SHIFT & FIELD) as usize]
+    /// The channel, unless it is a declared one. Those are in `Shard::declared_channels`.
+    pub(crate) fn built_in_channel(&self) -> Option<Channel> {
+        let index = (self.stamp >> CHANNEL_SHIFT & FIELD) as usize;
+        Channel::ALL.get(index).copied()
     }
 
     pub(crate) fn tombstone(&self) -> bool {

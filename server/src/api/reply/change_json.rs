@@ -53,12 +53,12 @@ enum ChangeBodyJson<'a> {
 enum OrderFactsJson<'a> {
     Granted {
         ip: Option<IpAddr>,
-        channel: Option<&'static str>,
+        channel: Option<&'a str>,
         pay_by: Time,
     },
     Waiting {
         ip: IpAddr,
-        channel: &'static str,
+        channel: &'a str,
         ticket: HexBytes<8>,
     },
     Confirmed {},
@@ -155,7 +155,7 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
             pay_by,
         } => OrderFactsJson::Granted {
             ip: *ip,
-            channel: channel.map(Channel::as_str),
+            channel: channel.as_ref().map(Channel::as_str),
             pay_by: Time(*pay_by),
         },
         OrderEventKind::Waiting {

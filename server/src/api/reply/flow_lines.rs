@@ -97,7 +97,7 @@ enum FlowBody<'a> {
         order_id: &'a OrderId,
         pin: &'a Pin,
         ip: IpAddr,
-        channel: &'static str,
+        channel: &'a str,
         items: &'a [Item],
         draw_entry: bool,
     },
@@ -157,7 +157,7 @@ struct GrantedJson<'a> {
     order_id: &'a OrderId,
     pin: &'a Pin,
     ip: IpAddr,
-    channel: &'static str,
+    channel: &'a str,
     items: &'a [Item],
     pay_within_ms: u32,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -21,7 +21,7 @@ pub(crate) struct OrderJson<'a> {
     state: &'static str,
     pin: Option<&'a Pin>,
     ip: Option<IpAddr>,
-    channel: Option<&'static str>,
+    channel: Option<&'a str>,
     items: Vec<ItemJson<'a>>,
     granted_at: Option<Time>,
     pay_by: Option<Time>,

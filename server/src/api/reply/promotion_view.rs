@@ -5,9 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::promotion::{
-    Channel, Channels, Limits, Price, PromotionState, PromotionView, Terms,
-};
+use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, UnixMs};
@@ -27,7 +25,7 @@ pub(crate) struct TermsJson<'a> {
     limits: LimitsJson<'a>,
     rate: Option<RateJson>,
     payment_timeout_ms: u64,
-    channels: ChannelNames,
+    channels: ChannelNames<'a>,
     price: &'a Option<Price>,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting_list: Option<WaitingList>,
@@ -90,7 +88,7 @@ impl<'a> From<&'a Terms> for TermsJson<'a> {
             limits: (&terms.limits).into(),
             rate: RateJson::of(terms),
             payment_timeout_ms: terms.payment_timeout_ms,
-            channels: ChannelNames(terms.channels),
+            channels: ChannelNames(&terms.channels),
             price: &terms.price,
             waiting_list: terms.waiting_list,
             draw: terms.draw.as_ref().map(DrawJson::from),
@@ -136,11 +134,11 @@ impl<'a> From<&'a Limits> for LimitsJson<'a> {
 
 /// A set of channels as a list of their names.
 #[derive(Debug)]
-struct ChannelNames(Channels);
+struct ChannelNames<'a>(&'a Channels);
 
-impl Serialize for ChannelNames {
+impl Serialize for ChannelNames<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(Channel::as_str))
+        serializer.collect_seq(self.0.names())
     }
 }
 
@@ -251,7 +249,7 @@ fn current_price(terms: &Terms, state: PromotionState) -> (&'static str, Option<
 mod tests {
     use super::*;
     use qiang_engine::codec::Since;
-    use qiang_engine::promotion::{Counters, Promotion, Rate};
+    use qiang_engine::promotion::{Channel, Counters, Promotion, Rate};
     use serde_json::{Value, json};
     use std::sync::Arc;
 

@@ -183,7 +183,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             "already_started",
             "Already started",
             about(
-                "it has started: starts_at can no longer change, and neither can ipv6_prefix once there are many buyers",
+                "it has started: starts_at can no longer change, and once there are many buyers, ipv6_prefix cannot change and period_ms cannot be added",
             ),
         ),
         Code::VersionConflict { version } => {

@@ -51,7 +51,7 @@ struct SnapshotOrderJson<'a> {
     pin: Option<&'a Pin>,
     granted_pin: Option<&'a Pin>,
     ip: Option<IpAddr>,
-    channel: Option<&'static str>,
+    channel: Option<&'a str>,
     granted_at: Option<Time>,
     pay_by: Option<Time>,
     closed_at: Option<Time>,

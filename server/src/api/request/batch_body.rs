@@ -5,6 +5,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::channels::DeclaredChannels;
 use super::grab_body::parse_grab;
 use super::json::{List, Object, parse, present};
 use super::order_body::{parse_batch_cancel, parse_batch_confirm};
@@ -85,19 +86,23 @@ impl<T> ParsedBatch<T> {
 ///
 /// # Errors
 /// 400 `invalid_request` if the batch itself is malformed.
-pub(crate) fn parse_requests(body: &[u8]) -> Result<Vec<Element>, Problem> {
+pub(crate) fn parse_requests(
+    body: &[u8],
+    declared: &dyn DeclaredChannels,
+) -> Result<Vec<Element>, Problem> {
     let Object(batch) = parse::<Object<RequestsBody<'_>>>(body)?;
-    Ok(batch.requests.0.into_iter().map(parse_element).collect())
+    let parse = |element| parse_element(element, declared);
+    Ok(batch.requests.0.into_iter().map(parse).collect())
 }
 
-fn parse_element(element: &RawValue) -> Element {
+fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> Element {
     let body = parse::<Object<ElementBody<'_>>>(element.get().as_bytes());
     let mut is_grab = false;
     let request = body.and_then(
         |Object(body)| match (body.grab, body.confirm, body.cancel) {
             (Some(grab), None, None) => {
                 is_grab = true;
-                parse_grab(grab.get().as_bytes()).map(BatchRequest::Grab)
+                parse_grab(grab.get().as_bytes(), declared).map(BatchRequest::Grab)
             }
             (None, Some(confirm), None) => parse_batch_confirm(confirm.get().as_bytes()),
             (None, None, Some(cancel)) => parse_batch_cancel(cancel.get().as_bytes()),

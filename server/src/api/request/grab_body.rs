@@ -19,7 +19,8 @@ use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::batch_body::ParsedBatch;
-use super::json::{BoundedUint, ChannelName, List, Object, parse};
+use super::channels::{ChannelName, DeclaredChannels, check_channel};
+use super::json::{BoundedUint, List, Object, parse};
 use super::keys::KeysBody;
 use super::query::check_in_path;
 use crate::api::Problem;
@@ -94,14 +95,15 @@ struct BatchBody<'a> {
 ///
 /// # Errors
 /// 400 `invalid_request`, naming the invalid field.
-pub(crate) fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
+pub(crate) fn parse_grab(body: &[u8], declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
     match plain::read_grab(body) {
-        Some(body) => grab_of(body),
-        None => parse::<Object<GrabBody>>(body).and_then(|Object(body)| grab_of(body)),
+        Some(body) => grab_of(body, declared),
+        None => parse::<Object<GrabBody>>(body).and_then(|Object(body)| grab_of(body, declared)),
     }
 }
 
-fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
+fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
+    check_channel("channel", &body.channel.0, declared)?;
     check_in_path("order_id", body.order_id.as_str())?;
     let mut items = body.items.0;
     if items.len() > 1 {
@@ -139,15 +141,19 @@ fn grab_of(body: GrabBody) -> Result<Grab, Problem> {
 ///
 /// # Errors
 /// 400 `invalid_request` if the batch itself is malformed.
-pub(crate) fn parse_batch(body: &[u8]) -> Result<ParsedBatch<Grab>, Problem> {
+pub(crate) fn parse_batch(
+    body: &[u8],
+    declared: &dyn DeclaredChannels,
+) -> Result<ParsedBatch<Grab>, Problem> {
     if let Some(grabs) = plain::read_batch(body) {
-        return Ok(ParsedBatch::of(grabs.into_iter().map(grab_of)));
+        let grabs = grabs.into_iter().map(|grab| grab_of(grab, declared));
+        return Ok(ParsedBatch::of(grabs));
     }
     // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
     let grabs = batch.grabs.0.into_iter();
     Ok(ParsedBatch::of(
-        grabs.map(|grab| parse_grab(grab.get().as_bytes())),
+        grabs.map(|grab| parse_grab(grab.get().as_bytes(), declared)),
     ))
 }
 

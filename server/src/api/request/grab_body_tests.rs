@@ -6,6 +6,14 @@ use serde_json::{Value, json};
 
 use super::*;
 
+fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
+    super::parse_grab(body, &Vec::<Channel>::new())
+}
+
+fn parse_batch(body: &[u8]) -> Result<ParsedBatch<Grab>, Problem> {
+    super::parse_batch(body, &Vec::<Channel>::new())
+}
+
 fn grab() -> Value {
     json!({"order_id": "o-1", "pin": "bob", "ip": "203.0.113.9", "channel": "app",
            "items": [{"promotion_id": "A", "quantity": 1}]})

@@ -7,7 +7,6 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use qiang_engine::UnixMs;
-use qiang_engine::promotion::Channel;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::error::Category;
@@ -291,34 +290,6 @@ impl<'de> Deserialize<'de> for TimeText {
     }
 }
 
-/// A channel name. A derived `Deserialize` would also accept `{"app":null}`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ChannelName(pub(crate) Channel);
-
-impl ChannelName {
-    /// Looks up a channel by name.
-    pub(crate) fn of(name: &str) -> Option<Self> {
-        let mut known = Channel::ALL.into_iter();
-        known.find(|known| known.as_str() == name).map(ChannelName)
-    }
-}
-
-impl<'de> Deserialize<'de> for ChannelName {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ChannelVisitor;
-        impl Visitor<'_> for ChannelVisitor {
-            type Value = ChannelName;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("one of \"app\", \"wechat\", \"qq\", \"web\"")
-            }
-            fn visit_str<E: Error>(self, text: &str) -> Result<ChannelName, E> {
-                ChannelName::of(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
-            }
-        }
-        deserializer.deserialize_str(ChannelVisitor)
-    }
-}
-
 /// Deserializes a field that may be absent but not null.
 pub(crate) fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
@@ -468,14 +439,5 @@ mod tests {
         let time = Some(Nullable(Some(TimeText(UnixMs(0)))));
         assert_eq!((given.time, given.signed), (time, Some(BoundedInt(-9))));
         assert_eq!(given.list.0[0].0.text, Some(Text("1234".to_owned())));
-    }
-
-    #[test]
-    fn a_channel_must_be_a_string() {
-        let parse = |body: &str| parse::<ChannelName>(body.as_bytes()).ok();
-        assert_eq!(parse("\"qq\""), Some(ChannelName(Channel::Qq)));
-        for wrong in ["\"APP\"", "{\"app\":null}", "null", "1"] {
-            assert_eq!(parse(wrong), None, "{wrong}");
-        }
     }
 }

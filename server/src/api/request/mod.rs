@@ -3,6 +3,7 @@
 pub(crate) mod batch_body;
 pub(crate) mod body;
 pub(crate) mod change_types;
+pub(crate) mod channels;
 pub(crate) mod grab_body;
 pub(crate) mod json;
 pub(crate) mod keys;

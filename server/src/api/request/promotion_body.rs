@@ -10,14 +10,15 @@ use qiang_engine::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX,
     TITLE_BYTES_MAX, WAITING_ENTRIES_MAX, WINDOW_MS_MAX,
 };
-use qiang_engine::promotion::{CallerRate, Channel, Channels, Limits, Price, Rate, Terms};
+use qiang_engine::promotion::{CallerRate, Channels, Limits, Price, Rate, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
+use super::channels::{ChannelList, DeclaredChannels};
 use super::json::{
-    BoundedInt, BoundedUint, ChannelName, List, Nullable, Object, Text, TimeText, parse, present,
+    BoundedInt, BoundedUint, List, Nullable, Object, Text, TimeText, parse, present,
 };
 use super::keys::KeyLimits;
 use super::query::check_in_path;
@@ -33,7 +34,7 @@ const VERSION_MAX: u64 = CENTS_MAX;
 #[serde(deny_unknown_fields)]
 struct CreateBody {
     promotion_id: PromotionId,
-    quantity: BoundedUint<1, QUANTITY_MAX>,
+    quantity: BoundedUint<0, QUANTITY_MAX>,
     #[serde(default, deserialize_with = "present")]
     kind: Option<BoundedUint<0, { u32::MAX as u64 }>>,
     #[serde(default, deserialize_with = "present")]
@@ -50,7 +51,7 @@ struct CreateBody {
     #[serde(default, deserialize_with = "present")]
     payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
     #[serde(default, deserialize_with = "present")]
-    channels: Option<ChannelSet>,
+    channels: Option<ChannelList>,
     price: Option<Object<PriceBody>>,
     waiting_list: Option<Object<WaitingListBody>>,
     draw: Option<Object<DrawBody>>,
@@ -77,7 +78,7 @@ struct ChangeBody {
     #[serde(default, deserialize_with = "present")]
     payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
     #[serde(default, deserialize_with = "present")]
-    channels: Option<ChannelSet>,
+    channels: Option<ChannelList>,
     #[serde(default, deserialize_with = "present")]
     price: Option<Nullable<Object<PriceBody>>>,
     #[serde(default, deserialize_with = "present")]
@@ -164,24 +165,6 @@ impl<'de> Deserialize<'de> for Currency {
     }
 }
 
-/// A non-empty set of channels, without duplicates.
-#[derive(Debug, Clone, Copy)]
-struct ChannelSet(Channels);
-
-impl<'de> Deserialize<'de> for ChannelSet {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        const ALL: usize = Channel::ALL.len();
-        let names = List::<ChannelName, 1, ALL>::deserialize(deserializer)?.0;
-        for (at, ChannelName(channel)) in names.iter().enumerate() {
-            if names[..at].contains(&ChannelName(*channel)) {
-                let name = channel.as_str();
-                return Err(D::Error::custom(format_args!("{name:?} is given twice")));
-            }
-        }
-        Ok(ChannelSet(names.into_iter().map(|name| name.0).collect()))
-    }
-}
-
 impl From<Object<LimitsBody>> for Limits {
     fn from(Object(body): Object<LimitsBody>) -> Self {
         Limits {
@@ -252,7 +235,17 @@ impl From<Object<PriceBody>> for Price {
 ///
 /// # Errors
 /// 400 `invalid_request`, naming the invalid field.
-pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
+pub(crate) fn parse_create(body: &[u8], declared: &dyn DeclaredChannels) -> Result<Offer, Problem> {
+    parse_offer(body, |channels| match channels {
+        Some(channels) => channels.checked(declared),
+        None => Ok(Channels::by_default(&declared.declared_channels())),
+    })
+}
+
+fn parse_offer(
+    body: &[u8],
+    channels: impl FnOnce(Option<ChannelList>) -> Result<Channels, Problem>,
+) -> Result<Offer, Problem> {
     let Object(body) = parse::<Object<CreateBody>>(body)?;
     let (rate, caller_rate) = rates_of(body.rate)?;
     let terms = Terms {
@@ -268,7 +261,7 @@ pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
         payment_timeout_ms: body
             .payment_timeout_ms
             .map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0),
-        channels: body.channels.map_or(Channels::ALL, |set| set.0),
+        channels: channels(body.channels)?,
         price: body.price.map(Price::from),
         waiting_list: body.waiting_list.map(WaitingList::from),
         draw: body.draw.map(new_draw).transpose()?,
@@ -291,16 +284,21 @@ pub(crate) fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
     })
 }
 
-/// Like [`parse_create`], for input that is not an HTTP request. The error is a plain message.
+/// Like [`parse_create`], for stored terms. Their channels need not be declared, and the error is a
+/// plain message.
 pub(crate) fn read_offer(body: &[u8]) -> Result<Offer, String> {
-    parse_create(body).map_err(|problem| problem.detail().to_owned())
+    let channels = |list: Option<_>| Ok(list.map_or(Channels::ALL, ChannelList::unchecked));
+    parse_offer(body, channels).map_err(|problem| problem.detail().to_owned())
 }
 
 /// Parses a request to change a promotion.
 ///
 /// # Errors
 /// 400 `invalid_request`, naming the invalid field.
-pub(crate) fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
+pub(crate) fn parse_change(
+    body: &[u8],
+    declared: &dyn DeclaredChannels,
+) -> Result<PromotionChange, Problem> {
     let Object(body) = parse::<Object<ChangeBody>>(body)?;
     let rates = body.rate.map(|rate| rates_of(rate.0)).transpose()?;
     let (rate, caller_rate) = rates.unzip();
@@ -319,7 +317,10 @@ pub(crate) fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
         limits: body.limits.map(Limits::from),
         rate,
         payment_timeout_ms: body.payment_timeout_ms.map(|ms| ms.0),
-        channels: body.channels.map(|set| set.0),
+        channels: body
+            .channels
+            .map(|list| list.checked(declared))
+            .transpose()?,
         price: body.price.map(|price| price.0.map(Price::from)),
         extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
     })

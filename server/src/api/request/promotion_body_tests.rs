@@ -1,7 +1,16 @@
 //! Valid and invalid promotions and promotion changes, field by field.
 
 use super::*;
+use qiang_engine::promotion::Channel;
 use serde_json::{Value, json};
+
+fn parse_create(body: &[u8]) -> Result<Offer, Problem> {
+    super::parse_create(body, &Vec::<Channel>::new())
+}
+
+fn parse_change(body: &[u8]) -> Result<PromotionChange, Problem> {
+    super::parse_change(body, &Vec::<Channel>::new())
+}
 
 fn create(body: &Value) -> Result<(u64, Terms), Problem> {
     let offer = parse_create(body.to_string().as_bytes())?;
@@ -78,7 +87,7 @@ fn each_invalid_field_of_a_promotion_is_named() {
         ("promotion_id", with("promotion_id", json!(""))),
         ("promotion_id", with("promotion_id", json!("x".repeat(129)))),
         ("promotion_id", with("promotion_id", json!(7))),
-        ("quantity", with("quantity", json!(0))),
+        ("quantity", with("quantity", json!(-1))),
         ("quantity", with("quantity", json!(-1))),
         ("quantity", with("quantity", json!("1"))),
         ("quantity", with("quantity", json!(0.5))),

@@ -96,7 +96,7 @@ pub(super) async fn run(
         let whole = BufReader::new(start.as_slice().chain(rest));
         lines::import(whole, args.dry_run, client, out).await?
     } else {
-        match sheets::read(&start, &args.options()) {
+        match read_file(&start, &args.options(), client).await {
             Ok(Content::Sheet(sheet)) => import_sheet(*sheet, args, prompt, client, out).await?,
             Ok(Content::Lines(text)) => {
                 if prompt.has_person() && !args.dry_run {
@@ -112,6 +112,38 @@ pub(super) async fn run(
         }
     };
     tally.end(args.dry_run, args.skip_bad)
+}
+
+/// Reads a file. If it names channels, it is read again with those that the cluster declares.
+async fn read_file(
+    file: &[u8],
+    options: &SheetOptions,
+    client: &Client,
+) -> Result<Content, SheetError> {
+    let content = sheets::read(file, options)?;
+    if !matches!(&content, Content::Sheet(sheet) if sheet.rows.iter().any(Row::names_channels)) {
+        return Ok(content);
+    }
+    // Not every role may read the configuration. The node then checks the names in its dry run.
+    let config = client.get("/v1/config").await;
+    let config = config.and_then(|config| config.json()).ok();
+    let channels = config.map(|config| {
+        let names = config["channels"].as_array().into_iter().flatten();
+        names
+            .filter_map(|name| name.as_str()?.parse().ok())
+            .collect()
+    });
+    if channels == options.channels {
+        return Ok(content);
+    }
+    let options = options.clone();
+    sheets::read(
+        file,
+        &SheetOptions {
+            channels,
+            ..options
+        },
+    )
 }
 
 impl ImportArgs {
@@ -146,6 +178,7 @@ impl ImportArgs {
             time_zone: self.time_zone.clone(),
             currency: self.currency.clone(),
             sheet: self.sheet.clone(),
+            channels: Some(Vec::new()),
             mapping: Mapping {
                 columns: self.columns.clone(),
                 ignored_columns: self.ignored_columns.clone(),

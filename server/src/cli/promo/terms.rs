@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use qiang_engine::PromotionId;
+use qiang_engine::promotion::Channel;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::fair_terms::FairTermsArgs;
-use crate::cli::grab::ChannelArg;
 use crate::cli::values::{LimitArg, TimeArg, read_json};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -39,9 +39,9 @@ pub(super) struct TermsArgs {
     /// How long an order is held for payment, in milliseconds
     #[arg(long, value_name = "MS")]
     payment_timeout_ms: Option<u64>,
-    /// The sales channels that may sell it
-    #[arg(long, value_enum, value_delimiter = ',')]
-    channels: Vec<ChannelArg>,
+    /// The sales channels that may sell it: app, wechat, qq, web, or declared ones
+    #[arg(long, value_delimiter = ',')]
+    channels: Vec<Channel>,
     /// Price while the promotion is active, such as 39.90
     #[arg(
         long,
@@ -236,11 +236,7 @@ impl TermsArgs {
             "payment_timeout_ms",
             self.payment_timeout_ms.map(|ms| json!(ms)),
         );
-        let channels: Vec<&str> = self
-            .channels
-            .iter()
-            .map(|channel| channel.as_str())
-            .collect();
+        let channels: Vec<&str> = self.channels.iter().map(Channel::as_str).collect();
         set("channels", (!channels.is_empty()).then(|| json!(channels)));
         let rate = self
             .rate_window_ms

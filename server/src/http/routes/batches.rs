@@ -27,7 +27,7 @@ const SUCCESS_START: &[u8] = b"{\"status\":200";
 /// Handles a batch of up to 8,192 independent grabs.
 pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
-    let mut batch = parse_batch(request.body)?;
+    let mut batch = parse_batch(request.body, &context.service)?;
     if !context.has_fair_sales() {
         batch = batch.checked(|grab| context.check_protocol(&Command::Grab(grab.clone())));
     }
@@ -44,7 +44,7 @@ pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> A
 /// Handles a batch of up to 8,192 grabs, confirms and cancels.
 pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
-    let mut elements = parse_requests(request.body)?;
+    let mut elements = parse_requests(request.body, &context.service)?;
     let is_grab: Vec<bool> = elements.iter().map(|element| element.is_grab).collect();
     let has_fair_sales = context.has_fair_sales();
     let check = |valid: &BatchRequest| {

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use qiang_engine::protocol;
 use serde::Serialize;
 use serde::de::value::StrDeserializer;
 use serde::de::{
@@ -67,6 +68,10 @@ pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8
     Query::parse(query)?.finish()?;
     let body = strip_unknown_fields(body, &context.service.config().later);
     let (expected, document) = parse_put(&body)?;
+    // New promotions get the declared channels, which older nodes could not read.
+    if !document.channels.is_empty() {
+        context.require_protocol(protocol::FAIR_SALES)?;
+    }
     let put = context.service.put_config(expected, document).await;
     put_reply(expected, put)
 }
@@ -104,7 +109,7 @@ pub(crate) async fn rollback(
     let expected = body
         .expected_version
         .map_or_else(|| context.service.config().version, |expected| expected.0);
-    let (document, later) = (past.document, past.later.clone());
+    let (document, later) = (past.document.clone(), past.later.clone());
     let put = context
         .service
         .put_config_with_unknown_fields(expected, document, later);

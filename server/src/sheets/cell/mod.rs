@@ -225,23 +225,34 @@ pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, CellError> {
     ids
 }
 
-/// Parses a list of channels into their API names.
-pub(super) fn channels(cell: &str) -> Result<Vec<&'static str>, CellError> {
+/// Parses a list of channels into their API names. If the `declared` channels are unknown, any
+/// well-formed name is accepted, and `all` gives `None` for the node's default.
+pub(super) fn channels(
+    cell: &str,
+    declared: Option<&[Channel]>,
+) -> Result<Option<Vec<String>>, CellError> {
+    let (is_known, declared) = (declared.is_some(), declared.unwrap_or_default());
+    let all = || Channel::ALL.iter().chain(declared);
     let unknown = || {
-        CellError::new(
-            "unknown_channel",
-            "is not one of app, wechat, qq, web or all",
-        )
+        let names: Vec<&str> = all().map(Channel::as_str).collect();
+        let reason = format!("is not one of {} or all", names.join(", "));
+        CellError::new("unknown_channel", reason)
     };
     let mut channels = Vec::new();
     for word in normalized(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
+        if let Some(channel) = declared.iter().find(|channel| channel.as_str() == word) {
+            channels.push(*channel);
+            continue;
+        }
         match word {
             "" => {}
-            "all" | "全部" | "全渠道" | "所有" => channels.extend(Channel::ALL),
+            "all" | "全部" | "全渠道" | "所有" if !is_known => return Ok(None),
+            "all" | "全部" | "全渠道" | "所有" => channels.extend(all()),
             "app" | "客户端" => channels.push(Channel::App),
             "wechat" | "weixin" | "微信" => channels.push(Channel::Wechat),
             "qq" | "手q" => channels.push(Channel::Qq),
             "web" | "pc" | "网页" | "网站" => channels.push(Channel::Web),
+            _ if !is_known => channels.push(word.parse().map_err(|_| unknown())?),
             _ => return Err(unknown()),
         }
     }
@@ -250,5 +261,6 @@ pub(super) fn channels(cell: &str) -> Result<Vec<&'static str>, CellError> {
     }
     channels.sort();
     channels.dedup();
-    Ok(channels.into_iter().map(Channel::as_str).collect())
+    let names = channels.iter().map(Channel::as_str);
+    Ok(Some(names.map(str::to_owned).collect()))
 }

@@ -121,7 +121,7 @@ impl<'a> RowReader<'a> {
 
     fn quantity(&mut self) -> Option<u64> {
         self.require(Field::Quantity, "the quantity");
-        let quantity = self.count(Field::Quantity, 1, QUANTITY_MAX);
+        let quantity = self.count(Field::Quantity, 0, QUANTITY_MAX);
         self.set("quantity", quantity);
         quantity
     }
@@ -169,8 +169,9 @@ impl<'a> RowReader<'a> {
         }
         let sku_ids = self.read(Field::Skus, |cell, _| cell::sku_ids(cell));
         self.set("sku_ids", sku_ids);
-        let channels = self.read(Field::Channels, |cell, _| cell::channels(cell));
-        self.set("channels", channels);
+        let declared = self.options.channels.as_deref();
+        let channels = self.read(Field::Channels, |cell, _| cell::channels(cell, declared));
+        self.set("channels", channels.flatten());
         let timeout = self.duration(Field::PaymentTimeout, PAYMENT_TIMEOUT_MS_MAX);
         self.set("payment_timeout_ms", timeout);
         let kind = self.count(Field::Kind, 0, u32::MAX.into());

@@ -29,6 +29,7 @@ fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, SheetError> {
         currency: None,
         sheet: None,
         mapping,
+        channels: Some(Vec::new()),
         bounds: FileBounds {
             rows: 100_000,
             bytes: 64 << 20,

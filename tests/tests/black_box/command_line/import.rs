@@ -41,7 +41,7 @@ fn a_wrong_line_fails_alone_and_is_named_by_its_number() {
     node.promotion("taken").quantity(5).create();
     let lines = [
         &offer("A", 1),
-        r#"{"promotion_id":"B","quantity":0}"#,
+        r#"{"promotion_id":"B","quantity":-1}"#,
         "",
         &offer("taken", 6),
         "no JSON",

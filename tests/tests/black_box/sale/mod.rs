@@ -3,6 +3,7 @@
 mod batches;
 mod carts;
 mod changes;
+mod channels;
 mod deadlines;
 mod event_filters;
 mod events;

@@ -8,7 +8,7 @@ use qiang_engine::ids::IdError;
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::Item;
 
-use super::{ChannelName, GrabBody, ItemsBody, grab_of};
+use super::{ChannelName, DeclaredChannels, GrabBody, ItemsBody, grab_of};
 use crate::api::Problem;
 use crate::api::request::keys::KeysBody;
 
@@ -29,26 +29,32 @@ pub(crate) struct GrabFields<'a> {
 pub(crate) fn parse_grab_fields<'a>(
     args: GrabFields<'a>,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
+    declared: &dyn DeclaredChannels,
 ) -> Result<Grab, Problem> {
     let ip = utf8_arg("ip", args.ip)?;
-    let channel = ChannelName::of(utf8_arg("channel", args.channel)?);
+    let channel = utf8_arg("channel", args.channel)?.parse();
     let invalid = |field, what: &str| Problem::invalid(field, what);
     if items.len() == 0 || items.len() > ITEMS_MAX {
         let what = format!("a grab needs 1 to {ITEMS_MAX} items, each a promotion and a quantity");
         return Err(invalid("items", &what));
     }
-    grab_of(GrabBody {
+    let body = GrabBody {
         order_id: parse_id_arg("order_id", args.order_id)?,
         pin: parse_id_arg("pin", args.pin)?,
         ip: ip
             .parse()
             .map_err(|_| invalid("ip", "is not an IP address"))?,
-        channel: channel
-            .ok_or_else(|| invalid("channel", "must be one of app, wechat, qq, web"))?,
+        channel: channel.map(ChannelName).map_err(|_| {
+            invalid(
+                "channel",
+                "must be one of app, wechat, qq, web, or a declared channel",
+            )
+        })?,
         items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
         wait: args.wait,
         keys: args.keys,
-    })
+    };
+    grab_of(body, declared)
 }
 
 fn item_of((at, (promotion_id, quantity)): (usize, (&[u8], &[u8]))) -> Result<Item, Problem> {

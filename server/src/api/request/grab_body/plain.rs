@@ -66,7 +66,7 @@ impl<'a> Scanner<'a> {
             } else if reader.field("\"ip\"") {
                 set_once(&mut ip, reader.word()?.parse().ok())
             } else if reader.field("\"channel\"") {
-                set_once(&mut channel, ChannelName::of(reader.word()?))
+                set_once(&mut channel, reader.word()?.parse().ok().map(ChannelName))
             } else if reader.field("\"items\"") {
                 set_once(&mut items, reader.items())
             } else if reader.field("\"wait\"") {

@@ -8,6 +8,7 @@ use qiang_engine::PromotionId;
 use serde::de::IgnoredAny;
 
 use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::promotion_body::parse_create;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
@@ -31,7 +32,7 @@ pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &
         dry_run,
         first_line,
     } = parse_query(query)?;
-    let lines = parse_lines(body)?;
+    let lines = parse_lines(body, &context.service)?;
     let needed = lines
         .offers
         .iter()
@@ -95,11 +96,14 @@ pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> 
         .filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
-fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
+fn parse_lines(body: &[u8], declared: &dyn DeclaredChannels) -> Result<ImportLines, Problem> {
     let mut lines = numbered_lines(body);
     let (mut offers, mut parsed) = (Vec::new(), Vec::new());
     for (at, line) in lines.by_ref().take(LINES_MAX) {
-        parsed.push((at, parse_offer(line).map(|offer| offers.push(offer))));
+        parsed.push((
+            at,
+            parse_offer(line, declared).map(|offer| offers.push(offer)),
+        ));
     }
     if lines.next().is_some() {
         let reason =
@@ -109,18 +113,20 @@ fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
     Ok(ImportLines { offers, parsed })
 }
 
-pub(super) fn parse_offer(line: &[u8]) -> Result<Offer, Problem> {
-    parse_create(line).map_err(|problem| match serde_json::from_slice::<IgnoredAny>(line) {
-        Ok(_) => problem,
-        // serde_json reports its own line number, which is always 1, so only the column is kept.
-        Err(error) => {
-            let message = error.to_string();
-            let message = message.split(" at line ").next().unwrap_or_default();
-            let column = error.column();
-            Problem::invalid(
-                "",
-                &format!("the line is not JSON: {message} at column {column}"),
-            )
+pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Result<Offer, Problem> {
+    parse_create(line, declared).map_err(|problem| {
+        match serde_json::from_slice::<IgnoredAny>(line) {
+            Ok(_) => problem,
+            // serde_json reports its own line number, which is always 1, so only the column is kept.
+            Err(error) => {
+                let message = error.to_string();
+                let message = message.split(" at line ").next().unwrap_or_default();
+                let column = error.column();
+                Problem::invalid(
+                    "",
+                    &format!("the line is not JSON: {message} at column {column}"),
+                )
+            }
         }
     })
 }
@@ -150,6 +156,10 @@ mod tests {
     use super::*;
     use serde_json::Value;
 
+    fn parse_lines(body: &[u8]) -> Result<ImportLines, Problem> {
+        super::parse_lines(body, &Vec::new())
+    }
+
     #[test]
     fn lines_keep_their_numbers_after_blank_and_invalid_lines() {
         let body = b"{\"promotion_id\":\"A\",\"quantity\":1}\r\n\n{\"promotion_id\":\"B\"}\n  \n{\"promotion_id\":\"C\",\"quantity\":1}";
@@ -169,7 +179,7 @@ mod tests {
 
     #[test]
     fn invalid_json_is_reported_with_its_column() {
-        let wrong = parse_offer(b"{\"promotion_id\": oops}").unwrap_err();
+        let wrong = parse_offer(b"{\"promotion_id\": oops}", &Vec::new()).unwrap_err();
         assert_eq!((wrong.status(), wrong.field()), (400, ""));
         let message = wrong.detail();
         assert!(

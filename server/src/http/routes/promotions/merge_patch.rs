@@ -13,6 +13,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde_json::{Map, Value};
 
 use crate::api::reply::promotion_view::PromotionJson;
+use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::json::{Object, parse};
 use crate::api::request::promotion_body::parse_change;
 use crate::api::{Problem, ServerContext};
@@ -39,7 +40,7 @@ pub(super) async fn change(
         let (view, _) = context.service.promotion(promotion_id, get).await?;
         let present = PromotionJson::new(&view, context.service.now());
         let present = serde_json::to_value(&present).unwrap_or_default();
-        let mut change = merged_change(&present, &patch)?;
+        let mut change = merged_change(&present, &patch, &context.service)?;
         if !is_expected {
             change.expected_version = Some(view.promotion.version);
         }
@@ -133,7 +134,11 @@ impl<'de> Visitor<'de> for UniqueKeysVisitor {
 }
 
 /// Converts a merge patch into a promotion change.
-fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<PromotionChange, Problem> {
+fn merged_change(
+    present: &Value,
+    patch: &Map<String, Value>,
+    declared: &dyn DeclaredChannels,
+) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
         let new = match (name.as_str(), new) {
             // A promotion always has `limits`, so null means an empty object.
@@ -146,7 +151,7 @@ fn merged_change(present: &Value, patch: &Map<String, Value>) -> Result<Promotio
         (name.clone(), new)
     };
     let change: Map<String, Value> = patch.iter().map(merge).collect();
-    parse_change(Value::Object(change).to_string().as_bytes())
+    parse_change(Value::Object(change).to_string().as_bytes(), declared)
 }
 
 /// Removes a merged `rate` whose last limit the patch has removed.
@@ -186,7 +191,7 @@ mod tests {
             "limits": {"per_order": null, "per_pin": 1, "per_ip": 2},
             "price": {"original_cents": 5, "promotion_cents": 4, "currency": "CNY"},
         });
-        merged_change(&present, patch.as_object().unwrap())
+        merged_change(&present, patch.as_object().unwrap(), &Vec::new())
     }
 
     #[test]

@@ -80,7 +80,7 @@ struct ListQuery {
 /// Creates a promotion.
 pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let offer = parse_create(body)?;
+    let offer = parse_create(body, &context.service)?;
     context.require_protocol(offer.terms.min_protocol_version())?;
     let (view, created) = context
         .service
@@ -131,7 +131,7 @@ pub(crate) async fn change(
     }
     let command = Command::ChangePromotion {
         promotion_id: promotion_id.clone(),
-        change: context.fit_to_protocol(parse_change(request.body)?),
+        change: context.fit_to_protocol(parse_change(request.body, &context.service)?),
     };
     context.check_protocol(&command)?;
     run(context, &promotion_id, command).await

@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use qiang_engine::promotion::Channel;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::import::{LINES_MAX, numbered_lines, parse_offer};
 use crate::api::reply::response::{ApiResult, Reply};
+use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
 use crate::service::import::{Imported, Offer};
@@ -38,7 +40,7 @@ pub(crate) async fn preview(
     query: Option<&str>,
     body: &[u8],
 ) -> ApiResult {
-    let options = parse_query(query)?;
+    let options = parse_query(query, context.service.declared_channels())?;
     let permit = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await;
     let permit =
         permit.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
@@ -65,7 +67,7 @@ pub(crate) async fn preview(
     Ok(Reply::json(200, &sheet))
 }
 
-fn parse_query(query: Option<&str>) -> Result<SheetOptions, Problem> {
+fn parse_query(query: Option<&str>, channels: Vec<Channel>) -> Result<SheetOptions, Problem> {
     let mut query = Query::parse_with_repeats(query, &["column", "ignore_column", "ignore_note"])?;
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
@@ -75,6 +77,7 @@ fn parse_query(query: Option<&str>) -> Result<SheetOptions, Problem> {
         sheet: query.take("sheet"),
         mapping: take_mapping(&mut query)?,
         bounds: BOUNDS,
+        channels: Some(channels),
     };
     query.finish()?;
     Ok(options)
@@ -102,18 +105,21 @@ pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>,
 
 /// Reads the rows, and builds the promotion to create for each row that has no problem.
 fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Vec<Offer>), SheetError> {
+    let declared = options.channels.clone().unwrap_or_default();
     let mut sheet = match sheets::read(file, options)? {
         Content::Sheet(sheet) => *sheet,
         Content::Lines(lines) => {
             BOUNDS.check_rows(numbered_lines(&lines).count())?;
             Sheet {
-                rows: numbered_lines(&lines).map(row_of_line).collect(),
+                rows: numbered_lines(&lines)
+                    .map(|line| row_of_line(line, &declared))
+                    .collect(),
                 ..Sheet::default()
             }
         }
     };
     let offer = |row: &mut Row| {
-        let offer = parse_offer(row.promotion.as_ref()?.to_string().as_bytes());
+        let offer = parse_offer(row.promotion.as_ref()?.to_string().as_bytes(), &declared);
         offer
             .map_err(|problem| row.refuse(problem.code(), problem.detail()))
             .ok()
@@ -122,10 +128,10 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Vec<Offer>), Shee
     Ok((sheet, offers))
 }
 
-fn row_of_line((at, line): (u64, &[u8])) -> Row {
+fn row_of_line((at, line): (u64, &[u8]), declared: &dyn DeclaredChannels) -> Row {
     let promotion: Value = serde_json::from_slice(line).unwrap_or_default();
     let id = promotion["promotion_id"].as_str().map(str::to_owned);
-    let problem = parse_offer(line).err();
+    let problem = parse_offer(line, declared).err();
     let problem = problem.map(|problem| RowProblem::of_row(problem.code(), problem.detail()));
     Row::new(at as u32 + 1, id, promotion, problem.into_iter().collect())
 }

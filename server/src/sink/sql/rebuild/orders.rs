@@ -6,7 +6,7 @@ use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, GrantedItems, Order, OrderState, Prices,
     ReturnReason, SubOrderLink, Told, UnitPrice,
 };
-use qiang_engine::promotion::{Channel, Price};
+use qiang_engine::promotion::Price;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{FlowRecord, Replica, ShardId};
 
@@ -137,11 +137,10 @@ fn price_of(line: &LineRow) -> Option<UnitPrice> {
 }
 
 fn buyer_of(row: &OrderRow) -> Option<Buyer> {
-    let mut channels = Channel::ALL.into_iter();
     Some(Buyer {
         pin: row.pin.as_deref()?.parse().ok()?,
         ip: row.ip.as_deref()?.parse().ok()?,
-        channel: channels.find(|known| Some(known.as_str()) == row.channel.as_deref())?,
+        channel: row.channel.as_deref()?.parse().ok()?,
     })
 }
 

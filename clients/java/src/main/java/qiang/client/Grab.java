@@ -35,7 +35,7 @@ public final class Grab {
         return this;
     }
 
-    /** The sales channel: {@code app}, {@code wechat}, {@code qq} or {@code web}. */
+    /** The sales channel: {@code app}, {@code wechat}, {@code qq}, {@code web}, or a declared one. */
     public Grab channel(String channel) {
         fields.put("channel", channel);
         return this;
