@@ -8,7 +8,7 @@ use std::fmt;
 
 use compact_str::CompactString;
 use serde::de::{Error, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::{ID_BYTES_MAX, NAME_BYTES_MAX};
 
@@ -116,7 +116,7 @@ pub fn deserialize_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Stri
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(CompactString);
 
         impl $name {
@@ -162,26 +162,60 @@ macro_rules! text_id {
                 Self::new(text)
             }
         }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_str(IdVisitor(Self::new))
-            }
-        }
     };
 }
 
 text_id! {
     /// Identifies a promotion: one flash sale of some SKUs.
+    #[derive(Serialize)]
     PromotionId
 }
 text_id! {
     /// Identifies an order. It is the idempotency key of the order's grab.
+    #[derive(Serialize)]
     OrderId
 }
 text_id! {
     /// Identifies a buyer's account. It is not a PIN code.
     Pin
+}
+
+impl<'de> Deserialize<'de> for PromotionId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(IdVisitor(Self::new))
+    }
+}
+
+impl<'de> Deserialize<'de> for OrderId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(IdVisitor(Self::new))
+    }
+}
+
+/// The text of [`Pin::erased`]. It starts with a space, so it is not a valid id.
+const ERASED_PIN: &str = " erased";
+
+/// The placeholder for an erased account is `null` in JSON.
+impl Serialize for Pin {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() && self.is_erased() {
+            return serializer.serialize_none();
+        }
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+/// Only the binary encoding, which clients cannot send, may hold the placeholder.
+impl<'de> Deserialize<'de> for Pin {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return deserializer.deserialize_str(IdVisitor(Self::new));
+        }
+        deserializer.deserialize_str(IdVisitor(|text| match text {
+            ERASED_PIN => Ok(Pin::erased()),
+            text => Pin::new(text),
+        }))
+    }
 }
 
 impl OrderId {
@@ -192,6 +226,16 @@ impl OrderId {
 }
 
 impl Pin {
+    /// The placeholder for an account that was [erased](crate::erasure).
+    pub fn erased() -> Self {
+        Self(CompactString::const_new(ERASED_PIN))
+    }
+
+    /// Whether this is the placeholder for an erased account.
+    pub fn is_erased(&self) -> bool {
+        self.0 == ERASED_PIN
+    }
+
     /// Creates the id from bytes that were validated before they were stored.
     pub(crate) fn from_stored(bytes: &[u8]) -> Self {
         Self(CompactString::from_utf8_lossy(bytes))

@@ -101,6 +101,10 @@ pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 /// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 
+/// One step of an erasure ends once its records have this many items. Each sub-order counts as one
+/// more item, so a step has at most 256 orders.
+pub const ERASURE_ITEMS_MAX: usize = 512;
+
 /// The most promotions of one shard that end in one batch.
 pub const PROMOTION_END_BUDGET: usize = 256;
 
@@ -221,6 +225,8 @@ pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
 /// follows it.
 pub const CLOCK_PAUSE_MS_MAX: u64 = 5_000;
 
+const _: () =
+    assert!(ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX <= CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX);
 const _: () = assert!(PAYMENT_TIMEOUT_MS_MAX < u32::MAX as u64);
 const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);
 const _: () = assert!(TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX < 1 << 48);

@@ -2,6 +2,7 @@
 //! changes, crashes and restarts.
 
 mod clock;
+mod erasure;
 mod quiet;
 
 use std::collections::BTreeMap;

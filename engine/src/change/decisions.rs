@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::erasure_event::step_of;
 use crate::change_set::{ChangeSet, decode_records, details_of, sections_in};
 use crate::codec::DecodeError;
 use crate::details::OrderDetails;
@@ -133,7 +134,24 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
             }
         }
     }
+    join_erasure_steps(records, &mut members);
     members
+}
+
+/// Joins the records that one step of an erasure has on several shards.
+fn join_erasure_steps(records: &[StoredRecord], members: &mut [Positions]) {
+    let mut steps: BTreeMap<_, Positions> = BTreeMap::new();
+    for (position, stored) in records.iter().enumerate() {
+        if let Some(step) = step_of(&stored.record) {
+            let key = (&step.pin, &step.first_order);
+            steps.entry(key).or_default().push(position);
+        }
+    }
+    for step in steps.values() {
+        for member in step {
+            members[*member].clone_from(step);
+        }
+    }
 }
 
 /// The order of a record that may be one part of a decision over several shards.

@@ -7,9 +7,11 @@
 //! same in every version. Cursors of the change feed number them.
 
 mod decisions;
+mod erasure_event;
 mod order_event;
 mod whole_order_event;
 
+pub use erasure_event::ErasureEvent;
 pub use order_event::{EventItem, OrderEvent, OrderEventKind};
 
 use self::decisions::{StoredRecord, decisions_in};
@@ -41,11 +43,13 @@ pub enum ChangeEvent {
         /// The time of the decision.
         at: UnixMs,
     },
+    /// A buyer's account was removed from some orders.
+    BuyerErased(Box<ErasureEvent>),
 }
 
 impl ChangeEvent {
     /// The names of all types of event.
-    pub const TYPE_NAMES: [&str; 8] = [
+    pub const TYPE_NAMES: [&str; 9] = [
         "order.granted",
         "order.confirmed",
         "order.returned",
@@ -54,6 +58,7 @@ impl ChangeEvent {
         "promotion.changed",
         "promotion.closed",
         "order.waiting",
+        "buyer.erased",
     ];
 
     /// The event's type in the API.
@@ -69,6 +74,7 @@ impl ChangeEvent {
             ChangeEvent::PromotionCreated(_) => "promotion.created",
             ChangeEvent::PromotionChanged(_) => "promotion.changed",
             ChangeEvent::PromotionClosed { .. } => "promotion.closed",
+            ChangeEvent::BuyerErased(_) => "buyer.erased",
         }
     }
 
@@ -79,6 +85,7 @@ impl ChangeEvent {
             ChangeEvent::PromotionCreated(promotion) => promotion.created_at,
             ChangeEvent::PromotionChanged(changed) => changed.at,
             ChangeEvent::PromotionClosed { at, .. } => *at,
+            ChangeEvent::BuyerErased(erased) => erased.at,
         }
     }
 
@@ -92,12 +99,17 @@ impl ChangeEvent {
             ChangeEvent::PromotionCreated(promotion) => promotion.id == *id,
             ChangeEvent::PromotionChanged(changed) => changed.promotion_id == *id,
             ChangeEvent::PromotionClosed { promotion_id, .. } => promotion_id == id,
+            ChangeEvent::BuyerErased(erased) => erased.promotion_ids.contains(id),
         }
     }
 
     /// Whether it is about this order.
     pub fn concerns_order(&self, id: &OrderId) -> bool {
-        matches!(self, ChangeEvent::Order(order) if order.order_id == *id)
+        match self {
+            ChangeEvent::Order(order) => order.order_id == *id,
+            ChangeEvent::BuyerErased(erased) => erased.ids.order_ids.contains(id),
+            _ => false,
+        }
     }
 
     /// The event of one decision. `None` for bookkeeping.
@@ -118,6 +130,9 @@ impl ChangeEvent {
                 reason: *reason,
                 at: *at,
             },
+            FlowRecord::OrdersErased(erased) => {
+                Self::BuyerErased(Box::new(ErasureEvent::of(decision, erased.at)))
+            }
             _ => Self::Order(OrderEvent::of(decision)?),
         })
     }

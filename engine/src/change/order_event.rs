@@ -28,7 +28,7 @@ pub struct OrderEvent {
     /// The units that these items take from each pool. A pool has no price.
     pub pools: Vec<EventItem>,
     /// The order's optional parts after the decision. They include the keys only if the order was
-    /// placed, served or exchanged.
+    /// placed or served. An exchange includes the keys that it added.
     pub extras: Option<Box<OrderExtras>>,
     /// What was decided.
     pub kind: OrderEventKind,

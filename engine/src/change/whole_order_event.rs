@@ -102,9 +102,7 @@ pub(super) fn replaced(
     };
     let items: SmallVec<_> = first.after.all_items().iter().filter_map(item).collect();
     let extras = OrderExtras {
-        keys: records
-            .flat_map(|replaced| replaced.after.extras().keys.clone())
-            .collect(),
+        keys: records.flat_map(OrderReplaced::new_keys).cloned().collect(),
         additions: first.after.extras().additions.clone(),
         ..after.extras().clone()
     };

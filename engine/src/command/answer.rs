@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::search::Position;
+use crate::erasure::ErasureStep;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItems, Order, Prices};
 use crate::promotion::PromotionView;
@@ -71,6 +72,8 @@ pub enum Answer {
     },
     /// The grab is on a waiting list.
     Waiting(Waiting),
+    /// One step of an erasure was done.
+    Erased(ErasureStep),
 }
 
 /// A command was refused by a business rule.
@@ -197,6 +200,8 @@ pub enum Code {
     InvalidDraw,
     /// The order would have too many items, counting their pools and earlier exchanges.
     TooManyItems,
+    /// The account cannot be erased, because it has orders that are not closed.
+    OpenOrders,
 }
 
 /// Why a command did not succeed.

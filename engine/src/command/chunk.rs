@@ -13,8 +13,8 @@ use super::{Answer, Command, Refusal};
 use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
-    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ITEMS_MAX, POOLS_MAX, SHARDS,
-    TERMS_BYTES_MAX,
+    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ERASURE_ITEMS_MAX, ITEMS_MAX,
+    POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
@@ -56,14 +56,19 @@ impl CommandChunk {
             let (first, mut size_max) = (next, ChangeSetSize::default());
             let commands = (*all).as_ref();
             for command in commands[first..].iter().take(CHUNK_COMMANDS_MAX) {
-                if next > first && !may_share(&commands[next - 1], command) {
+                // An erasure is as large as several other commands, so it gets its own chunk.
+                let is_erasure = matches!(command, Command::ErasePin { .. });
+                if next > first && (is_erasure || !may_share(&commands[next - 1], command)) {
                     break;
                 }
                 next += 1;
                 size_max += size_max_of(command);
                 // End the chunk here, because a promotion's terms can be large and a search takes
                 // long.
-                if size_max.terms_bytes > 0 || matches!(command, Command::FindOrders(_)) {
+                if is_erasure
+                    || size_max.terms_bytes > 0
+                    || matches!(command, Command::FindOrders(_))
+                {
                     break;
                 }
             }
@@ -118,6 +123,10 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             (usize::from(SHARDS) + 1, 3 * ITEMS_MAX + 1, 0)
         }
         Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
+        Command::ErasePin { .. } => {
+            let items = ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX;
+            (usize::from(SHARDS), items, 0)
+        }
         Command::CreatePromotion { .. }
         | Command::ChangePromotion { .. }
         | Command::StopPromotion { .. }

@@ -272,6 +272,13 @@ pub enum Command {
     },
     /// Find one page of the orders that match a search.
     FindOrders(Box<OrderSearch>),
+    /// Run one step of erasing a buyer. The caller repeats it until the erasure is complete.
+    ErasePin {
+        /// The buyer's account.
+        pin: Pin,
+        /// Whether an earlier step has already checked that the account has no open orders.
+        is_resumed: bool,
+    },
 }
 
 impl Command {
@@ -304,6 +311,7 @@ impl Command {
             Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => change.exchange.0.is_some(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
+            Command::ErasePin { .. } => return crate::erasure::PROTOCOL,
             Command::ChangePromotion { change, .. } => {
                 change.extras.0.is_some()
                     || change.limits.as_ref().is_some_and(Limits::has_extras)

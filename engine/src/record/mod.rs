@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::erasure::{self, OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
 use crate::order::{GrantedItems, Items, Order, OrderExtras, OrderState, ReturnReason, Told};
@@ -144,6 +145,10 @@ pub enum FlowRecord {
     /// A waiting order was served, or an order was exchanged. Each of its shards has such a record
     /// in the same log entry.
     OrderReplaced(Box<OrderReplaced>),
+    /// A buyer's account was removed from some orders.
+    OrdersErased(Box<OrdersErased>),
+    /// The erasure of an account is complete, and its older flows are redacted from now on.
+    PinErased(Box<PinErased>),
 }
 
 /// A new sub-order that a [`GrantRecord`] alone cannot describe.
@@ -200,6 +205,15 @@ impl OrderReplaced {
     pub fn is_grant(&self) -> bool {
         let before = self.before.as_ref();
         before.is_some_and(|before| matches!(before.state, OrderState::Waiting { .. }))
+    }
+
+    /// The keys that readers see: all of a served order, or those that an exchange added. The
+    /// other keys may be those of a former owner, whose erasure would not redact this record.
+    pub fn new_keys(&self) -> impl Iterator<Item = &OrderKey> {
+        let before = self.before.as_ref().filter(|_| !self.is_grant());
+        let known = before.map_or(&[][..], |before| &before.extras().keys);
+        let keys = self.after.extras().keys.iter();
+        keys.filter(move |key| !known.contains(key))
     }
 
     /// For each line, its promotion and the units that the sub-order holds before and after.
@@ -307,6 +321,7 @@ impl FlowRecord {
     /// The protocol version that a cluster must use before this record may be written.
     pub fn min_protocol_version(&self) -> u16 {
         match self {
+            FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => erasure::PROTOCOL,
             FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
@@ -341,6 +356,8 @@ impl FlowRecord {
             FlowRecord::OrderChanged(changed) => changed.at,
             FlowRecord::Placed(placed) => placed.grant.at,
             FlowRecord::OrderReplaced(replaced) => replaced.at,
+            FlowRecord::OrdersErased(erased) => erased.at,
+            FlowRecord::PinErased(erased) => erased.at,
             FlowRecord::PromotionClosed { at, .. }
             | FlowRecord::Sealed { at, .. }
             | FlowRecord::Confirmed { at, .. }
@@ -364,6 +381,7 @@ impl FlowRecord {
             | FlowRecord::Confirmed { lines, .. }
             | FlowRecord::Returned { lines, .. } => lines.len(),
             FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
+            FlowRecord::OrdersErased(erased) => erased.item_count(),
             FlowRecord::Undone {
                 order: Some(order), ..
             } => order.items.len(),
@@ -417,6 +435,8 @@ impl FlowRecord {
             FlowRecord::Placed(placed) if placed.ticket.is_some() => "waiting",
             FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => "order_exchanged",
             FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => "granted",
+            FlowRecord::OrdersErased(_) => "orders_erased",
+            FlowRecord::PinErased(_) => "pin_erased",
         }
     }
 
@@ -444,9 +464,12 @@ impl FlowRecord {
                 lines.any(|line| line.promotion_id == *id)
             }
             FlowRecord::OrderReplaced(replaced) => in_order(&replaced.after),
+            FlowRecord::OrdersErased(erased) => erased.promotion_ids().any(|of| of == id),
             FlowRecord::Undone { order, .. } => order.as_deref().is_some_and(in_order),
             FlowRecord::Forgotten { orders, .. } => orders.iter().any(in_order),
-            FlowRecord::Told { .. } | FlowRecord::Checkpoint { .. } => false,
+            FlowRecord::Told { .. } | FlowRecord::PinErased(_) | FlowRecord::Checkpoint { .. } => {
+                false
+            }
         }
     }
 
@@ -469,7 +492,9 @@ impl FlowRecord {
             FlowRecord::Forgotten { orders, .. } => {
                 orders.iter().any(|order| order.order_id == *id)
             }
-            FlowRecord::PromotionCreated { .. }
+            FlowRecord::OrdersErased(erased) => erased.has_order(id),
+            FlowRecord::PinErased(_)
+            | FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)
             | FlowRecord::PromotionReopened { .. }
             | FlowRecord::PromotionClosed { .. }

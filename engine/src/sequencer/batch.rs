@@ -58,7 +58,12 @@ impl<R> Sequencer<R> {
         } else {
             context.now.max(last)
         };
-        self.batch.context = DecisionContext { now, ..context };
+        let log_index = self.applied_index + self.pending.len() as u64;
+        self.batch.context = DecisionContext {
+            now,
+            log_index,
+            ..context
+        };
     }
 
     /// The time and the settings of the current batch.

@@ -35,14 +35,14 @@ fn shard_index_of(promotion: &PromotionId) -> ShardIndex {
     ShardIndex(u8::try_from(shard_of(promotion).0).unwrap())
 }
 
-struct Leader {
-    sequencer: Sequencer<()>,
-    index: u64,
+pub struct Leader {
+    pub sequencer: Sequencer<()>,
+    pub index: u64,
     context: DecisionContext,
 }
 
 impl Leader {
-    fn with_promotions(protocol: u16) -> Self {
+    pub fn with_promotions(protocol: u16) -> Self {
         let shards = usize::from(SHARDS);
         let (replica, keys) = (Replica::new(shards, 1), KnownKeys::new(shards, 1));
         let mut leader = Leader {
@@ -71,7 +71,7 @@ impl Leader {
     }
 
     /// Decides the commands in one batch, and returns its committed change set if it has one.
-    fn decide(&mut self, commands: &[Command]) -> Option<Bytes> {
+    pub fn decide(&mut self, commands: &[Command]) -> Option<Bytes> {
         self.sequencer.begin_batch(self.context);
         for command in commands {
             let shard = match command {
@@ -100,14 +100,14 @@ fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
     Command::Grab(grab(order, "alice", "1.2.3.4", items))
 }
 
-fn confirm(order: &str) -> Command {
+pub fn confirm(order: &str) -> Command {
     Command::Confirm {
         order_id: order_id(order),
         promotion_hint: None,
     }
 }
 
-fn refund(order: &str) -> Command {
+pub fn refund(order: &str) -> Command {
     Command::Cancel {
         order_id: order_id(order),
         reason: ReturnReason::User,
@@ -117,7 +117,7 @@ fn refund(order: &str) -> Command {
     }
 }
 
-fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>) -> Command {
+pub fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>) -> Command {
     let item = |(name, quantity): &(&str, u32)| Item {
         promotion_id: promotion_id(name),
         quantity: *quantity,
@@ -135,7 +135,7 @@ fn change(order: &str, kept: &[(&str, u32)], restock: bool, to: Option<&str>) ->
     }))
 }
 
-fn commands() -> impl Strategy<Value = Vec<Command>> {
+pub fn commands() -> impl Strategy<Value = Vec<Command>> {
     let order = || (0..4_u8).prop_map(|number| format!("o-{number}"));
     let items = |count, units: std::ops::RangeInclusive<u32>| {
         let names = proptest::sample::subsequence(PROMOTIONS.to_vec(), count).prop_shuffle();

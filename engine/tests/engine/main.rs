@@ -11,6 +11,7 @@ mod changes;
 mod channels;
 mod draws;
 mod early_refusal;
+mod erasure;
 mod legacy_orders;
 mod limits;
 mod model;

@@ -11,6 +11,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{
     Basis, Code, Grab, Granted, OrderChange, OrderFilter, PromotionChange,
 };
+use qiang_engine::erasure::{ERASED_IP, ErasureStep};
 use qiang_engine::order::{
     AsGranted, Buyer, GrantedItem, Order, OrderState, Prices, ReturnReason, UnitPrice,
 };
@@ -112,6 +113,7 @@ impl Model {
             } => self.cancel(order_id, *reason, *refund, promotion_ids, now),
             Command::ChangeOrder(change) => self.change_order(change, now),
             Command::FindOrders(search) => Ok(self.find_orders(&search.filter)),
+            Command::ErasePin { pin, .. } => self.erase(pin, context),
             Command::GetOrder { order_id, .. } => {
                 self.known(order_id)?;
                 Ok(self.order_answer(order_id))
@@ -805,6 +807,43 @@ impl Model {
         Ok(self.order_answer(&change.order_id))
     }
 
+    fn erase(&mut self, pin: &Pin, context: &DecisionContext) -> Outcome {
+        let owns = |order: &Order| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
+        let unpaid = self.orders.values();
+        let unpaid = unpaid.filter(|order| owns(order) && order.state.closed_at().is_none());
+        let unpaid: Vec<OrderId> = unpaid.map(|order| order.order_id.clone()).collect();
+        if !unpaid.is_empty() {
+            return Err(Rejection {
+                basis: Basis::Holders(unpaid),
+                ..Rejection::new(Code::OpenOrders, None)
+            });
+        }
+        let mut count = 0;
+        for order in self.orders.values_mut() {
+            let granted = order.as_granted.as_mut();
+            let grabbed = granted.filter(|granted| granted.pin == *pin);
+            let was_granted = grabbed.map(|granted| granted.pin = Pin::erased()).is_some();
+            if !was_granted && !owns(order) {
+                continue;
+            }
+            count += 1;
+            let buyer = order.buyer.as_mut().unwrap();
+            buyer.ip = ERASED_IP;
+            if buyer.pin == *pin {
+                buyer.pin = Pin::erased();
+            }
+            order
+                .as_granted
+                .take_if(|granted| granted.pin == buyer.pin && granted.items == order.items);
+        }
+        Ok(Answer::Erased(match count {
+            0 => ErasureStep::Complete {
+                through: context.log_index,
+            },
+            count => ErasureStep::Orders(count),
+        }))
+    }
+
     // Time.
 
     /// An order expires.
@@ -904,6 +943,7 @@ fn known(order: &Order, grab: &Grab) -> Outcome {
 /// Whether two addresses share the prefix, and so count as one.
 fn counts_as_one(one: IpAddr, other: IpAddr, prefix: Option<u8>) -> bool {
     match (one, other, prefix) {
+        (ERASED_IP, _, _) | (_, ERASED_IP, _) => one == other,
         (IpAddr::V6(one), IpAddr::V6(other), Some(prefix)) => {
             (one.to_bits() ^ other.to_bits()).leading_zeros() >= u32::from(prefix)
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::codec::{self, DecodeError};
+use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
 use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, Order, OrderState, Prices,
     ReturnReason, SubOrderLink, Told, UnitPrice,
@@ -400,6 +401,29 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
     ]
 }
 
+fn erasure_examples() -> Vec<(&'static str, FlowRecord)> {
+    let orders = OrdersErased {
+        pin: pin("alice"),
+        orders: vec![ErasedOrder {
+            before: changed_order(None),
+            was_granted_to_pin: false,
+        }],
+        first_order: order_id("o-1"),
+        order_count: 2,
+        at: AT,
+    };
+    let account = PinErased {
+        hash: PinHash::of("alice"),
+        through: 70_000,
+        before: Some(9),
+        at: AT,
+    };
+    vec![
+        ("orders_erased", FlowRecord::OrdersErased(Box::new(orders))),
+        ("pin_erased", FlowRecord::PinErased(Box::new(account))),
+    ]
+}
+
 fn hex(bytes: &[u8]) -> String {
     let lines = bytes.chunks(32).map(|line| {
         let digits = line.iter().map(|byte| format!("{byte:02x}"));
@@ -426,7 +450,7 @@ pub fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn records_of_version_1_decode_and_encode_as_they_were_written() {
-    for (name, record) in examples().into_iter().chain(later_examples()) {
+    for (name, record) in [examples(), later_examples(), erasure_examples()].concat() {
         let bytes = golden(name, &codec::encode(&record));
         assert_eq!(
             codec::decode::<FlowRecord>(&bytes).unwrap(),
@@ -439,12 +463,12 @@ fn records_of_version_1_decode_and_encode_as_they_were_written() {
 
 #[test]
 fn every_kind_of_record_has_a_golden_file() {
-    let examples = [examples(), later_examples()].concat();
+    let examples = [examples(), later_examples(), erasure_examples()].concat();
     let kinds = examples.iter().map(|(_, record)| record.type_name());
     let kinds: BTreeSet<&str> = kinds.collect();
     let all = "promotion_created promotion_changed promotion_closed granted granted_together sealed \
         confirmed returned undone told forgotten checkpoint order_changed promotion_reopened \
-        promotion_forgotten";
+        promotion_forgotten orders_erased pin_erased";
     assert_eq!(kinds, all.split_whitespace().collect());
 }
 

@@ -61,6 +61,10 @@ pub enum Step {
     GetOrder {
         order: usize,
     },
+    /// One step of an erasure.
+    Erase {
+        pin: usize,
+    },
     /// `pay_by` counts from now, in milliseconds.
     ChangeOrder {
         order: usize,
@@ -178,6 +182,7 @@ struct ScenarioRunner<'l, L> {
 
 impl<L: Listener> ScenarioRunner<'_, L> {
     fn step(&mut self, step: &Step) {
+        self.context.log_index += 1;
         match step {
             Step::Wait { ms } => {
                 self.context.now = self.context.now.plus_ms(*ms);
@@ -318,6 +323,10 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             Step::GetOrder { order } => Command::GetOrder {
                 order_id: order_at(order),
                 promotion_hint: None,
+            },
+            Step::Erase { pin } => Command::ErasePin {
+                pin: support::pin(PINS[*pin]),
+                is_resumed: false,
             },
             Step::ChangeOrder {
                 order,
@@ -594,6 +603,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(order, reason, refund, promotion)| Step::Cancel { order, reason, refund, promotion }),
         2 => order().prop_map(|order| Step::GetOrder { order }),
         8 => change_order(),
+        4 => (0..PINS.len()).prop_map(|pin| Step::Erase { pin }),
         6 => (0..3usize, 0..12u64, terms()).prop_map(|(promotion, quantity, terms)| Step::Create { promotion, quantity, terms }),
         6 => (promotion(), change()).prop_map(|(promotion, change)| Step::Change { promotion, change }),
         3 => (promotion(), prop::bool::weighted(0.3)).prop_map(|(promotion, stopped)| Step::Stop { promotion, stopped }),

@@ -295,6 +295,7 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
     match answer {
         Answer::Granted(granted) => format_granted(granted),
         Answer::Order(order) => format_order(order),
+        Answer::Erased(step) => format!("erased {step:?}"),
         Answer::Promotion { view, created } => {
             format!(
                 "{}{}",

@@ -89,6 +89,7 @@ impl Node {
     /// Cursor 0 starts at the oldest entry that any reachable node has.
     pub async fn feed_chunk(&self, after: u64) -> Result<FeedChunk, FlowError> {
         let end = self.feed_end()?;
+        self.wait_for_replay().await?;
         let (mut from, mut has_lost_entries) = (next_entry(after), false);
         let mut chunk = loop {
             if from >= next_entry(end) {
@@ -132,7 +133,7 @@ impl Node {
             end = from + values.len() as u64;
             read.push(values);
         }
-        let mut entries = Vec::new();
+        let (mut entries, erased_pins) = (Vec::new(), self.groups().shards.erased_pins());
         for (position, index) in (from..end).enumerate() {
             let mut change_sets = smallvec::SmallVec::new();
             for (log, values) in logs.iter().zip(&read) {
@@ -152,6 +153,7 @@ impl Node {
                     index,
                     log_layout,
                     change_sets,
+                    erased_pins: erased_pins.clone(),
                 });
             }
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::flows::reader::{FIRST_ENTRY, Flow, FlowError, FlowQuery, Page, before};
+use crate::flows::reader::{FIRST_ENTRY, Flow, FlowError, FlowQuery, Page, before, redact};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
@@ -69,8 +69,19 @@ impl Node {
         }
     }
 
-    /// Reads from the local log as far as it goes, and from another node after a gap.
+    /// Reads flows, without the erased accounts.
     async fn flows_after(
+        &self,
+        query: FlowQuery,
+        stop: impl Fn() -> bool,
+    ) -> Result<Vec<Flow>, FlowError> {
+        let mut flows = self.stored_flows_after(query, stop).await?;
+        redact(&mut flows, &self.groups().shards.erased_pins());
+        Ok(flows)
+    }
+
+    /// Reads from the local log as far as it goes, and from another node after a gap.
+    async fn stored_flows_after(
         &self,
         query: FlowQuery,
         stop: impl Fn() -> bool,
@@ -79,6 +90,7 @@ impl Node {
         if !self.groups().shards.is_alive() {
             return self.remote_flows(query).await;
         }
+        self.wait_for_replay().await?;
         let Page { mut flows, gap } = match reader.query(&query, stop).await {
             Err(own @ FlowError::Forgotten { .. }) => {
                 let elsewhere = self.remote_flows(query).await;

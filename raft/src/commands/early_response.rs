@@ -137,6 +137,7 @@ impl EarlyResponder {
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
             protocol_version: group.protocol_version(),
+            ..DecisionContext::at(decided_at)
         }
     }
 }

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use qiang_engine::ChangeSet;
 use qiang_engine::change::{ChangeEvent, events_in};
 use qiang_engine::codec::DecodeError;
+use qiang_engine::erasure::ErasedPins;
 use qiang_engine::routing::LogLayout;
 use smallvec::SmallVec;
 
-use super::reader::{Flow, FlowError, cursors_of, flows_of};
+use super::reader::{Flow, FlowError, cursors_of, flows_of, redact};
 
 /// The change sets at one log index. There are several only for a cluster that once had several
 /// logs.
@@ -22,6 +23,8 @@ pub struct FeedEntry {
     pub(crate) log_layout: LogLayout,
     /// Each change set with the number of its log.
     pub(crate) change_sets: SmallVec<[(u16, Bytes); 1]>,
+    /// The accounts to redact.
+    pub(crate) erased_pins: ErasedPins,
 }
 
 impl FeedEntry {
@@ -46,6 +49,9 @@ impl FeedEntry {
         for (_, change_set) in &self.change_sets {
             events.append(&mut events_in(change_set).map_err(|error| self.damaged(&error))?);
         }
+        for event in &mut events {
+            self.erased_pins.redact_event(self.index, event);
+        }
         let (first, end) = cursors_of(self.index).into_inner();
         let last = first + events.len().saturating_sub(1) as u64;
         let cursors = (first..last).map(move |cursor| cursor.min(end));
@@ -62,6 +68,7 @@ impl FeedEntry {
                 flows.extend(flows_of(shard, self.index, part.records));
             }
         }
+        redact(&mut flows, &self.erased_pins);
         Ok(flows)
     }
 

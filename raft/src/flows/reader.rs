@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use qiang_engine::erasure::ErasedPins;
 use qiang_engine::{ChangeSet, FlowRecord, OrderId, PromotionId, ShardId, UnixMs};
 use qiang_storage::{GroupLog, node_number};
 use serde::{Deserialize, Serialize};
@@ -453,6 +454,13 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
         .iter()
         .flat_map(|section| &section.records);
     Ok(records.next().map(FlowRecord::at))
+}
+
+/// Removes the erased accounts from flows.
+pub(crate) fn redact(flows: &mut [Flow], erased_pins: &ErasedPins) {
+    for flow in flows {
+        erased_pins.redact_flow(flow.index, &mut flow.record);
+    }
 }
 
 /// Converts one shard's records of the entry at `index` to flows.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -348,6 +349,9 @@ impl Groups {
         let follower_acks = shards.map_or_else(Arc::default, |own| own.follower_acks.clone());
         let revealed_index = shards.map_or_else(Arc::default, |own| own.revealed_index.clone());
         let state = if let Some(shards) = shards {
+            let committed = log.committed().map(|(index, _)| index);
+            let replay_end = committed.min(log.last_index()).unwrap_or_default();
+            shards.replay_end.store(replay_end, Ordering::Release);
             let to_sequencer = ToSequencer {
                 node_id: self.node_id,
                 mailbox: shards.mailbox.clone(),

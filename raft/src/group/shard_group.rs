@@ -7,6 +7,7 @@ use std::time::Duration;
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchSender;
+use qiang_engine::erasure::{ERASED_PINS_SHARD, ErasedPins};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::sequencer::Sequencer;
@@ -59,6 +60,10 @@ pub struct ShardGroup {
     /// The log indexes of skipped change sets, ascending. A change set is skipped if it was decided
     /// on top of a change set that was never applied.
     pub skipped_entries: RwLock<Vec<u64>>,
+    /// The accounts that readers of the log redact. On the leader, it includes pending erasures.
+    erased_pins: RwLock<ErasedPins>,
+    /// The last entry that was known to be committed when the group started on this node.
+    pub replay_end: AtomicU64,
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
@@ -113,6 +118,8 @@ impl ShardGroup {
             notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
             skipped_entries: RwLock::default(),
+            erased_pins: RwLock::default(),
+            replay_end: AtomicU64::new(0),
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
             pending: AtomicUsize::new(0),
@@ -254,6 +261,7 @@ impl ShardGroup {
                     .unwrap_or_else(PoisonError::into_inner),
             );
         }
+        self.publish_erased_pins(sequencer.replica().shard(ERASED_PINS_SHARD).erased_pins());
         publish_applied();
         self.notifier.notify();
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
@@ -273,6 +281,19 @@ impl ShardGroup {
         let decided_at = sequencer.context().now.0;
         self.decided_at.store(decided_at, Ordering::Release);
         self.pending.store(sequencer.pending(), Ordering::Relaxed);
+    }
+
+    fn publish_erased_pins(&self, erased_pins: &ErasedPins) {
+        if !self.erased_pins().is_clone_of(erased_pins) {
+            let published = self.erased_pins.write();
+            erased_pins.clone_into(&mut published.unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    /// The erased accounts, at least up to the applied index.
+    pub fn erased_pins(&self) -> ErasedPins {
+        let published = self.erased_pins.read();
+        published.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read

@@ -11,9 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use qiang_engine::erasure::{ERASED_PINS_SHARD, ErasedPins};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{LogLayout, SHARDS};
-use qiang_engine::{ChangeSet, ChangeSetId, ShardId};
+use qiang_engine::{ChangeSet, ChangeSetId, FlowRecord, ShardId};
 use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 
 use self::entries::{EntryReader, list};
@@ -216,6 +217,19 @@ impl Offline {
             begins_late: next_entry(after) < first_index,
             missing,
         })
+    }
+
+    /// The accounts to redact in the flows of this directory. An erasure follows the flows that it
+    /// covers, so retention never deletes it before them.
+    pub fn erased_pins(&self) -> Result<ErasedPins, OfflineError> {
+        let mut erased_pins = ErasedPins::default();
+        self.flows(ShardId(ERASED_PINS_SHARD.0.into()), 0, |flow| {
+            if let FlowRecord::PinErased(erased) = flow.record {
+                erased_pins.set(erased.hash, Some(erased.through));
+            }
+            Ok(())
+        })?;
+        Ok(erased_pins)
     }
 
     /// Like [`Offline::flows`], for the shard's legacy log. Returns the missing ranges.

@@ -62,6 +62,8 @@ export const api = {
   confirmOrder: (name, query) => ask("POST", `/v1/orders/${id(name)}/confirm`, { query }),
   /** @type {(name: string, query: Query, body: Schemas["Cancel"]) => Promise<Order>} */
   cancelOrder: (name, query, body) => ask("POST", `/v1/orders/${id(name)}/cancel`, { query, body }),
+  /** @type {(pin: string) => Promise<Schemas["Erasure"]>} */
+  eraseBuyer: (pin) => ask("POST", `/v1/pins/${id(pin)}/erase`),
 
   /** @type {(signal: AbortSignal) => Promise<Config>} */
   config: (signal) => ask("GET", `/v1/config`, { signal }),

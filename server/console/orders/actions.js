@@ -1,4 +1,4 @@
-// What can be done with an order.
+// What can be done with an order, and with its buyer.
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
@@ -42,7 +42,7 @@ function change(order, among) {
     about: [state === "confirmed" && t("refund.about")],
     fields: [
       { legend: t("order.keeps"), fields: [...kept, restock] },
-      { name: "pin", label: t("order.pin"), value: pin, required: true, hint: t("order.hand_on") },
+      { name: "pin", label: t("order.pin"), value: pin, required: pin !== null, hint: t("order.hand_on") },
       ...(state === "held" ? [timeField("pay_by", t("order.pay_by"), pay_by)] : []),
     ],
     action: t("word.save"),
@@ -59,7 +59,7 @@ function changesOf({ state, items, pin, pay_by }, values) {
   if (due && Date.parse(due) <= now()) throw mistake("pay_by", t("mistake.past"));
   return {
     ...(fewer.length > 0 && { items: fewer, refund: state === "confirmed", restock: Boolean(values.restock) }),
-    ...(values.pin !== pin && { pin: values.pin }),
+    ...(values.pin !== (pin ?? "") && { pin: values.pin }),
     ...(due && { pay_by: due }),
   };
 }
@@ -80,3 +80,23 @@ function giveBack({ order_id: id }, among, deed) {
     done: () => t("order.returned", { id }),
   });
 }
+
+/** @type {(pin: Maybe<string>) => Child} */
+export const eraseButton = (pin) => pin && may("erase_buyers") && button(t("erase.button"), () => erase(pin), "danger");
+
+/** @param {string} pin */
+const erase = (pin) =>
+  openDialog({
+    title: t("erase.title", { pin }),
+    about: [t("erase.about"), t("erase.limits")],
+    action: t("erase.action"),
+    danger: true,
+    // An account with very many orders takes several requests.
+    send: async () => {
+      for (;;) {
+        const { erased_orders, done } = await api.eraseBuyer(pin);
+        if (done || erased_orders === 0) return done;
+      }
+    },
+    done: (isDone) => t(isDone ? "erase.done" : "erase.again"),
+  });

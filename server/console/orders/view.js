@@ -25,7 +25,7 @@ import {
 } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
 import { t, textIfKnown } from "../texts/language.js";
-import { actions } from "./actions.js";
+import { actions, eraseButton } from "./actions.js";
 
 /** Orders on one page. */
 const ROWS = 100;
@@ -69,7 +69,7 @@ export async function load(place, signal) {
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
 export const show = ({ asked, list, order, problem }, place) => [
-  heading(t("orders.title"), list && downloadButton("orders", filterOf(place))),
+  heading(t("orders.title"), list && [downloadButton("orders", filterOf(place)), eraseButton(place.pin)]),
   search(place),
   asked === place.order && [list && listed(list), order && found(order, place), problem && explain(problem)],
   pages(place, list?.next),

@@ -428,6 +428,13 @@ export const en = {
   "refund.title": "Refund {id}?",
   "refund.about": "It was paid: money is not returned here.",
   "refund.action": "Give the units back",
+  "erase.button": "Erase buyer",
+  "erase.title": "Erase the account {pin}?",
+  "erase.about": "The account and its IP addresses are removed from all its orders. This cannot be undone.",
+  "erase.limits": "The orders stay, but no longer count towards the account's limits.",
+  "erase.action": "Erase for good",
+  "erase.done": "The account was erased.",
+  "erase.again": "The erasure is not complete yet. Erase the account again.",
 
   // The cluster
   "cluster.title": "Cluster",
@@ -561,6 +568,7 @@ export const en = {
   "refusal.ambiguous_order": "Two orders have this id. Name the promotion, too.",
   "refusal.orders_moved": "The list has changed. Begin again at its first page.",
   "refusal.pin_limit": "That is more than one account may have.",
+  "refusal.open_orders": "That account still has unpaid orders. Confirm or cancel them first.",
   "refusal.unpaid_limit": "That account has left too many orders unpaid.",
   "refusal.held_by": "Its orders: {orders}.",
   "refusal.cluster_refused": "The cluster refuses this.",

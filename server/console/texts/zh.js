@@ -425,6 +425,13 @@ export const zh = {
   "refund.title": "退回订单 {id}？",
   "refund.about": "该订单已支付，退款需在支付系统办理。",
   "refund.action": "确认退单",
+  "erase.button": "删除买家信息",
+  "erase.title": "删除账号 {pin} 的个人信息？",
+  "erase.about": "该账号及其 IP 地址将从其所有订单中删除，且无法恢复。",
+  "erase.limits": "订单会保留，但不再计入该账号的限购数量。",
+  "erase.action": "永久删除",
+  "erase.done": "该账号的个人信息已删除。",
+  "erase.again": "删除尚未完成，请再执行一次。",
 
   // The cluster
   "cluster.title": "集群",
@@ -554,6 +561,7 @@ export const zh = {
   "refusal.ambiguous_order": "有两个订单使用该订单号，请同时填写活动编号。",
   "refusal.orders_moved": "列表已变化，请回到第一页重新查询。",
   "refusal.pin_limit": "超出该账号的限购数量。",
+  "refusal.open_orders": "该账号还有待支付的订单，请先确认或取消。",
   "refusal.unpaid_limit": "该账号超时未付次数过多，已没有抢购资格。",
   "refusal.held_by": "已有订单：{orders}。",
   "refusal.cluster_refused": "集群拒绝了此操作。",

@@ -24,6 +24,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         // The fields of the change are authorized separately.
         Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
+        Route::PinErase(_) => Permission::EraseBuyers,
         // Browsers send no token with a CORS preflight request.
         Route::Availability if method == Method::OPTIONS => return None,
         Route::Promotions | Route::Promotion(_) if reads => Permission::ReadPromotions,

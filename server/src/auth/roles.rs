@@ -108,6 +108,7 @@ pub(crate) enum Permission {
     /// List and download orders.
     FindOrders,
     ChangeOrders,
+    EraseBuyers,
     ReadPromotions,
     ChangePromotions,
     ReadTimeline,
@@ -123,7 +124,7 @@ pub(crate) enum Permission {
 }
 
 impl Permission {
-    pub(crate) const ALL: [Permission; 16] = [
+    pub(crate) const ALL: [Permission; 17] = [
         Permission::Grab,
         Permission::ConfirmOrders,
         Permission::CancelOrders,
@@ -131,6 +132,7 @@ impl Permission {
         Permission::ReadOrder,
         Permission::FindOrders,
         Permission::ChangeOrders,
+        Permission::EraseBuyers,
         Permission::ReadPromotions,
         Permission::ChangePromotions,
         Permission::ReadTimeline,
@@ -149,6 +151,7 @@ impl Permission {
             Self::Grab | Self::ConfirmOrders => &[Checkout, Client],
             Self::CancelOrders => &[Checkout, Support, Client],
             Self::RefundOrders | Self::FindOrders | Self::ChangeOrders => &[Support, Client],
+            Self::EraseBuyers => &[Support],
             // The SQL sink reads single orders when it reconciles its tables.
             Self::ReadOrder => &[Checkout, Support, Feed, Client],
             Self::ReadPromotions | Self::ReadToken => {

@@ -149,6 +149,8 @@ fn summary(change: &Value) -> String {
     if !change["promotion_id"].is_null() {
         parts.push(cell(&change["promotion_id"]));
     }
+    let order_ids = change["order_ids"].as_array().into_iter().flatten();
+    parts.extend(order_ids.map(cell));
     for item in change["items"].as_array().into_iter().flatten() {
         let units = format!(
             "{}:{}",

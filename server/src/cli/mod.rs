@@ -7,6 +7,7 @@
 mod archive;
 mod changes;
 mod config;
+mod erase;
 mod flows;
 mod generate;
 mod grab;
@@ -123,6 +124,8 @@ enum TopLevelCommand {
     /// Orders: show, list, confirm, change, cancel
     #[command(subcommand)]
     Order(order::OrderCommand),
+    /// Erase a buyer: remove an account, its IP addresses and its keys from all orders and changes
+    Erase(erase::EraseArgs),
     /// Show a sale over time: when it sold out, refused grabs, unpaid orders
     Timeline(timeline::TimelineArgs),
     /// Show or change the cluster configuration, or check a node's configuration file
@@ -211,6 +214,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         }
         TopLevelCommand::Grab(args) => block_on(grab::run(args, &client()?, &mut out)),
         TopLevelCommand::Order(command) => block_on(order::run(command, &client()?, &mut out)),
+        TopLevelCommand::Erase(args) => block_on(erase::run(args, prompt, &client()?, &mut out)),
         TopLevelCommand::Config(command) => {
             block_on(config::run(command, prompt, &client()?, &mut out))
         }

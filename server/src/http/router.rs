@@ -8,7 +8,7 @@ use hyper::Method;
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
     availability, batches, changes, cluster, config, console, downloads, events, feed_snapshot,
-    flows, health, openapi, orders, sale, timeline, token,
+    flows, health, openapi, orders, pins, sale, timeline, token,
 };
 use crate::api::reply::response::ApiResult;
 use crate::api::request::ApiRequest;
@@ -41,6 +41,7 @@ pub(super) async fn dispatch(
         Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,
         Route::PromotionsCsv => downloads::promotions(context, query).await,
+        Route::PinErase(pin) => pins::erase(context, pin, request).await,
         Route::SheetPreview => sheets::preview(context, query, body).await,
         Route::Promotions if method == Method::POST => {
             promotions::create(context, query, body).await

@@ -4,6 +4,7 @@
 mod admission;
 mod batch;
 mod call_off;
+mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
@@ -35,6 +36,7 @@ use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFi
 pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
 pub(crate) use batch::BatchRequest;
 pub use call_off::CalledOff;
+pub use erasure::Erasure;
 pub use orders::CancelOrder;
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};

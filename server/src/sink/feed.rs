@@ -9,7 +9,7 @@ use crate::api::request::change_types::change_types_named;
 use crate::program::Failure;
 
 /// The types of `GET /v1/flows`.
-const FLOW_TYPES: [&str; 15] = [
+const FLOW_TYPES: [&str; 17] = [
     "promotion_created",
     "promotion_changed",
     "promotion_closed",
@@ -25,6 +25,8 @@ const FLOW_TYPES: [&str; 15] = [
     "promotion_forgotten",
     "waiting",
     "order_exchanged",
+    "orders_erased",
+    "pin_erased",
 ];
 
 /// What a sink delivers.

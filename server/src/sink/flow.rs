@@ -25,9 +25,16 @@ pub(super) struct SinkFlow {
     #[serde(default)]
     pub(super) items: Vec<FlowItem>,
     pub(super) cart: Option<FlowCart>,
-    /// The purged orders of a `forgotten` flow.
+    /// The orders of a `forgotten` or an `orders_erased` flow.
     #[serde(default)]
     pub(super) order_ids: Vec<String>,
+    /// The erased orders that keep their current owner.
+    #[serde(default)]
+    pub(super) handed_over_ids: Vec<String>,
+    /// The erased orders that keep their original owner.
+    #[serde(default)]
+    pub(super) received_ids: Vec<String>,
+    pub(super) pin_hash: Option<String>,
     pub(super) pay_within_ms: Option<i64>,
     pub(super) pay_by: Option<String>,
     pub(super) quantity: Option<i64>,

@@ -222,6 +222,8 @@ impl CounterChange {
                 promotion: promotion.id.to_string(),
             },
             FlowRecord::Undone { order: None, .. }
+            | FlowRecord::OrdersErased(_)
+            | FlowRecord::PinErased(_)
             | FlowRecord::PromotionClosed { .. }
             | FlowRecord::Sealed { .. }
             | FlowRecord::Told { .. }

@@ -28,6 +28,7 @@ use crate::trace::Trace;
 use crate::workloads::backups;
 use crate::workloads::buyers::{self, ObservedOrder};
 use crate::workloads::concurrent_edits;
+use crate::workloads::erasures;
 use crate::workloads::flow_readers;
 use crate::workloads::purchase_limits;
 use crate::workloads::restock;
@@ -126,6 +127,7 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
     users.push(tokio::spawn(buyers::watch(sim.clone())));
     users.push(tokio::spawn(backups::run(sim.clone())));
     users.push(tokio::spawn(ticket_sales::run(sim.clone())));
+    users.push(tokio::spawn(erasures::run(sim.clone())));
     users.extend((0..restock::ADMINS).map(|admin| tokio::spawn(restock::run(sim.clone(), admin))));
     users.extend(
         (0..purchase_limits::BUYERS)

@@ -27,6 +27,9 @@ pub enum ApplyError {
     /// The order is in another state.
     #[error("order {0} is not in the state that the record expects")]
     WrongState(OrderId),
+    /// The list of erased accounts differs.
+    #[error("an erased account is not in the state that the record expects")]
+    WrongErasure,
     /// A counter of the promotion would fall below zero or stop balancing.
     #[error("the counters of promotion {0} would not balance")]
     Unbalanced(PromotionId),

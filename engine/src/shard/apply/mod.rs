@@ -1,6 +1,7 @@
 //! Applies records to a shard and reverts them. No other code changes replicated state.
 
 mod change_order;
+mod erasure;
 pub(super) mod error;
 pub(super) mod moves;
 pub(super) mod records;

@@ -85,6 +85,7 @@ impl Shard {
             extras: order.extras.as_deref(),
         };
         let slot = self.put_order(new, &mut lines);
+        self.digest = self.digest.wrapping_add(self.erasure_term(slot));
         if let Some(as_granted) = &order.as_granted {
             self.as_granted.insert(slot, (**as_granted).clone());
         }
@@ -160,6 +161,7 @@ impl Shard {
 
     /// Removes an order. This is the inverse of [`Shard::put_order`].
     pub(crate) fn take_order(&mut self, slot: u32) {
+        self.digest = self.digest.wrapping_sub(self.erasure_term(slot));
         let state = self.orders.get(slot).state();
         self.leave_state(slot, state);
         if state.live() {

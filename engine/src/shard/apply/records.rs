@@ -64,6 +64,8 @@ impl Shard {
             FlowRecord::Forgotten { orders, .. } => self.purge_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, true),
+            FlowRecord::OrdersErased(erased) => self.erase_orders(erased),
+            FlowRecord::PinErased(erased) => self.erase_pin(erased, true),
             FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
                 self.change_terms(changed, true)
@@ -142,6 +144,8 @@ impl Shard {
             FlowRecord::Forgotten { orders, .. } => self.restore_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, false),
+            FlowRecord::OrdersErased(erased) => self.unerase_orders(erased),
+            FlowRecord::PinErased(erased) => self.erase_pin(erased, false),
             FlowRecord::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, false)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))

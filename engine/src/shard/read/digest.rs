@@ -42,6 +42,11 @@ pub(crate) fn order_term(order_id: &[u8], state: OrderState) -> u64 {
     murmur_hash_64a(order_id, state)
 }
 
+/// What an erased order adds to the digest, besides its [`order_term`].
+pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
+    murmur_hash_64a(order_id, u64::MAX)
+}
+
 /// One step of a multiply-and-rotate mix; the constant is 2⁶⁴ divided by the golden ratio.
 fn mix(hash: u64, word: u64) -> u64 {
     (hash ^ word)

@@ -233,10 +233,12 @@ impl ShardSet<'_> {
 impl crate::shard::Shard {
     /// Whether this shard may have a matching order, according to its Bloom filter of pins.
     fn may_have(&self, filter: &OrderFilter) -> bool {
+        filter.pin.as_ref().is_none_or(|pin| self.may_have_pin(pin))
+    }
+
+    /// Whether the account may own an order on this shard.
+    pub(crate) fn may_have_pin(&self, pin: &Pin) -> bool {
         let buyers = self.key_filters.as_ref().map(|filters| &filters.buyers);
-        match (buyers, &filter.pin) {
-            (Some(buyers), Some(pin)) => buyers.may_have(buyers.pin(pin)),
-            _ => true,
-        }
+        buyers.is_none_or(|buyers| buyers.may_have(buyers.pin(pin)))
     }
 }

@@ -1,11 +1,13 @@
 //! Saves and loads one shard as a sequence of length-prefixed blocks.
 //!
 //! The first block has the numbers of promotions and orders and the digest. Blocks of promotions
-//! and blocks of orders follow. Loading must arrive at the saved digest.
+//! and blocks of orders follow. If the shard has erased accounts, the first block also has their
+//! number, and their blocks precede the orders. Loading must arrive at the saved digest.
 
 use std::io::{self, Read, Write};
 
-use crate::codec::{self, DecodeError};
+use crate::codec::{self, DecodeError, Since};
+use crate::erasure::PinHash;
 use crate::ids::{TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
 use crate::order::Order;
@@ -21,7 +23,13 @@ const BLOCK_ORDERS: usize = 1024;
 /// Promotions in one block. Each has its terms twice: as created and as changed.
 const BLOCK_PROMOTIONS: usize = 128;
 
+/// Erased accounts in one block.
+const BLOCK_ERASED_PINS: usize = 4096;
+
 const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as usize);
+
+/// The numbers of promotions, orders and nonces, the digest, and the number of erased accounts.
+type FirstBlock = ((u64, u64, u64), u64, Since<14, u64>);
 
 /// Why a saved state could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +59,7 @@ pub(crate) enum SaveCursor {
 #[derive(Debug)]
 pub(crate) enum SavedBlock {
     Promotions(Vec<u8>),
+    ErasedPins(Vec<u8>),
     Orders(Vec<u8>),
     /// Nonces of the former two-phase commit. Only old files have them.
     Nonces(Vec<u8>),
@@ -62,7 +71,10 @@ impl SavedBlock {
     /// Its size in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
-            Self::Promotions(bytes) | Self::Orders(bytes) | Self::Nonces(bytes) => bytes.len(),
+            Self::Promotions(bytes)
+            | Self::ErasedPins(bytes)
+            | Self::Orders(bytes)
+            | Self::Nonces(bytes) => bytes.len(),
             Self::End(_) => 0,
         }
     }
@@ -70,8 +82,8 @@ impl SavedBlock {
 
 /// Reads the blocks of one shard without decoding their items.
 pub(crate) struct BlockReader {
-    /// How many promotions, orders and nonces are left to read.
-    left: [u64; 3],
+    /// How many promotions, erased accounts, orders and nonces are left to read.
+    left: [u64; 4],
     /// `None` after the end of the shard.
     digest: Option<u64>,
 }
@@ -79,9 +91,10 @@ pub(crate) struct BlockReader {
 impl BlockReader {
     /// Reads the first block of a shard.
     pub(crate) fn new(input: &mut impl Read) -> Result<Self, LoadError> {
-        let (counts, digest): ((u64, u64, u64), u64) = codec::decode(&read_block(input)?)?;
+        let ((promotions, orders, nonces), digest, Since(erased_pins)): FirstBlock =
+            codec::decode(&read_block(input)?)?;
         Ok(BlockReader {
-            left: counts.into(),
+            left: [promotions, erased_pins.unwrap_or_default(), orders, nonces],
             digest: Some(digest),
         })
     }
@@ -90,6 +103,7 @@ impl BlockReader {
     pub(crate) fn next(&mut self, input: &mut impl Read) -> Result<Option<SavedBlock>, LoadError> {
         let kinds = [
             SavedBlock::Promotions,
+            SavedBlock::ErasedPins,
             SavedBlock::Orders,
             SavedBlock::Nonces,
         ];
@@ -122,9 +136,15 @@ impl Shard {
                 self.orders.len() as u64,
                 0_u64,
             );
-            write_block(out, &codec::encode(&(counts, self.digest)))?;
+            let erased_pins: Vec<_> = self.erased_pins.iter().collect();
+            let erased_count = Some(erased_pins.len() as u64).filter(|count| *count > 0);
+            let first: FirstBlock = (counts, self.digest, Since(erased_count));
+            write_block(out, &codec::encode(&first))?;
             let promotions: Vec<&Promotion> = self.promotions().collect();
             for block in promotions.chunks(BLOCK_PROMOTIONS) {
+                write_block(out, &codec::encode(&block))?;
+            }
+            for block in erased_pins.chunks(BLOCK_ERASED_PINS) {
                 write_block(out, &codec::encode(&block))?;
             }
             *cursor = SaveCursor::Orders(0);
@@ -154,6 +174,11 @@ impl Shard {
             SavedBlock::Promotions(bytes) => {
                 for promotion in codec::decode::<Vec<Promotion>>(bytes)? {
                     self.put_promotion(&promotion)?;
+                }
+            }
+            SavedBlock::ErasedPins(bytes) => {
+                for (hash, through) in codec::decode::<Vec<(PinHash, u64)>>(bytes)? {
+                    self.set_erased_pin(hash, Some(through));
                 }
             }
             SavedBlock::Orders(bytes) => {

@@ -2,6 +2,7 @@
 //! Nothing here changes replicated state.
 
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
+use crate::erasure::ErasureStep;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::ORDERS_MAX;
 use crate::order::OrderState;
@@ -130,6 +131,7 @@ impl Shard {
             | Command::Confirm { .. }
             | Command::Cancel { .. }
             | Command::FindOrders(_)
+            | Command::ErasePin { .. }
             | Command::GetOrder { .. } => {
                 unreachable!("this command is decided over several shards")
             }
@@ -165,6 +167,12 @@ impl Shard {
             FlowRecord::OrderChanged(changed) => self
                 .order_slot(&changed.order_id)
                 .map_or(Answer::Done, |slot| self.order_answer(slot)),
+            FlowRecord::OrdersErased(erased) => {
+                Answer::Erased(ErasureStep::Orders(erased.order_count))
+            }
+            FlowRecord::PinErased(erased) => Answer::Erased(ErasureStep::Complete {
+                through: erased.through,
+            }),
             FlowRecord::Sealed { .. }
             | FlowRecord::Undone { .. }
             | FlowRecord::Told { .. }

@@ -5,6 +5,7 @@ pub(super) mod caller_rate;
 pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;
+mod erasure;
 mod exchange;
 pub(super) mod expiry;
 pub(super) mod grab;

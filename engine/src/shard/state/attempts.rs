@@ -20,6 +20,9 @@ pub struct DecisionContext {
     pub rate_percent: u32,
     /// The protocol version that all nodes support. Records of a later version are not written.
     pub protocol_version: u16,
+    /// A log index that is below that of the batch's own entry. Unless Raft has written entries of
+    /// its own in the meantime, it is the index of the last entry decided before the batch.
+    pub log_index: u64,
 }
 
 impl DecisionContext {
@@ -30,6 +33,7 @@ impl DecisionContext {
             default_rate: None,
             rate_percent: 100,
             protocol_version: protocol::NEWEST,
+            log_index: 0,
         }
     }
 

@@ -15,7 +15,7 @@ use crate::ids::OrderId;
 use crate::shard::Shard;
 
 /// The most orders that a rejection lists.
-const LISTED_MAX: usize = 10;
+pub(crate) const LISTED_MAX: usize = 10;
 
 /// The most chain entries that are scanned. It bounds the cost of purging one order.
 const CHAIN_SCAN_MAX: usize = 32;

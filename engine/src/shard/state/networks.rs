@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::orders::Line;
+use crate::erasure::known_ip;
 use crate::promotion::Limits;
 use crate::shard::{Shard, ip_bytes, ip_of};
 
@@ -22,7 +23,8 @@ pub(crate) struct NetworkUsage {
 impl Limits {
     /// The network of this address, or `None` if the address is counted alone.
     pub(crate) fn network_of(&self, ip: IpAddr) -> Option<Ipv6Addr> {
-        let (IpAddr::V6(ip), Some(prefix)) = (ip, self.ipv6_prefix) else {
+        let prefix = self.ipv6_prefix?;
+        let IpAddr::V6(ip) = known_ip(ip)? else {
             return None;
         };
         let mask = u128::MAX.checked_shl(128 - u32::from(prefix));

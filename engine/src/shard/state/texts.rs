@@ -114,6 +114,11 @@ impl Texts {
         !self.nearly_full || self.classes.iter().all(room)
     }
 
+    /// Whether a class may have space for no more than the strings of one record.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.nearly_full
+    }
+
     /// Stores `bytes`, which must be no longer than an id.
     pub(crate) fn insert(&mut self, bytes: &[u8]) -> TextAddress {
         assert!(!bytes.is_empty(), "ids were checked when they were made");

@@ -101,6 +101,11 @@ impl Usages {
         })
     }
 
+    /// The number of orders that refer to an entry.
+    pub(crate) fn order_count(&self, slot: u32) -> usize {
+        self.slots.get(slot).orders as usize
+    }
+
     /// The latest order of an entry.
     pub(crate) fn latest(&self, slot: u32) -> u32 {
         self.slots.get(slot).latest

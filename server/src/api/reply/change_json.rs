@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
+use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{OrderExtras, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, CloseReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -45,6 +46,7 @@ enum ChangeBodyJson<'a> {
         promotion_id: &'a PromotionId,
         reason: CloseReason,
     },
+    Erased(&'a ErasedOrderIds),
 }
 
 /// The fields that depend on the type of an order event.
@@ -57,7 +59,7 @@ enum OrderFactsJson<'a> {
         pay_by: Time,
     },
     Waiting {
-        ip: IpAddr,
+        ip: Option<IpAddr>,
         channel: &'a str,
         ticket: HexBytes<8>,
     },
@@ -126,6 +128,7 @@ pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, out: &mut Vec<u8>) 
                 .as_deref()
                 .map(|extras| extras_json(extras, order)),
         },
+        ChangeEvent::BuyerErased(erased) => ChangeBodyJson::Erased(&erased.ids),
         ChangeEvent::PromotionCreated(promotion) => ChangeBodyJson::Created(created(promotion)),
         ChangeEvent::PromotionChanged(changed) => ChangeBodyJson::Changed(changed_json(changed)),
         ChangeEvent::PromotionClosed {
@@ -163,7 +166,7 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
             channel,
             ticket,
         } => OrderFactsJson::Waiting {
-            ip: *ip,
+            ip: known_ip(*ip),
             channel: channel.as_str(),
             ticket: ticket_json(*ticket),
         },

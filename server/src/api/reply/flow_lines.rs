@@ -7,6 +7,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{CartRole, GrantedItem, Item, Order, OrderState, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::record::{GrantRecord, OrderReplaced, PromotionChanged, ReturnedFrom};
@@ -93,10 +94,14 @@ enum FlowBody<'a> {
         digest: Hex,
     },
     OrderChanged(OrderChangedJson<'a>),
+    OrdersErased(ErasedOrderIds),
+    PinErased {
+        pin_hash: String,
+    },
     Waiting {
         order_id: &'a OrderId,
         pin: &'a Pin,
-        ip: IpAddr,
+        ip: Option<IpAddr>,
         channel: &'a str,
         items: &'a [Item],
         draw_entry: bool,
@@ -156,7 +161,7 @@ pub(super) struct ChangedJson<'a> {
 struct GrantedJson<'a> {
     order_id: &'a OrderId,
     pin: &'a Pin,
-    ip: IpAddr,
+    ip: Option<IpAddr>,
     channel: &'a str,
     items: &'a [Item],
     pay_within_ms: u32,
@@ -295,6 +300,10 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
                 _ => None,
             },
         }),
+        FlowRecord::OrdersErased(erased) => FlowBody::OrdersErased(ErasedOrderIds::of([&**erased])),
+        FlowRecord::PinErased(erased) => FlowBody::PinErased {
+            pin_hash: erased.hash.to_string(),
+        },
         FlowRecord::Undone { try_id, order, .. } => {
             FlowBody::Undone(undone(*try_id, order.as_deref()))
         }
@@ -329,7 +338,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
         FlowRecord::Placed(placed) => FlowBody::Waiting {
             order_id: &placed.grant.order_id,
             pin: &placed.grant.pin,
-            ip: placed.grant.ip,
+            ip: known_ip(placed.grant.ip),
             channel: placed.grant.channel.as_str(),
             items: &placed.grant.items,
             draw_entry: placed.ticket == Some(Ticket::DRAW),
@@ -381,7 +390,7 @@ fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
     GrantedJson {
         order_id: &granted.order_id,
         pin: &granted.pin,
-        ip: granted.ip,
+        ip: known_ip(granted.ip),
         channel: granted.channel.as_str(),
         items: &granted.items,
         pay_within_ms: granted.pay_within_ms,

@@ -8,6 +8,7 @@ use std::iter::repeat;
 use std::net::IpAddr;
 
 use qiang_engine::command::{Granted, Waiting};
+use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{Addition, GrantedItem, Order, OrderState, UnitPrice};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::Serialize;
@@ -122,7 +123,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
             order_id: &order.order_id,
             state: order.state.as_str(),
             pin: buyer.map(|buyer| &buyer.pin),
-            ip: buyer.map(|buyer| buyer.ip),
+            ip: buyer.and_then(|buyer| known_ip(buyer.ip)),
             channel: buyer.map(|buyer| buyer.channel.as_str()),
             items: items
                 .map(|(item, price)| ItemJson {

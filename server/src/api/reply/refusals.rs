@@ -208,6 +208,10 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             let what = format!("must be later than now, and at most {days} days after the grab");
             Problem::invalid("pay_by", &what)
         }
+        Code::OpenOrders => {
+            let detail = "this account has held or waiting orders: confirm or cancel them, or wait until they expire";
+            Problem::new(409, "open_orders", "Open orders", detail)
+        }
         Code::AmbiguousOrder => {
             let detail = "several orders have this id, created before order ids were unique across the cluster: select one with ?promotion_id=";
             Problem::new(409, "ambiguous_order", "Ambiguous order", detail)

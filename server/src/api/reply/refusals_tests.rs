@@ -31,6 +31,7 @@ fn every_code_has_its_documented_status() {
         (Code::OrderLimit, 409, "order_limit"),
         (Code::PinLimit, 409, "pin_limit"),
         (Code::UnpaidLimit, 409, "unpaid_limit"),
+        (Code::OpenOrders, 409, "open_orders"),
         (Code::IpLimit, 409, "ip_limit"),
         (Code::SoldOut { remaining: 0 }, 409, "sold_out"),
         (Code::OrderNotFound, 404, "order_not_found"),

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 
 use qiang_engine::codec::Since;
+use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{CartRole, Order, OrderState, UnitPrice};
 use qiang_engine::promotion::{CloseReason, PromotionView};
 use qiang_engine::routing::shard_of;
@@ -209,7 +210,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         state: order.state.as_str(),
         pin,
         granted_pin: granted.map(|granted| &granted.pin).or(pin),
-        ip: buyer.map(|buyer| buyer.ip),
+        ip: buyer.and_then(|buyer| known_ip(buyer.ip)),
         channel: buyer.map(|buyer| buyer.channel.as_str()),
         granted_at: was_granted.then_some(Time(order.granted_at)),
         pay_by: was_granted.then_some(Time(order.pay_by)),

@@ -139,10 +139,13 @@ fn from_directory(
     } else {
         offline::open(dir)?
     };
+    let erased_pins = offline.erased_pins();
+    let erased_pins = erased_pins.map_err(|error| offline::unreadable(dir, &error))?;
     for shard in shards(args.shard) {
         let (mut failure, mut last) = (None, None);
         writer.begins_at = None;
-        let read = offline.flows(ShardId(shard), args.after.unwrap_or(0), |flow| {
+        let read = offline.flows(ShardId(shard), args.after.unwrap_or(0), |mut flow| {
+            erased_pins.redact_flow(flow.index, &mut flow.record);
             last = Some((shard, flow.cursor));
             writer.flow(&flow).map_err(|why| {
                 failure = Some(why);

@@ -13,6 +13,7 @@ pub(crate) mod flows;
 pub(crate) mod health;
 pub(crate) mod openapi;
 pub(crate) mod orders;
+pub(crate) mod pins;
 pub(crate) mod promotions;
 pub(crate) mod sale;
 pub(crate) mod timeline;

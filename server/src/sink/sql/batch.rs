@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::changes::{Changes, Stocks};
 use super::database::{Database, RowParams};
 use super::dialect::{Statement, Statements};
+use super::erasure::ErasedHashes;
 use super::position::TablePosition;
 use super::rows::{CursorMove, KeyRow, OrderRow, params, time};
 use super::writer::SessionEnd;
@@ -19,6 +20,9 @@ pub(super) struct SqlBatch<'a> {
     moves: [(&'a Statement, Vec<RowParams>); 2],
     /// The statements to run afterwards, in order.
     steps: Vec<(&'a Statement, Vec<RowParams>)>,
+    /// The accounts to overwrite after the steps.
+    erased_hashes: ErasedHashes,
+    statements: &'a Statements,
     /// The feed's cursor after the batch.
     pub(super) cursor: u64,
     pub(super) flows: u64,
@@ -52,7 +56,12 @@ impl<'a> BatchBuilder<'a> {
         let mut moves: BTreeMap<u16, CursorMove> = BTreeMap::new();
         let (mut changes, mut count) = (Changes::default(), 0);
         let last_at = flows.last().map(|flow| flow.at.clone());
-        for flow in flows {
+        for mut flow in flows {
+            // Tables of one promotion may have no cursor for the shard that has this flow.
+            if position.only_promotion_id.is_some() && flow.kind == "pin_erased" {
+                changes.apply_erasure(&mut flow);
+                continue;
+            }
             let cursor = position.shards.entry(flow.shard).or_default();
             if flow.cursor <= *cursor || flow.cursor > next {
                 continue;
@@ -73,6 +82,8 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_feed_cursor, params([feed_move])),
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
+            erased_hashes: std::mem::take(&mut changes.erased_hashes),
+            statements: self.statements,
             steps: steps(changes, self.statements),
             cursor: next,
             flows: count,
@@ -101,6 +112,10 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
     vec![
         (&statements.add_flows, params(changes.flows)),
         (&statements.purge_orders, params(purged)),
+        (
+            &statements.erase_orders,
+            params(changes.erased.into_values()),
+        ),
         (&statements.clear_payments, params(unpaid)),
         (&statements.remove_former_lines, params(begun)),
         (&statements.put_orders, params(new)),
@@ -130,6 +145,6 @@ impl SqlBatch<'_> {
         for (statement, rows) in self.steps {
             database.run(statement, rows)?;
         }
-        Ok(())
+        Ok(self.erased_hashes.overwrite(database, self.statements)?)
     }
 }

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use jiff::{SignedDuration, Timestamp};
 
 use super::dialect::FORMER_AFTER_S;
-use super::rows::{FlowRow, LineRow, OrderRow, PromotionRow, time};
+use super::erasure::ErasedHashes;
+use super::rows::{ErasureRow, FlowRow, LineRow, OrderRow, PromotionRow, time};
 use crate::sink::flow::SinkFlow;
 
 /// What a grant needs to know about a promotion.
@@ -55,6 +56,9 @@ pub(super) struct Changes {
     pub(super) lines: BTreeMap<String, LineChanges>,
     /// Orders that are already in the tables, with the time of their purge.
     pub(super) purged: BTreeMap<String, String>,
+    /// What to erase from the rows that are already in the tables, by order.
+    pub(super) erased: BTreeMap<String, ErasureRow>,
+    pub(super) erased_hashes: ErasedHashes,
     /// Orders that were returned without having been paid.
     pub(super) unpaid: BTreeSet<String>,
     /// Promotions that are not in the tables yet.
@@ -64,10 +68,11 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Applies the next flow. It gets a row in `flows` only if `is_kept`.
-    pub(super) fn apply(&mut self, flow: SinkFlow, is_kept: bool, stocks: &mut Stocks) {
+    pub(super) fn apply(&mut self, mut flow: SinkFlow, is_kept: bool, stocks: &mut Stocks) {
         let at = time(&flow.at);
         self.apply_promotion(&flow, &at, stocks);
         self.apply_order(&flow, &at, stocks);
+        self.apply_erasure(&mut flow);
         if flow.kind == "forgotten" {
             for order_id in &flow.order_ids {
                 match self.orders.get_mut(order_id) {
@@ -77,15 +82,7 @@ impl Changes {
             }
         }
         if is_kept {
-            self.flows.push(FlowRow {
-                shard: flow.shard,
-                flow_cursor: flow.cursor,
-                at,
-                kind: flow.kind,
-                order_id: flow.order_id,
-                promotion_id: flow.promotion_id,
-                flow: flow.line,
-            });
+            self.flows.push(FlowRow::from(flow));
         }
     }
 

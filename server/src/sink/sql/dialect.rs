@@ -6,8 +6,8 @@
 use std::fmt::Write as _;
 
 use super::tables::{
-    CURSORS, ColumnType, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlColumn,
-    SqlTable,
+    CURSORS, ColumnType, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE,
+    SqlColumn, SqlTable,
 };
 
 /// Detects reused order ids. If a stored order line was granted more than this many seconds before
@@ -48,6 +48,7 @@ pub(super) enum StatementText {
 /// All statements that take rows. `put` inserts or replaces whole rows.
 #[derive(Debug)]
 pub(super) struct Statements {
+    pub(super) dialect: Dialect,
     /// Advances the feed's cursor if it still has its expected value (compare-and-set).
     pub(super) move_feed_cursor: Statement,
     /// The same for the cursors of shards.
@@ -61,6 +62,9 @@ pub(super) struct Statements {
     /// Clears `confirmed_at`.
     pub(super) clear_payments: Statement,
     pub(super) purge_orders: Statement,
+    /// Clears some of `pin`, `granted_pin` and `ip`.
+    pub(super) erase_orders: Statement,
+    pub(super) put_flows: Statement,
     pub(super) remove_orders: Statement,
     /// Removes the lines of earlier orders that had the same ids.
     pub(super) remove_former_lines: Statement,
@@ -289,6 +293,7 @@ impl Dialect {
             self.update("orders", &KEYS, is_order, &[(column, value.to_owned())])
         };
         Statements {
+            dialect: self,
             move_feed_cursor: self.update(
                 "sink_state",
                 &MOVES,
@@ -312,6 +317,8 @@ impl Dialect {
             change_orders: self.upsert(&ORDERS, &order_changes(|column| self.of_new(column))),
             clear_payments: set_of_orders("confirmed_at", "NULL"),
             purge_orders: set_of_orders("order_purged_at", "given.at"),
+            erase_orders: self.update("orders", &ERASURES, is_order, &order_erasures()),
+            put_flows: self.put(&FLOWS),
             remove_former_lines: self.remove_former_lines(),
             put_lines: self.put(&LINES),
             give_back: self.update(
@@ -356,6 +363,14 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
         given("log_index"),
         given("order_purged_at"),
     ]
+}
+
+fn order_erasures() -> [(&'static str, String); 3] {
+    let erased = |column: &'static str| {
+        let value = format!("CASE WHEN given.erases_{column} THEN NULL ELSE orders.{column} END");
+        (column, value)
+    };
+    ["pin", "granted_pin", "ip"].map(erased)
 }
 
 fn promotion_changes() -> Vec<(&'static str, String)> {

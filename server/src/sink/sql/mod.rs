@@ -16,6 +16,7 @@ mod batch;
 mod changes;
 mod database;
 mod dialect;
+mod erasure;
 mod feed;
 mod pipeline;
 mod position;

@@ -13,6 +13,7 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::erasure::redacted;
 use super::position::{CopyScope, TablePosition};
 use super::repair::LOST_INDEX;
 use super::rows::FlowRow;
@@ -86,7 +87,8 @@ impl SqlSession<'_> {
         let (shard, before) = (flow.shard, flow.flow_cursor - 1);
         let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
         let response = self.request(self.writer.client.get(&path))?;
-        Ok(response.text()?.trim_end() == flow.flow)
+        // Only one of the two histories may have erased the buyer.
+        Ok(redacted(response.text()?.trim_end()) == redacted(&flow.flow))
     }
 
     fn flows_after(

@@ -6,7 +6,10 @@
 use serde_json::Value;
 
 use super::database::{DatabaseError, ErrorCause, Param, ResultRow, RowParams};
-use super::tables::{CURSORS, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlTable};
+use super::tables::{
+    CURSORS, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlTable,
+};
+use crate::sink::flow::SinkFlow;
 
 /// A struct with one field per column of a table, in the same order.
 pub(super) trait TableRow: Sized {
@@ -264,6 +267,16 @@ row! {
     }
 }
 
+row! {
+    /// The id of an order, and which of its columns to erase.
+    ErasureRow of ERASURES {
+        id: String,
+        erases_pin: bool,
+        erases_granted_pin: bool,
+        erases_ip: bool,
+    }
+}
+
 /// The fields of a promotion's terms.
 const TERMS: [&str; 10] = [
     "kind",
@@ -281,6 +294,20 @@ const TERMS: [&str; 10] = [
 /// Converts an RFC 3339 time in UTC to the format that both databases accept.
 pub(super) fn time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)
+}
+
+impl From<SinkFlow> for FlowRow {
+    fn from(flow: SinkFlow) -> Self {
+        FlowRow {
+            shard: flow.shard,
+            flow_cursor: flow.cursor,
+            at: time(&flow.at),
+            kind: flow.kind,
+            order_id: flow.order_id,
+            promotion_id: flow.promotion_id,
+            flow: flow.line,
+        }
+    }
 }
 
 impl KeyRow {

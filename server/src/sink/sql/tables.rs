@@ -207,6 +207,19 @@ pub(super) const KEYS: SqlTable = SqlTable {
     indexes: &[],
 };
 
+/// Not a real table: the parameter rows that say what to erase from orders.
+pub(super) const ERASURES: SqlTable = SqlTable {
+    name: "erasures",
+    columns: &[
+        is("id", ColumnType::Id),
+        is("erases_pin", ColumnType::Flag),
+        is("erases_granted_pin", ColumnType::Flag),
+        is("erases_ip", ColumnType::Flag),
+    ],
+    key: "",
+    indexes: &[],
+};
+
 /// The tables that commit b78fc2d created.
 pub(super) const FIRST_TABLES: [&SqlTable; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
 

@@ -18,6 +18,7 @@ use crate::sim::Sim;
 use crate::workloads::backups::{self, BackupContents};
 use crate::workloads::buyers::{Observations, ObservedOrder, RequestStatus, order_id};
 use crate::workloads::concurrent_edits;
+use crate::workloads::erasures::restore_buyer;
 use crate::workloads::flow_readers::{self, BEGINNING, FlowRange};
 use crate::workloads::restock;
 use crate::workloads::timed_sales;
@@ -221,7 +222,7 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<FlowRange,
             .spawn(async move { node.flows(query, || true).await });
         match reading.await.map_err(|error| error.to_string())? {
             Ok(page) if page.is_empty() => return Ok(kept),
-            Ok(page) => kept.flows.extend(page),
+            Ok(page) => kept.flows.extend(page.into_iter().map(restore_buyer)),
             // Retention may have deleted flows since the last page.
             Err(FlowError::Forgotten { oldest }) => kept = FlowRange::after(oldest),
             Err(error) => {

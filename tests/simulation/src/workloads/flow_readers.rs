@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use crate::sim::Sim;
 use crate::workloads::buyers::call_any_node;
+use crate::workloads::erasures::restore_buyer;
 
 /// The maximum pause between two pages, and the maximum long-poll time.
 const PAGES_EVERY_MS: u64 = 400;
@@ -92,7 +93,7 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
                 history = Some(present);
                 let mut read = sim.flows_read();
                 let run = read.entry(shard).or_insert(FlowRange::after(after));
-                run.flows.extend(page);
+                run.flows.extend(page.into_iter().map(restore_buyer));
             }
             Some(Err(FlowError::Forgotten { oldest })) if sim.may_lack_flows() => {
                 let trace = &sim.trace;

@@ -4,6 +4,7 @@ pub mod arrivals;
 pub mod backups;
 pub mod buyers;
 pub mod concurrent_edits;
+pub mod erasures;
 pub mod flow_readers;
 pub mod purchase_limits;
 pub mod restock;

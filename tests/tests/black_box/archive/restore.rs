@@ -1,6 +1,7 @@
 //! `qiang restore`: the state and the configuration at a time or a cursor.
 
 use super::{Archive, WITHIN, has_order, number, sell, text};
+use crate::sale::erasure::{LEAVER, assert_shows_no_leaver, erase, sell_to_leaver};
 use qiang_tests::{Node, id_on_shard, parse_rfc3339_ms, rfc3339, wait_until};
 use serde_json::{Value, json};
 
@@ -138,4 +139,25 @@ fn a_target_outside_the_archive_is_refused() {
     unknown.fails_naming(2, &["no series 2"]);
     let occupied = archive.restore("archive", &[]);
     occupied.fails_naming(2, &["is not empty"]);
+}
+
+#[test]
+fn a_restore_includes_an_erasure_unless_it_ends_before_it() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    sell_to_leaver(&node);
+    let before = archive.wait_for(&node);
+    erase(&node, LEAVER).expect(200);
+    archive.wait_for(&node);
+    let latest = archive.restored("latest", &[]);
+    assert_shows_no_leaver(&latest);
+    latest.grab("again", LEAVER).of("A", 1).granted();
+    let end = archive.wait_for(&node);
+    let again = latest.changes_after(number(&end), "&order_id=again");
+    assert_eq!(again[0]["pin"], LEAVER);
+
+    let earlier = archive.restored("earlier", &["--until", &before]);
+    assert_eq!(earlier.order("paid").view()["pin"], LEAVER);
+    assert_eq!(erase(&earlier, LEAVER).expect(200)["erased_orders"], 5);
+    assert_shows_no_leaver(&earlier);
 }

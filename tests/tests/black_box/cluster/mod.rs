@@ -8,6 +8,7 @@ mod batches;
 mod changes;
 mod clocks;
 mod discovery;
+mod erasure;
 mod failover;
 mod fair_sales;
 mod founder;

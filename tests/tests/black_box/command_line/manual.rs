@@ -113,6 +113,7 @@ fn the_api_examples_work_as_printed() {
     for page in [
         "reference/grabs.md",
         "reference/orders.md",
+        "reference/erasure.md",
         "reference/batch.md",
         "reference/promotions.md",
         "reference/spreadsheets.md",

@@ -64,3 +64,22 @@ fn each_role_sees_its_own_tabs_and_buttons() {
     );
     page.sees("Rebalance");
 }
+
+#[test]
+fn support_erases_a_buyer_from_the_list_of_its_orders() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let RoleNode { node, .. } = RoleNode::start(Node::builder());
+    let admin = node.with_token(&token("admin"));
+    admin.grab("o-1", "alice").of("A", 1).granted();
+    page.open(&node, "orders?pin=alice");
+    page.fill("Token", &token("support")).press("Use it");
+    page.sees("o-1")
+        .press("Erase buyer")
+        .press("Erase for good");
+    page.sees("still has unpaid orders");
+    admin.order("o-1").confirm().expect(200);
+    page.press("Erase for good").sees("The account was erased.");
+    assert!(admin.order("o-1").view()["pin"].is_null());
+}

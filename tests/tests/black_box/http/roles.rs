@@ -45,6 +45,7 @@ const TABLE: &[(&str, &str)] = &[
     ("PATCH /v1/orders/{}", "support client"),
     ("POST /v1/orders/{}/confirm", "checkout client"),
     ("POST /v1/orders/{}/cancel", "checkout support client"),
+    ("POST /v1/pins/{}/erase", "support"),
     ("GET /v1/promotions", EVERY_ROLE),
     ("GET /v1/promotions.csv", EVERY_ROLE),
     ("GET /v1/promotions/{}", EVERY_ROLE),

@@ -5,6 +5,7 @@ mod carts;
 mod changes;
 mod channels;
 mod deadlines;
+pub(crate) mod erasure;
 mod event_filters;
 mod events;
 mod expiry_in_bulk;

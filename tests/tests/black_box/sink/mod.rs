@@ -2,6 +2,7 @@
 
 mod database;
 mod drivers;
+mod erasure;
 mod kafka;
 mod migration;
 mod recovery;

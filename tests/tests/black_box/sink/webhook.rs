@@ -1,5 +1,6 @@
 //! The webhook sink, against a local HTTP service.
 
+use crate::sale::erasure::{ERASED_ORDERS, LEAVER, erase, has_leaver, sell_to_leaver};
 use qiang_tests::{Node, binary, free_port, run, wait_until};
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -385,4 +386,20 @@ fn every_sink_refuses_a_type_that_its_feed_does_not_have() {
         node.cli(&arguments).fails_naming(2, &["--types", named]);
     }
     assert!(!state.exists());
+}
+
+#[test]
+fn a_webhook_gets_redacted_changes_and_the_ids_of_the_erased_orders() {
+    let node = Node::start();
+    sell_to_leaver(&node);
+    erase(&node, LEAVER).expect(200);
+    let service = Service::start(0);
+    let mut command = hook(&node, &service, &node.scratch("webhook.json"));
+    let _hook = Hook(command.args(["--feed", "changes"]).spawn().expect("a sink"));
+    let received = service.wait_for(node.changes("").len());
+    assert!(!has_leaver(service.bodies().concat()));
+    let last = received.last().expect("a request");
+    assert_eq!(last.headers["ce-type"], "qiang.buyer.erased");
+    let event: Value = serde_json::from_str(&last.body).expect("JSON");
+    assert_eq!(event["order_ids"], json!(ERASED_ORDERS));
 }

@@ -23,6 +23,7 @@ pub(crate) enum Route<'a> {
     OrderConfirm(&'a str),
     OrderCancel(&'a str),
     OrdersCsv,
+    PinErase(&'a str),
     PromotionsCsv,
     SheetPreview,
     Promotions,
@@ -86,7 +87,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Matches the routes that contain an order id or a promotion id.
+    /// Matches the routes that contain an order id, a pin or a promotion id.
     fn of_named(path: &'a str) -> Option<Self> {
         let (family, rest) = path.strip_prefix("/v1/")?.split_once('/')?;
         let (id, action) = match rest.split_once('/') {
@@ -100,6 +101,7 @@ impl<'a> Route<'a> {
             ("orders", None) => Some(Route::Order(id)),
             ("orders", Some("confirm")) => Some(Route::OrderConfirm(id)),
             ("orders", Some("cancel")) => Some(Route::OrderCancel(id)),
+            ("pins", Some("erase")) => Some(Route::PinErase(id)),
             ("promotions", None) => Some(Route::Promotion(id)),
             ("promotions", Some("stop")) => Some(Route::PromotionStop(id)),
             ("promotions", Some("resume")) => Some(Route::PromotionResume(id)),
@@ -119,6 +121,7 @@ impl<'a> Route<'a> {
             Route::OrderConfirm(_) => "order_confirm",
             Route::OrderCancel(_) => "order_cancel",
             Route::OrdersCsv => "orders_csv",
+            Route::PinErase(_) => "pin_erase",
             Route::PromotionsCsv => "promotions_csv",
             Route::SheetPreview => "sheet_preview",
             Route::Promotions => "promotions",
@@ -155,6 +158,7 @@ impl<'a> Route<'a> {
             | Route::Batch
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
+            | Route::PinErase(_)
             | Route::SheetPreview
             | Route::PromotionStop(_)
             | Route::PromotionResume(_)

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use qiang_engine::erasure::ERASED_IP;
 use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, GrantedItems, Order, OrderState, Prices,
     ReturnReason, SubOrderLink, Told, UnitPrice,
 };
 use qiang_engine::promotion::Price;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{FlowRecord, Replica, ShardId};
+use qiang_engine::{FlowRecord, Pin, Replica, ShardId};
 
 use super::{invalid, unix_ms};
 use crate::program::Failure;
@@ -90,6 +91,8 @@ fn whole_order(OrderRows { order: row, lines }: &OrderRows) -> Result<Order, Fai
     }
     let buyer = buyer_of(row).ok_or_else(|| invalid(id, "its pin, ip or channel is invalid"))?;
     let granted_pin = row.granted_pin.as_deref().and_then(|pin| pin.parse().ok());
+    // Rows of an earlier version have no `granted_pin` either, but they have an address.
+    let granted_pin = granted_pin.or_else(|| row.ip.is_none().then(Pin::erased));
     let mut granted = AsGranted {
         pin: granted_pin.unwrap_or_else(|| buyer.pin.clone()),
         items: GrantedItems::new(),
@@ -138,8 +141,12 @@ fn price_of(line: &LineRow) -> Option<UnitPrice> {
 
 fn buyer_of(row: &OrderRow) -> Option<Buyer> {
     Some(Buyer {
-        pin: row.pin.as_deref()?.parse().ok()?,
-        ip: row.ip.as_deref()?.parse().ok()?,
+        pin: row
+            .pin
+            .as_deref()
+            .map_or(Ok(Pin::erased()), str::parse)
+            .ok()?,
+        ip: row.ip.as_deref().map_or(Ok(ERASED_IP), str::parse).ok()?,
         channel: row.channel.as_deref()?.parse().ok()?,
     })
 }

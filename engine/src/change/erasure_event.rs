@@ -1,0 +1,39 @@
+//! Describes one step of an erasure, from its records on all shards.
+//!
+//! Invariant: the event contains nothing about the erased account.
+
+use super::decisions::StoredRecord;
+use crate::erasure::{ErasedOrderIds, OrdersErased};
+use crate::ids::{PromotionId, UnixMs};
+use crate::record::FlowRecord;
+
+/// An account was removed from some orders.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ErasureEvent {
+    /// The orders.
+    pub ids: ErasedOrderIds,
+    /// The promotions of their items.
+    pub promotion_ids: Vec<PromotionId>,
+    /// The time of the decision.
+    pub at: UnixMs,
+}
+
+impl ErasureEvent {
+    pub(super) fn of(decision: &[&StoredRecord], at: UnixMs) -> Self {
+        let records = || decision.iter().filter_map(|stored| step_of(&stored.record));
+        let promotion_ids = records().flat_map(OrdersErased::promotion_ids);
+        ErasureEvent {
+            ids: ErasedOrderIds::of(records()),
+            promotion_ids: promotion_ids.cloned().collect(),
+            at,
+        }
+    }
+}
+
+/// The step of an erasure that a record is a part of.
+pub(super) fn step_of(record: &FlowRecord) -> Option<&OrdersErased> {
+    match record {
+        FlowRecord::OrdersErased(erased) => Some(erased),
+        _ => None,
+    }
+}

@@ -1,0 +1,67 @@
+//! Applies and reverts the records of an erasure. An order is erased by removing it and inserting
+//! it again without the account, so every index that refers to the account is updated.
+
+use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
+use crate::order::Order;
+use crate::shard::read::digest;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// The erased accounts. Only [`ERASED_PINS_SHARD`](crate::erasure::ERASED_PINS_SHARD) has any.
+    pub fn erased_pins(&self) -> &ErasedPins {
+        &self.erased_pins
+    }
+
+    pub(crate) fn erase_orders(&mut self, erased: &OrdersErased) -> Result<(), ApplyError> {
+        let mut orders = erased.orders.iter();
+        orders.try_for_each(|order| self.reinsert_order(&order.before.without(&erased.pin)))
+    }
+
+    pub(crate) fn unerase_orders(&mut self, erased: &OrdersErased) -> Result<(), ApplyError> {
+        let mut orders = erased.orders.iter().rev();
+        orders.try_for_each(|order| self.reinsert_order(&order.before))
+    }
+
+    fn reinsert_order(&mut self, order: &Order) -> Result<(), ApplyError> {
+        self.take_order(self.slot_in(&order.order_id, order.state)?);
+        self.restore_order(order)
+    }
+
+    /// Adds an account to the erased accounts, or reverts that if `forward` is false.
+    pub(crate) fn erase_pin(
+        &mut self,
+        erased: &PinErased,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let (from, to) = if forward {
+            (erased.before, Some(erased.through))
+        } else {
+            (Some(erased.through), erased.before)
+        };
+        if self.set_erased_pin(erased.hash, to) == from {
+            Ok(())
+        } else {
+            Err(ApplyError::WrongErasure)
+        }
+    }
+
+    /// Changes an entry of the erased accounts and updates the digest. Returns the previous entry.
+    pub(crate) fn set_erased_pin(&mut self, hash: PinHash, through: Option<u64>) -> Option<u64> {
+        let before = self.erased_pins.set(hash, through);
+        let term = |through: Option<u64>| through.map_or(0, |through| hash.digest_term(through));
+        self.digest = self
+            .digest
+            .wrapping_sub(term(before))
+            .wrapping_add(term(through));
+        before
+    }
+
+    /// What the erasure of an order adds to the digest, or 0 if the order is not erased.
+    pub(crate) fn erasure_term(&self, slot: u32) -> u64 {
+        let order = self.orders.get(slot);
+        if order.tombstone() || self.ip_of(slot) != ERASED_IP {
+            return 0;
+        }
+        digest::erased_order_term(self.texts.get(order.id))
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides one step of erasing a buyer. A step keeps no cursor: it erases some of the orders that
+//! still refer to the account. So any leader can continue an erasure.
+//!
+//! Invariant: an account is added to the erased accounts only by a step that finds no order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{once_with, successors};
+
+use smallvec::smallvec;
+
+use super::checks::reject;
+use super::shard_set::{Decision, ShardSet};
+use super::sub_orders::SubOrderRef;
+use crate::command::{Answer, Basis, Code, Rejection};
+use crate::erasure::{
+    ERASED_PINS_SHARD, ErasedOrder, ErasureStep, OrdersErased, PinErased, PinHash,
+};
+use crate::ids::{Pin, ShardIndex};
+use crate::limits::ERASURE_ITEMS_MAX;
+use crate::record::FlowRecord;
+use crate::shard::state::holders::LISTED_MAX;
+use crate::shard::state::orders::NONE;
+use crate::shard::{DecisionContext, Shard};
+
+impl ShardSet<'_> {
+    /// Decides a step. Only the first step checks all of the account's orders. If `is_resumed`, it
+    /// is enough that the orders of this step are closed.
+    pub(crate) fn decide_erasure(
+        &self,
+        pin: &Pin,
+        is_resumed: bool,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let (orders, step) = self.next_to_erase(pin);
+        if is_resumed {
+            self.check_closed(pin, orders.iter().copied())?;
+        } else {
+            self.check_closed(pin, self.sub_orders_of_pin(pin))?;
+        }
+        let Some(first) = orders.first() else {
+            return Ok(self.complete_erasure(pin, context));
+        };
+        // The placeholders need space before the erased strings are freed.
+        let has_capacity = |index: &ShardIndex| self.shard(*index).texts.has_capacity();
+        if !step.keys().all(has_capacity) {
+            return reject(Code::ShardFull, None);
+        }
+        let first_order = self.shard(first.shard_index).order_id_at(first.slot);
+        let order_count = u32::try_from(orders.len()).expect("a step is bounded");
+        let records = step.into_iter().map(|(shard_index, orders)| {
+            let erased = OrdersErased {
+                pin: pin.clone(),
+                orders,
+                first_order: first_order.clone(),
+                order_count,
+                at: context.now,
+            };
+            (shard_index, FlowRecord::OrdersErased(Box::new(erased)))
+        });
+        Ok(Decision::Records(records.collect()))
+    }
+
+    /// The orders of the next step: the first sub-order of each, and all their sub-orders by shard.
+    fn next_to_erase(
+        &self,
+        pin: &Pin,
+    ) -> (Vec<SubOrderRef>, BTreeMap<ShardIndex, Vec<ErasedOrder>>) {
+        let (mut orders, mut step) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut seen, mut items) = (BTreeSet::new(), 0);
+        for found in self.sub_orders_of_pin(pin) {
+            if seen.contains(&(found.shard_index, found.slot)) {
+                continue;
+            }
+            let first = self.first_sub_order(found).unwrap_or(found);
+            let was_granted_to_pin = self.shard(first.shard_index).granted_pin(first.slot) == *pin;
+            orders.push(first);
+            let mut is_full = false;
+            for SubOrderRef { shard_index, slot } in self.sub_orders_of(first) {
+                if seen.insert((shard_index, slot)) {
+                    let shard = self.shard(shard_index);
+                    let order = ErasedOrder {
+                        before: shard.order_at(slot),
+                        was_granted_to_pin,
+                    };
+                    items += order.item_count();
+                    is_full |= items >= ERASURE_ITEMS_MAX || shard.texts.is_nearly_full();
+                    step.entry(shard_index).or_default().push(order);
+                }
+            }
+            if is_full {
+                break;
+            }
+        }
+        (orders, step)
+    }
+
+    /// Rejects the erasure if the account owns an open order among these.
+    fn check_closed(
+        &self,
+        pin: &Pin,
+        sub_orders: impl Iterator<Item = SubOrderRef>,
+    ) -> Result<(), Rejection> {
+        let mut open = BTreeSet::new();
+        for SubOrderRef { shard_index, slot } in sub_orders {
+            let shard = self.shard(shard_index);
+            if shard.orders.get(slot).state().closed_at().is_none() && shard.pin_of(slot) == *pin {
+                open.insert(shard.order_id_at(slot));
+                if open.len() == LISTED_MAX {
+                    break;
+                }
+            }
+        }
+        if open.is_empty() {
+            return Ok(());
+        }
+        Err(Rejection {
+            basis: Basis::Holders(open.into_iter().collect()),
+            ..Rejection::new(Code::OpenOrders, None)
+        })
+    }
+
+    fn complete_erasure(&self, pin: &Pin, context: &DecisionContext) -> Decision {
+        let hash = PinHash::of(pin.as_str());
+        let before = self.shard(ERASED_PINS_SHARD).erased_pins.through(hash);
+        if let Some(through) = before.filter(|before| *before >= context.log_index) {
+            return Decision::Answer(Answer::Erased(ErasureStep::Complete { through }));
+        }
+        let erased = PinErased {
+            hash,
+            through: context.log_index,
+            before,
+            at: context.now,
+        };
+        let record = FlowRecord::PinErased(Box::new(erased));
+        Decision::Records(smallvec![(ERASED_PINS_SHARD, record)])
+    }
+
+    /// The sub-orders that refer to the account, found lazily. A sub-order may appear repeatedly.
+    fn sub_orders_of_pin(&self, pin: &Pin) -> impl Iterator<Item = SubOrderRef> {
+        self.shard_indexes().flat_map(move |shard_index| {
+            let slots = self.shard(shard_index).slots_of_pin(pin);
+            slots.map(move |slot| SubOrderRef { shard_index, slot })
+        })
+    }
+}
+
+impl Shard {
+    /// The orders that the account owns, then those that it was granted and that have changed.
+    ///
+    /// The account's chains normally list all its orders. A purge can cut a long chain (see
+    /// `holders`), and only then are all slots of the shard scanned.
+    fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+        let entries: BTreeMap<u32, u32> = self.usages_of_pin(pin).collect();
+        let chained = entries.clone().into_iter();
+        let chained = chained.flat_map(|(entry, promotion)| self.chain_of_pin(entry, promotion));
+        let scanned = once_with(move || {
+            let is_complete = entries.iter().all(|(entry, promotion)| {
+                self.chain_of_pin(*entry, *promotion).count() == self.pins.order_count(*entry)
+            });
+            let end = if is_complete { 0 } else { self.orders.end() };
+            (0..end).filter(move |slot| {
+                let order = self.orders.get(*slot);
+                order.taken() && entries.contains_key(&order.line.pin)
+            })
+        });
+        let granted = self.as_granted.iter();
+        let granted = granted.filter(move |(_, granted)| granted.pin == *pin);
+        chained
+            .chain(scanned.flatten())
+            .chain(granted.map(|(slot, _)| *slot))
+    }
+
+    /// The account's usage slot in each promotion that has one, with the promotion's number.
+    fn usages_of_pin(&self, pin: &Pin) -> impl Iterator<Item = (u32, u32)> {
+        let promotions = self.may_have_pin(pin).then(|| self.promotions.iter());
+        promotions.into_iter().flatten().filter_map(|(number, _)| {
+            let (hasher, texts) = (&self.hasher, &self.texts);
+            let entry = self.pins.entry(hasher, texts, number, pin.as_bytes())?;
+            Some((entry, number))
+        })
+    }
+
+    fn chain_of_pin(&self, entry: u32, promotion: u32) -> impl Iterator<Item = u32> {
+        let existing = |slot: u32| (slot != NONE).then_some(slot);
+        successors(existing(self.pins.latest(entry)), move |slot| {
+            let line = self.lines(*slot).find(|line| line.promotion == promotion)?;
+            existing(line.earlier_of_pin)
+        })
+    }
+
+    /// The account to which the order with this first sub-order was granted.
+    fn granted_pin(&self, slot: u32) -> Pin {
+        let granted = self.as_granted.get(&slot);
+        granted.map_or_else(|| self.pin_of(slot), |granted| granted.pin.clone())
+    }
+}

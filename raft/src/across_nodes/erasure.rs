@@ -1,0 +1,67 @@
+//! Makes an erasure take effect for the readers of flows and changes on every node.
+//!
+//! Invariant: a node that has restarted serves no older log entry until it has replayed the
+//! erasures that it knew to be committed.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::watch::WatchSender;
+use qiang_engine::erasure::PinHash;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::flows::reader::FlowError;
+use crate::node::Node;
+
+/// How long a read waits for the replay at start-up before it fails.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long an erasure waits for other nodes. A healthy node needs at most a heartbeat.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often another node's progress is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Node {
+    /// Waits until this node has applied the entries that were committed when its group started.
+    pub(crate) async fn wait_for_replay(&self) -> Result<(), FlowError> {
+        let shards = &self.groups().shards;
+        let is_done = || *shards.applied.borrow() >= shards.replay_end.load(Ordering::Acquire);
+        if !is_done() {
+            let mut applied = shards.applied.subscribe();
+            let wait = async { while !is_done() && applied.next().await {} };
+            let _ = timeout(REPLAY_TIMEOUT, wait).await;
+        }
+        is_done().then_some(()).ok_or(FlowError::Unavailable)
+    }
+
+    /// Waits until this node redacts an account up to the log index `through`. Returns false if the
+    /// deadline passes first. Then waits briefly for all other reachable nodes.
+    pub async fn wait_for_erasure(&self, hash: PinHash, through: u64, deadline: Instant) -> bool {
+        let shards = &self.groups().shards;
+        let mut applied = shards.applied.subscribe();
+        let is_done = || shards.erased_pins().through(hash) >= Some(through);
+        let wait = async { while !is_done() && applied.next().await {} };
+        let _ = timeout_at(deadline, wait).await;
+        if !is_done() {
+            return false;
+        }
+        // The list is published just before the applied index, and the erasure follows `through`.
+        let index = (through + 1).max(*shards.applied.borrow());
+        let others = self.other_nodes().into_iter();
+        let others = join_all(others.map(|node| self.wait_for_node(node, index)));
+        let _ = timeout_at(deadline.min(Instant::now() + PROPAGATION_TIMEOUT), others).await;
+        true
+    }
+
+    /// Waits until another node has applied the entry at `index`, or does not respond.
+    async fn wait_for_node(&self, node: u64, index: u64) {
+        while let Some(report) = self.fetch_report(node).await
+            && let Some(shard) = report.groups.first()
+            && shard.applied_index < index
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

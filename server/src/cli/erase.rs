@@ -1,0 +1,80 @@
+//! `qiang erase`: erases a buyer, and repeats the request until the erasure is complete.
+//!
+//! Invariant: exit code 0 means that the erasure is complete.
+
+use std::time::Duration;
+
+use clap::Args;
+use qiang_engine::Pin;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::output::Output;
+use super::values::Prompt;
+use crate::client::Client;
+use crate::client::url::url_encode;
+use crate::program::Failure;
+
+/// How many consecutive requests may fail or erase nothing. With a [`RETRY_PAUSE`] after each, the
+/// retries last longer than a leader election.
+const STALLS_MAX: u32 = 10;
+
+/// The pause after a request that failed or erased nothing.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Arguments of `qiang erase`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  qiang erase alice --yes\n\n\
+    The orders and all counters stay. The command is refused while the account has held or waiting orders.")]
+pub(crate) struct EraseArgs {
+    /// The buyer account id
+    pin: Pin,
+}
+
+/// Asks for confirmation and erases the account.
+pub(crate) async fn run(
+    args: EraseArgs,
+    prompt: Prompt,
+    client: &Client,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let pin = args.pin;
+    prompt.confirm(&format!(
+        "Erase the account {pin}, its IP addresses and its keys from all orders and changes? This cannot be undone."
+    ))?;
+    let path = format!("/v1/pins/{}/erase", url_encode(pin.as_str()));
+    let (mut orders, mut stalls) = (0, 0);
+    loop {
+        let cause = match client.post(&path, None).await {
+            Ok(response) => {
+                let erasure = response.json()?;
+                let erased = erasure["erased_orders"].as_u64().unwrap_or_default();
+                orders += erased;
+                if erasure["done"] == true {
+                    break;
+                }
+                if erased > 0 {
+                    stalls = 0;
+                    continue;
+                }
+                "the node made no progress".to_owned()
+            }
+            Err(Failure::Server(cause)) => cause,
+            Err(failure) => return Err(failure),
+        };
+        stalls += 1;
+        if stalls == STALLS_MAX {
+            return Err(Failure::Server(format!(
+                "the erasure is unfinished, so repeat the command: {cause}"
+            )));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    if out.is_json() {
+        return out.json(&json!({"erased_orders": orders, "done": true}).to_string());
+    }
+    let plural = if orders == 1 { "" } else { "s" };
+    out.text(&format!(
+        "erased the account from {orders} order{plural} and from the change feed"
+    ))
+}

@@ -1,0 +1,55 @@
+//! Erases a buyer, step by step.
+//!
+//! Invariant: the steps keep no state. After a crash or a timeout, the client continues by
+//! repeating the request.
+
+use qiang_engine::erasure::{self, ErasureStep, PinHash};
+use qiang_engine::{Answer, Command, Pin, Refusal, ShardId};
+use tokio::time::Instant;
+
+use super::Service;
+
+/// The result of one erasure request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Erasure {
+    /// The number of orders from which this request has removed the account.
+    pub orders: u64,
+    /// Whether the erasure is complete.
+    pub is_done: bool,
+}
+
+impl Service {
+    /// Removes an account from its orders, and then from older flows and changes. Starts no step
+    /// after half of the request timeout.
+    pub async fn erase_pin(&self, pin: &Pin) -> Result<Erasure, Refusal> {
+        // An older leader could not decode the command.
+        if self.node.protocol_version() < erasure::PROTOCOL {
+            return Err(Refusal::Unavailable);
+        }
+        let (now, deadline) = (Instant::now(), self.deadline());
+        let until = now + deadline.saturating_duration_since(now) / 2;
+        let mut orders = 0;
+        let is_done = loop {
+            let step = Command::ErasePin {
+                pin: pin.clone(),
+                is_resumed: orders > 0,
+            };
+            // A step covers all shards, so any shard can receive it.
+            match self.execute(ShardId(0), step, deadline).await {
+                Ok(Answer::Erased(ErasureStep::Orders(count))) => orders += u64::from(count),
+                Ok(Answer::Erased(ErasureStep::Complete { through })) => {
+                    let hash = PinHash::of(pin.as_str());
+                    break self.node.wait_for_erasure(hash, through, deadline).await;
+                }
+                Ok(_) => return Err(Refusal::OutcomeUnknown),
+                // A refusal would wrongly say that nothing was done. The next request reports it.
+                Err(_) if orders > 0 => break false,
+                Err(refusal) => return Err(refusal),
+            }
+            if Instant::now() >= until {
+                break false;
+            }
+        };
+        Ok(Erasure { orders, is_done })
+    }
+}

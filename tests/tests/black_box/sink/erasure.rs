@@ -1,0 +1,113 @@
+//! The database sink overwrites the rows of an erased buyer, including those of purged orders.
+
+use super::database::{Sink, WITHIN, wait_for_all};
+use super::recovery::assert_rebuilds_exactly;
+use crate::sale::erasure::{LEAVER, erase, has_leaver, purge, sell_to_leaver, with_order_to_purge};
+use qiang_tests::{Database, DatabaseKind, FakeClock, Node, wait_until};
+
+const ORDERS: &str = "SELECT order_id, state, pin, granted_pin, ip FROM orders ORDER BY order_id";
+const FLOWS: &str = "SELECT flow FROM flows ORDER BY shard, flow_cursor";
+
+fn tables_have_leaver(database: &Database) -> [bool; 2] {
+    [ORDERS, FLOWS].map(|query| has_leaver(database.query(query).concat().concat()))
+}
+
+fn drop_tables(database: &Database) {
+    database.query("DROP TABLE flows, orders, order_lines, promotions, cursors, sink_state");
+}
+
+fn overwrites_an_erased_buyer(kind: DatabaseKind) {
+    let (Some(database), Some(clock)) = (Database::start(kind), FakeClock::ahead(0)) else {
+        return;
+    };
+    let mut node = with_order_to_purge(&clock);
+    purge(&mut node, &clock);
+    sell_to_leaver(&node);
+    let sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    assert_eq!(tables_have_leaver(&database), [true, true]);
+    erase(&node, LEAVER).expect(200);
+    wait_for_all(&database, &node);
+    assert_eq!(tables_have_leaver(&database), [false, false]);
+    assert_rebuilds_exactly(&database, &node);
+    let rows = [ORDERS, FLOWS].map(|query| database.query(query));
+    let owners = rows[0]
+        .iter()
+        .map(|row| [&row[0], &row[2], &row[3]].map(String::as_str).join(" "));
+    let expected = "cart NULL NULL, given dave NULL, kept bob bob, paid NULL NULL, \
+        passed-on dave carol, purged NULL NULL, received NULL carol, refunded NULL NULL";
+    assert_eq!(owners.collect::<Vec<_>>().join(", "), expected);
+    assert!(rows[1].concat().concat().contains(r#""pin_hash":null"#));
+
+    // A sink that starts now reads the redacted flows, and must write the same rows.
+    drop(sink);
+    drop_tables(&database);
+    let sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    assert_eq!([ORDERS, FLOWS].map(|query| database.query(query)), rows);
+
+    // One transaction has an erasure and a later order of the same account.
+    node.grab("second", "bob").of("A", 1).granted();
+    wait_for_all(&database, &node);
+    drop(sink);
+    for order in ["kept", "second"] {
+        node.order(order).confirm().expect(200);
+    }
+    erase(&node, "bob").expect(200);
+    node.grab("third", "bob").of("A", 1).granted();
+    let _sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    assert_eq!(
+        database.query("SELECT order_id FROM orders WHERE pin = 'bob'"),
+        [["third"]]
+    );
+    assert_eq!(
+        database.query("SELECT order_id FROM flows WHERE flow LIKE '%bob%'"),
+        [["third"]]
+    );
+    assert_rebuilds_exactly(&database, &node);
+}
+
+#[test]
+fn an_erased_buyer_is_overwritten_in_mariadb() {
+    overwrites_an_erased_buyer(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn an_erased_buyer_is_overwritten_in_mysql() {
+    overwrites_an_erased_buyer(DatabaseKind::MySql);
+}
+
+#[test]
+fn an_erased_buyer_is_overwritten_in_postgresql() {
+    overwrites_an_erased_buyer(DatabaseKind::Postgres);
+}
+
+#[test]
+fn tables_of_one_promotion_are_scanned_beyond_the_first_window() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    sell_to_leaver(&node);
+    let flags = ["--create-tables", "--promotion", "A"];
+    let _sink = Sink::of(database.sink(&node.http_address(), &flags));
+    let wait_for_count = |condition: &str, expected: &str| {
+        wait_until(WITHIN, condition, || {
+            let count = database.try_query(&format!("SELECT COUNT(*) FROM {condition}"))?;
+            (count == [[expected]])
+                .then_some(())
+                .ok_or(format!("{count:?}"))
+        });
+    };
+    wait_for_count("orders WHERE state = 'returned'", "1");
+    // Rows of orders that were purged long ago. Each window starts and ends with the account.
+    database.query(
+        "INSERT INTO orders (order_id, state, pin, granted_pin, log_index) \
+         SELECT 'old-' || n, 'confirmed', pin, pin, 1 \
+         FROM generate_series(1, 20100) n, orders WHERE order_id = 'paid'",
+    );
+    erase(&node, LEAVER).expect(200);
+    wait_for_count("orders WHERE pin LIKE 'leaver%'", "0");
+    assert_eq!(tables_have_leaver(&database), [false, false]);
+}
