@@ -160,6 +160,7 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
             // documentation, or apply only to requests.
             "additionalProperties"
             | "description"
+            | "examples"
             | "format"
             | "pattern"
             | "default"
