@@ -44,7 +44,7 @@ def expect(kind: type[T], value: object) -> T:
 
 def order(order_id: str) -> models.Grab:
     items = [models.GrabItem(promotion_id="tea", quantity=1)]
-    return models.Grab(order_id=order_id, pin="alice", ip="203.0.113.9", channel=models.Channel.APP, items=items)
+    return models.Grab(order_id=order_id, pin="alice", ip="203.0.113.9", channel="app", items=items)
 
 
 def manage_a_promotion(client: Client) -> None:
