@@ -91,6 +91,7 @@ fn print_steps(timeline: &Value, out: &mut Output) -> Result<(), Failure> {
     let refused = steps["refused"].as_object().into_iter().flatten();
     let counts = ["remaining"].into_iter().chain(COUNTS);
     let mut columns: Vec<_> = counts.map(|name| (name, &steps[name])).collect();
+    columns.extend(steps.get("waiting").map(|counts| ("waiting", counts)));
     columns.extend(refused.map(|(reason, counts)| (reason.as_str(), counts)));
     let row = |(position, at): (usize, Timestamp)| {
         let mut row = vec![local(at, "%FT%T%:z")];

@@ -105,7 +105,8 @@ fn units_left(promotion: &Value, refund: bool) -> usize {
     } else {
         0
     };
-    units(promotion, "held") + paid
+    // A waiting order counts as one unit, so that returning a long list shows as progress.
+    units(promotion, "held") + units(promotion, "waiting") + paid
 }
 
 /// The confirmation prompt, with the numbers of held and paid orders.

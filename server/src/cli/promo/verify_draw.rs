@@ -19,6 +19,9 @@ use crate::program::terminal::cell;
 /// How long to wait for a follower's feed to reach the draw that the leader has reported.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
+/// The search for the creation stops at this distance between cursors, which is one log entry.
+const SEARCH_PRECISION: u64 = 1 << 16;
+
 /// The changes that decide who waits and who is served.
 const TYPES: [&str; 5] = [
     "promotion.created",
@@ -59,7 +62,8 @@ pub(super) async fn run(
     };
     start(draw["commitment"].as_str().unwrap_or_default())?;
     args.commitment.as_deref().map(start).transpose()?;
-    let check = replay(client, id, &promotion["created_at"], start).await?;
+    let created_at = promotion["created_at"].as_str().unwrap_or_default();
+    let check = replay(client, id, created_at, start).await?;
     if let Some(fault) = &check.fault {
         return Err(invalid(id, fault));
     }
@@ -93,7 +97,7 @@ fn invalid(id: &PromotionId, fault: &str) -> Failure {
 async fn replay(
     client: &Client,
     id: &PromotionId,
-    created_at: &Value,
+    created_at: &str,
     start: impl Fn(&str) -> Result<DrawCheck, Failure>,
 ) -> Result<DrawCheck, Failure> {
     let (history, end) = feed_end(client).await?;
@@ -102,15 +106,17 @@ async fn replay(
         promotion_id: Some(id.to_string()),
         ..ChangeFilter::default()
     };
-    let mut reader = ChangeReader::new(client, 0, Some(history), filter);
+    let reader_after =
+        |after| ChangeReader::new(client, after, Some(history.clone()), filter.clone());
+    let mut after = cursor_before(client, &history, end, created_at).await?;
+    let mut reader = reader_after(after);
     let (mut check, mut wait) = (None::<DrawCheck>, Duration::ZERO);
     loop {
         let page = reader.next(wait).await?;
         for change in page.changes() {
-            let change: Value = serde_json::from_str(change)
-                .map_err(|error| Failure::Server(format!("a change is not JSON: {error}")))?;
+            let change = parse_change(change)?;
             // A purged promotion may have had the same id.
-            if change["type"] == "promotion.created" && change["at"] == *created_at {
+            if change["type"] == "promotion.created" && change["at"] == created_at {
                 check = Some(start(
                     change["draw"]["commitment"].as_str().unwrap_or_default(),
                 )?);
@@ -124,7 +130,13 @@ async fn replay(
         if let Some(check) = check.take_if(|check| check.is_drawn) {
             return Ok(check);
         }
-        if page.changes().len() == 0 && !wait.is_zero() {
+        if check.is_none() && after > 0 {
+            // A clock went back, and the search by time has missed the creation.
+            after = 0;
+            reader = reader_after(after);
+        } else if page.changes().len() > 0 || wait.is_zero() {
+            wait = CATCH_UP_WAIT;
+        } else {
             let missing = if check.is_some() { "draw" } else { "creation" };
             return Err(Failure::Server(format!(
                 "cannot check the winners: the change feed of {} lacks the {missing} of promotion {id}; \
@@ -132,6 +144,46 @@ async fn replay(
                 client.server()
             )));
         }
-        wait = CATCH_UP_WAIT;
     }
+}
+
+/// Finds a cursor shortly before `time` by binary search, so that the older log need not be read.
+/// Times in the API's format sort like strings.
+async fn cursor_before(
+    client: &Client,
+    history: &str,
+    end: u64,
+    time: &str,
+) -> Result<u64, Failure> {
+    let (mut low, mut high, mut probe) = (0, end, 0);
+    while high.saturating_sub(low) > SEARCH_PRECISION {
+        let reader = ChangeReader::new(
+            client,
+            probe,
+            Some(history.to_owned()),
+            ChangeFilter::default(),
+        );
+        let page = match reader.with_limit(1).next(Duration::ZERO).await {
+            // The feed has a gap here.
+            Err(Failure::Refused(_)) => break,
+            page => page?,
+        };
+        let change = page.changes().next().map(parse_change).transpose()?;
+        let change = change.unwrap_or_default();
+        let is_earlier = change["at"].as_str().is_some_and(|at| at < time);
+        match change["cursor"]
+            .as_str()
+            .and_then(|cursor| cursor.parse().ok())
+        {
+            Some(cursor) if is_earlier => low = cursor,
+            _ => high = probe,
+        }
+        probe = low.midpoint(high);
+    }
+    Ok(low)
+}
+
+fn parse_change(change: &str) -> Result<Value, Failure> {
+    serde_json::from_str(change)
+        .map_err(|error| Failure::Server(format!("a change is not JSON: {error}")))
 }

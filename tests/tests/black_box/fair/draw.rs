@@ -38,6 +38,10 @@ fn all_views(node: &Node) -> String {
 #[test]
 fn a_draw_ranks_its_entries_by_a_seed_that_was_secret() {
     let node = Node::start();
+    // `verify-draw` must find the creation among other log entries.
+    for number in 0..9 {
+        node.promotion(&format!("earlier-{number}")).create();
+    }
     let create = node
         .promotion("A")
         .quantity(2)
