@@ -121,6 +121,12 @@ impl Timing {
         Duration::from_millis(self.election_ms_max())
     }
 
+    /// How long a group may be without contact between leader and quorum before a node treats the
+    /// quorum as lost. It outlasts a TCP retransmission, which a lease does not.
+    pub fn quorum_timeout(self) -> Duration {
+        2 * self.liveness_timeout()
+    }
+
     /// How long a quorum's acknowledgement confirms the leader. It is shorter than the time for
     /// which followers trust the leader.
     pub fn lease(self) -> Duration {

@@ -1,10 +1,12 @@
-//! The periodic task that sends node heartbeats, compares clocks, and checks for leaderless groups.
+//! The periodic task that sends node heartbeats, compares clocks, and checks for groups that
+//! lack a leader or a quorum.
 
 use std::time::Duration;
 
 use qiang_engine::{UnixMs, codec};
 use tokio::time::Instant;
 
+use crate::control::quorum_loss::QuorumTimes;
 use crate::control::witness::Leaderless;
 use crate::lease::liveness::NodeHeartbeat;
 use crate::node::Node;
@@ -24,6 +26,7 @@ const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn run_heartbeats(node: Node) {
     let interval = node.options().timing.node_heartbeat_interval();
     let mut leaderless = Leaderless::new();
+    let mut quorum_times = QuorumTimes::new();
     for number in 0.. {
         sleep_to_tick(interval).await;
         compare_clocks(&node, number);
@@ -33,6 +36,7 @@ pub async fn run_heartbeats(node: Node) {
         let groups = node.groups();
         let heartbeat = codec::encode(&groups.liveness.own_heartbeat());
         node.campaign_if_leaderless(&mut leaderless);
+        node.pause_heartbeats_without_quorum(&mut quorum_times);
         let others = node.other_nodes().into_iter();
         for other in others.filter(|other| *other > node.node_id()) {
             let requested_at = Instant::now();

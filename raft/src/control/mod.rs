@@ -8,6 +8,7 @@ pub mod leader_transfer;
 mod membership;
 mod node_numbers;
 mod node_replacement;
+mod quorum_loss;
 pub mod reconcile;
 pub mod recover;
 pub mod witness;

@@ -12,6 +12,7 @@ use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::sequencer::Sequencer;
 use qiang_engine::{ShardIndex, protocol};
+use tokio::time::Instant;
 
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
@@ -67,6 +68,8 @@ pub struct ShardGroup {
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
+    /// When the sequencer last stopped accepting writes.
+    write_session_ended_at: Mutex<Option<Instant>>,
     pub pending: AtomicUsize,
     /// The term in which the sequencer accepts writes, or 0 if it accepts none. On a new leader, it
     /// stays 0 until the read view has all earlier commits.
@@ -122,6 +125,7 @@ impl ShardGroup {
             replay_end: AtomicU64::new(0),
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
+            write_session_ended_at: Mutex::default(),
             pending: AtomicUsize::new(0),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
@@ -277,6 +281,10 @@ impl ShardGroup {
             }
         }
         let decides = sequencer.deciding() && !self.paused.load(Ordering::Acquire);
+        if !decides && self.deciding.load(Ordering::Relaxed) {
+            let ended_at = self.write_session_ended_at.lock();
+            *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
         self.deciding.store(decides, Ordering::Relaxed);
         let decided_at = sequencer.context().now.0;
         self.decided_at.store(decided_at, Ordering::Release);
@@ -294,6 +302,13 @@ impl ShardGroup {
     pub fn erased_pins(&self) -> ErasedPins {
         let published = self.erased_pins.read();
         published.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Time since the sequencer last stopped accepting writes, if it ever has.
+    pub fn since_write_session_ended(&self) -> Option<Duration> {
+        let ended_at = self.write_session_ended_at.lock();
+        let ended_at = *ended_at.unwrap_or_else(PoisonError::into_inner);
+        ended_at.map(|at| at.elapsed())
     }
 
     /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read

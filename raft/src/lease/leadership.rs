@@ -48,6 +48,16 @@ impl Leadership<'_> {
             && (self.is_alone() || others_vouch())
     }
 
+    /// When this leader sent the last request that a quorum has acknowledged, according to
+    /// openraft. A sole voter always has its quorum.
+    pub fn quorum_acked_at(self) -> Option<tokio::time::Instant> {
+        let now = tokio::time::Instant::now();
+        if self.is_alone() {
+            return Some(now);
+        }
+        now.checked_sub(self.0.last_quorum_acked?.into_inner().elapsed())
+    }
+
     fn claims_leadership(self) -> bool {
         self.0.current_leader == Some(self.0.id)
     }

@@ -16,8 +16,27 @@ use crate::node::messages::{Introduction, Members, NodeReport};
 impl Node {
     /// The status of every shard on this node, in order, then of `meta`.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
+        self.statuses_with(self.timing().lease())
+    }
+
+    /// Like [`Node::group_statuses`], but a leader still counts as serving during an interruption
+    /// that only delays requests, such as a TCP retransmission. It may have no lease.
+    pub fn readiness_statuses(&self) -> Vec<GroupStatus> {
+        let timeout = self.timing().quorum_timeout();
+        let mut statuses = self.statuses_with(timeout);
+        // The next write session needs the quorum to return, and then a commit.
+        let ended = self.groups().shards.since_write_session_ended();
+        if ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
+            for status in &mut statuses[..usize::from(SHARDS)] {
+                status.deciding |= status.leads;
+            }
+        }
+        statuses
+    }
+
+    /// The statuses if a quorum's acknowledgement is valid for `lease`.
+    fn statuses_with(&self, lease: Duration) -> Vec<GroupStatus> {
         let groups = &self.inner.groups;
-        let lease = self.inner.options.timing.lease();
         let shards = || (0..SHARDS).map(ShardId);
         let lacking_entries = self.lacking_entries();
         let statuses = groups.shards.statuses(lease).map(|status| GroupStatus {
@@ -32,7 +51,7 @@ impl Node {
         }
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
-        let timeout = Duration::from_millis(2 * self.inner.options.timing.election_ms_max());
+        let timeout = self.timing().quorum_timeout();
         let ids = shards().map(|_| SALES_GROUP);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
             // A follower's metrics keep naming a leader that is gone, so check for recent contact.

@@ -274,9 +274,8 @@ fn raft_config(options: &NodeOptions) -> Config {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.entries_kept,
         enable_pre_vote: Some(true),
-        // A leader without a quorum alternates between silence and probing. Otherwise followers
-        // that still reach it would follow it for ever, and no other node could be elected.
-        quorum_loss_probe_interval: Some(2 * (min + max)),
+        // `control::quorum_loss` pauses the heartbeats of a leader without a quorum.
+        quorum_loss_probe_interval: None,
         // Only this crate transfers leadership, with the sequencer paused. An election that
         // bypasses the lease must not happen while the old leader still decides.
         removed_leader_step_down: StepDownPolicy::Never,

@@ -106,6 +106,23 @@ pub fn run_leader_transfer(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::leader_transfer::play(seed))
 }
 
+/// Runs the `distant_centres` schedule.
+///
+/// # Errors
+/// The number of elections and of failed readiness probes.
+pub fn run_distant_centres(seed: u64) -> Result<(), String> {
+    simulated(seed, schedule::distant_centres::play(seed))
+}
+
+/// Crashes the leader in the network of `distant_centres`. Returns whether the failover took less
+/// than a second.
+///
+/// # Errors
+/// The violated invariant.
+pub fn run_distant_failover(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::distant_centres::play_failover(seed))
+}
+
 /// Runs the `frozen_leader` schedule.
 ///
 /// # Errors

@@ -19,9 +19,9 @@ use tokio::time::{Instant, timeout_at};
 use super::{RaftConnection, response, rpc_error, unreachable};
 use crate::group::messages::Append;
 use crate::lease::follower_acks::FollowerAcks;
-use crate::log::types::TypeConfig;
+use crate::log::types::{LogId, TypeConfig};
 use crate::peer::rpc::{GroupMessage, MessageKind};
-use crate::peer::{Call, CallError, transfer_time};
+use crate::peer::{Call, CallError, TrafficClass, transfer_time};
 
 /// Maximum appends in flight to one follower of one group. openraft's receiver buffers the same
 /// number.
@@ -37,7 +37,11 @@ const APPEND_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl RaftConnection {
-    pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> SentAppend {
+    pub(super) fn append(
+        &self,
+        class: TrafficClass,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> SentAppend {
         if let Some(commit) = &request.leader_commit {
             self.revealed_index
                 .fetch_max(commit.index, Ordering::AcqRel);
@@ -52,7 +56,7 @@ impl RaftConnection {
             to: self.target,
             follower_acks: self.follower_acks.clone(),
             bytes: payload.len(),
-            call: self.peers.call(self.target, self.class, kind, &payload),
+            call: self.peers.call(self.target, class, kind, &payload),
         }
     }
 }
@@ -93,13 +97,19 @@ impl SentAppend {
 
 /// An append in a pipeline, with the log ids that openraft needs in its result.
 pub(super) struct StreamedAppend {
-    pub(super) prev: Option<crate::log::types::LogId>,
-    pub(super) last: Option<crate::log::types::LogId>,
+    prev: Option<LogId>,
+    last: Option<LogId>,
     pub(super) sent: SentAppend,
 }
 
 impl StreamedAppend {
-    async fn end(self) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    pub(super) fn new(request: &AppendEntriesRequest<TypeConfig>, sent: SentAppend) -> Self {
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        StreamedAppend { prev, last, sent }
+    }
+
+    pub(super) async fn end(self) -> AppendResult {
         let response = self.sent.response().await?;
         Ok(match response {
             // A conflict without a previous log id has no index to report.
@@ -113,7 +123,7 @@ impl StreamedAppend {
     }
 }
 
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The appends in flight, in order.
 pub(super) struct InFlight<'a> {

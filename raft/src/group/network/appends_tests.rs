@@ -88,8 +88,8 @@ async fn sending_a_commit_index_makes_an_older_read_view_outdated() {
     let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
     group.read_view_index.store(4, Ordering::Release);
     // The follower's change feed does not show uncommitted entries.
-    drop(follower.append(&request(4, 1, 4)));
+    drop(follower.append(TrafficClass::Log, &request(4, 1, 4)));
     assert!(group.is_read_view_current());
-    drop(follower.append(&request(5, 0, 5)));
+    drop(follower.append(TrafficClass::Log, &request(5, 0, 5)));
     assert!(!group.is_read_view_current());
 }

@@ -1,11 +1,12 @@
 //! openraft's network adapter: it sends a group's RPCs over the node's peer links. `appends` tracks
-//! the entries in flight, and `snapshot` sends snapshots.
+//! the entries in flight, `heartbeats` sends heartbeats, and `snapshot` sends snapshots.
 //!
 //! Invariant: `stream_append` never fails before it has read the first request from its input
 //! stream. openraft implements its retry backoff by delaying that request. Failing earlier would
 //! skip the backoff, and retry an unreachable node in a busy loop.
 
 mod appends;
+mod heartbeats;
 mod snapshot;
 
 use std::future::Future;
@@ -29,7 +30,7 @@ use qiang_engine::codec;
 use qiang_storage::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use self::appends::{InFlight, StreamedAppend, coalesce_commits};
 use crate::cluster::member::NodeInfo;
@@ -74,6 +75,8 @@ pub struct RaftConnection {
     revealed_index: Arc<AtomicU64>,
     target: u64,
     class: TrafficClass,
+    /// When the last heartbeat that got no response was sent.
+    heartbeat_missed_at: Option<Instant>,
 }
 
 impl Network {
@@ -86,6 +89,7 @@ impl Network {
             revealed_index: self.revealed_index.clone(),
             target,
             class,
+            heartbeat_missed_at: None,
         }
     }
 }
@@ -159,7 +163,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.append(&request).response();
+        let response = self.append(self.class, &request).response();
         let response = timeout(option.soft_ttl(), response).await;
         response.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
     }
@@ -180,12 +184,12 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     {
         // A heartbeat times out after one interval. Appends may take longer as long as responses
         // keep arriving.
-        let response_timeout = match self.class {
-            TrafficClass::Log => APPEND_TIMEOUT,
-            _ => option.soft_ttl(),
-        };
+        if self.class == TrafficClass::Control {
+            let responses = self.stream_heartbeats(input, option.hard_ttl());
+            return Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) });
+        }
         let requests = Box::pin(coalesce_commits(input).fuse());
-        let state = Some((&*self, requests, InFlight::new(response_timeout)));
+        let state = Some((&*self, requests, InFlight::new(APPEND_TIMEOUT)));
         let responses = stream::unfold(state, move |state| async move {
             let (connection, mut input, mut in_flight) = state?;
             loop {
@@ -198,11 +202,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                             let ended = !matches!(response, Ok(Ok(_)));
                             return Some((response, (!ended).then_some((connection, input, in_flight))));
                         };
-                        let append = StreamedAppend {
-                            prev: request.prev_log_id,
-                            last: request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
-                            sent: connection.append(&request),
-                        };
+                        let sent = connection.append(connection.class, &request);
+                        let append = StreamedAppend::new(&request, sent);
                         let is_large = append.sent.bytes >= LARGE_APPEND_BYTES;
                         in_flight.add(append);
                         if is_large {

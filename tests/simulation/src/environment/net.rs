@@ -69,6 +69,32 @@ impl Quality {
     }
 }
 
+/// A TCP connection over a network that loses packets. Every frame arrives, in order, but a lost
+/// frame delays all later ones.
+#[derive(Debug, Clone, Copy)]
+pub struct LossyTcp {
+    /// The one-way delay.
+    pub delay: Duration,
+    /// Lost packets per million.
+    pub lost_ppm: u32,
+}
+
+impl LossyTcp {
+    /// Linux adds at least this much to the round trip to get the retransmission timeout.
+    const RETRANSMIT_AFTER_MIN: Duration = Duration::from_millis(200);
+
+    /// The time until a frame arrives. Real TCP is often faster, because later packets reveal a
+    /// loss before the timeout.
+    fn transit_time(self) -> Duration {
+        let (mut time, mut timeout) = (self.delay, Self::RETRANSMIT_AFTER_MIN + 2 * self.delay);
+        while chance(self.lost_ppm) {
+            time += timeout;
+            timeout *= 2;
+        }
+        time
+    }
+}
+
 fn chance(ppm: u32) -> bool {
     Random.random_range(0..1_000_000) < ppm
 }
@@ -83,6 +109,8 @@ struct State {
     cuts: BTreeSet<(u64, u64)>,
     /// The extra delay per (sender, receiver) pair.
     extra_delay: BTreeMap<(u64, u64), Duration>,
+    /// The (sender, receiver) pairs whose packets are lost and retransmitted.
+    lossy: BTreeMap<(u64, u64), LossyTcp>,
     listening: BTreeMap<u64, (SimProcess, Listener)>,
     /// The ports of the nodes whose addresses have changed.
     ports: BTreeMap<u64, u16>,
@@ -104,6 +132,7 @@ impl Net {
             quality: Quality::GOOD,
             cuts: BTreeSet::new(),
             extra_delay: BTreeMap::new(),
+            lossy: BTreeMap::new(),
             listening: BTreeMap::new(),
             ports: BTreeMap::new(),
             published: BTreeSet::new(),
@@ -161,13 +190,16 @@ impl Net {
         self.lock().extra_delay.insert(link, by);
     }
 
+    /// Sends all later frames from `from` to `to` over `tcp`.
+    pub fn set_lossy_tcp(&self, from: u64, to: u64, tcp: LossyTcp) {
+        let link = (node_number(from), node_number(to));
+        self.lock().lossy.insert(link, tcp);
+    }
+
     fn extra_delay(&self, from: u64, to: u64) -> Duration {
-        let state = self.lock();
-        state
-            .extra_delay
-            .get(&(from, to))
-            .copied()
-            .unwrap_or_default()
+        let (state, link) = (self.lock(), (from, to));
+        let transit_time = state.lossy.get(&link).map(|tcp| tcp.transit_time());
+        state.extra_delay.get(&link).copied().unwrap_or_default() + transit_time.unwrap_or_default()
     }
 
     /// Restores all cut links. Returns whether there were any.

@@ -3,6 +3,7 @@
 //! - a leader that falls silent while a grab is forwarded to it;
 //! - a reachable leader that cannot commit;
 //! - a leader that returns after its removal;
+//! - a slow network that loses packets between the data centres;
 //! - a voter that never returns;
 //! - a clock that is wrong by days.
 //!
@@ -10,6 +11,7 @@
 //! state from before that grant.
 
 pub mod delayed_acks;
+pub mod distant_centres;
 pub mod frozen_leader;
 pub mod full_disk;
 pub mod leader_transfer;

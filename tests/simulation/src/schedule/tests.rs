@@ -2,8 +2,8 @@
 //! only with some seeds. For those, the test also asserts that at least one seed reached it.
 
 use crate::{
-    run_delayed_acks, run_frozen_leader, run_full_disk, run_leader_transfer, run_lost_voter,
-    run_removed_leader, run_slow_clock, run_wrong_clock,
+    run_delayed_acks, run_distant_centres, run_distant_failover, run_frozen_leader, run_full_disk,
+    run_leader_transfer, run_lost_voter, run_removed_leader, run_slow_clock, run_wrong_clock,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -12,6 +12,8 @@ const SEEDS_DELAYED_ACKS: u64 = 40;
 const SEEDS_SLOW_CLOCK: u64 = 200;
 const SEEDS_LEADER_TRANSFER: u64 = 10;
 const SEEDS_FROZEN_LEADER: u64 = 5;
+const SEEDS_DISTANT_CENTRES: u64 = 3;
+const SEEDS_DISTANT_FAILOVER: u64 = 10;
 const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_WRONG_CLOCK: u64 = 8;
@@ -90,4 +92,17 @@ fn one_wrong_clock_starts_ends_and_expires_nothing() {
     for seed in 1..=SEEDS_WRONG_CLOCK {
         run_wrong_clock(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
+}
+
+#[test]
+fn packet_loss_between_data_centres_causes_no_election_and_no_failed_probe() {
+    for seed in 1..=SEEDS_DISTANT_CENTRES {
+        run_distant_centres(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+/// A lost vote or a split vote can delay an election, so not every seed is in time.
+#[test]
+fn a_failover_between_distant_data_centres_usually_takes_less_than_a_second() {
+    assert!(play(SEEDS_DISTANT_FAILOVER, run_distant_failover) as u64 > SEEDS_DISTANT_FAILOVER / 2);
 }

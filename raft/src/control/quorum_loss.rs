@@ -1,0 +1,67 @@
+//! Pauses the heartbeats of a leader that has lost its quorum. The followers that it still reaches
+//! would otherwise follow it for ever, and no other node could be elected. The leader alternates
+//! between silence and probing until it has a quorum again or is replaced.
+//!
+//! openraft can do the same, but it falls silent as soon as its lease expires. A few lost packets
+//! would then force an election.
+//!
+//! Invariant: only liveness depends on this module. Leases do not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use qiang_storage::GroupId;
+use tokio::time::Instant;
+
+use crate::lease::leadership::Leadership;
+use crate::log::group_id::GROUPS;
+use crate::node::Node;
+use crate::options::Timing;
+
+/// For each group that this node leads: when it last had a quorum, or was first seen to lead.
+pub type QuorumTimes = BTreeMap<GroupId, Instant>;
+
+impl Node {
+    /// Turns the heartbeats of each group on or off.
+    pub(crate) fn pause_heartbeats_without_quorum(&self, times: &mut QuorumTimes) {
+        for group in GROUPS {
+            let Some(raft) = self.groups().raft(group) else {
+                times.remove(&group);
+                continue;
+            };
+            let (leads, acked_at) = raft.with_metrics(|metrics| {
+                let acked_at = Leadership(metrics).quorum_acked_at();
+                (metrics.state.is_leader(), acked_at)
+            });
+            if !leads {
+                times.remove(&group);
+                raft.runtime_config().heartbeat(true);
+                continue;
+            }
+            let since = times.entry(group).or_insert_with(Instant::now);
+            *since = acked_at.map_or(*since, |at| at.max(*since));
+            let is_silent = is_silent(since.elapsed(), self.timing());
+            raft.runtime_config().heartbeat(!is_silent);
+        }
+    }
+}
+
+/// Whether a leader sends no heartbeats when it has been without a quorum for this long.
+fn is_silent(without_quorum: Duration, timing: Timing) -> bool {
+    // A follower starts an election within half of this time.
+    let phase_ms = 2 * (timing.election_ms_min + timing.election_ms_max());
+    let overdue = without_quorum.checked_sub(timing.quorum_timeout());
+    overdue.is_some_and(|overdue| (overdue.as_millis() / u128::from(phase_ms)).is_multiple_of(2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_outlasts_a_retransmission_and_then_alternates_between_silence_and_probing() {
+        let at = |ms| is_silent(Duration::from_millis(ms), Timing::default());
+        assert_eq!([0, 599, 1_600, 2_599].map(at), [false; 4]);
+        assert_eq!([600, 1_599, 2_600].map(at), [true; 3]);
+    }
+}
