@@ -1,8 +1,9 @@
-//! Verifies a peer's certificate against the cluster's CA, but not against a host name. Discovery
-//! needs this, because a name in the list of peers may stand for many nodes.
+//! Verifies a server's certificate against a CA, but not against a host name. Discovery needs this,
+//! because a name in the list of peers may stand for many nodes. So do libpq's weaker TLS modes,
+//! which the SQL sink supports.
 //!
-//! Invariant: only the name check is left out. Every holder of such a certificate may already
-//! connect as a node, because client certificates have no name check either.
+//! Invariant: between nodes, only the name check is left out. Every holder of such a certificate
+//! may already connect as a node, because client certificates have no name check either.
 
 use std::sync::Arc;
 
@@ -17,31 +18,31 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// Accepts a server certificate for any name, if one of `roots` has signed it.
+/// Accepts a server certificate for any name.
 #[derive(Debug)]
 pub struct AnyNameVerifier {
-    pub roots: Arc<RootCertStore>,
+    /// One of these certificate authorities must have signed it. If `None`, nothing is verified.
+    pub roots: Option<Arc<RootCertStore>>,
+    /// The signature algorithms of the crypto provider.
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let (roots, algorithms) = (&self.roots, self.algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(
-            &certificate,
-            roots,
-            intermediates,
-            now,
-            algorithms,
-        )?;
+        if let Some(roots) = &self.roots {
+            let (parsed, all) = (
+                ParsedCertificate::try_from(certificate)?,
+                self.algorithms.all,
+            );
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -51,7 +52,12 @@ impl ServerCertVerifier for AnyNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        match self.roots {
+            Some(_) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+            // The signature of an unverified certificate proves nothing, and checking it would
+            // reject the X.509 version 1 certificates that libpq accepts.
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn verify_tls13_signature(
@@ -60,7 +66,10 @@ impl ServerCertVerifier for AnyNameVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        match self.roots {
+            Some(_) => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+            None => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -35,6 +35,7 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use any_name::AnyNameVerifier;
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
 pub use handshake::{Credentials, Exclusion, ForeignCall, PROTOCOLS, PeerIdentity};
 pub(crate) use handshake::{protocol_of, removal_message};

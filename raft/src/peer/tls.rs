@@ -92,7 +92,10 @@ impl Tls {
         // A session without a name check must not be resumed by a connection that needs one.
         unnamed.resumption = Resumption::disabled();
         let algorithms = provider.signature_verification_algorithms;
-        let any_name = Arc::new(AnyNameVerifier { roots, algorithms });
+        let any_name = Arc::new(AnyNameVerifier {
+            roots: Some(roots),
+            algorithms,
+        });
         unnamed.dangerous().set_certificate_verifier(any_name);
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])

@@ -7,7 +7,6 @@ pub(super) mod mysql;
 pub(super) mod postgres;
 mod postgres_arrays;
 mod postgres_tls;
-mod postgres_verifier;
 
 use std::time::Duration;
 

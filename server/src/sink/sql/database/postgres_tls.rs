@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
+use qiang_raft::peer::{self, AnyNameVerifier};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
@@ -16,7 +17,6 @@ use tokio_rustls::client;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::postgres_verifier::AnyName;
 use crate::client::trust;
 use crate::program::terminal::print_stderr;
 
@@ -105,7 +105,11 @@ impl MakeTls {
     pub(super) fn new(check: &CertificateCheck) -> Result<Self, String> {
         let any_name = |file: Option<&Path>| {
             let mut config = trust::no_roots();
-            let verifier = AnyName::new(file, config.crypto_provider())?;
+            let roots = file.map(peer::authorities).transpose();
+            let verifier = AnyNameVerifier {
+                roots: roots.map_err(|error| error.to_string())?.map(Into::into),
+                algorithms: config.crypto_provider().signature_verification_algorithms,
+            };
             config
                 .dangerous()
                 .set_certificate_verifier(Arc::new(verifier));
