@@ -175,6 +175,17 @@ async def test_retry_after_is_honoured(t: Fixture) -> None:
     assert all(times[attempt + 1] - times[attempt] >= 1 for attempt in range(3)), times
 
 
+async def test_a_full_memory_is_retried_on_the_same_node_and_cancels_nothing(t: Fixture) -> None:
+    mock, other = await t.mock(), await t.mock()
+    c = await t.client(mock, other)
+    grab = c.grab("o", timeout_ms=1900)
+    for _ in range(2):
+        (await mock.next()).results(problem(429, "memory_full"))
+    await grab.fails("unavailable")
+    await assert_next_is_not_a_cancel(c, mock)
+    assert not other.requests
+
+
 async def test_nothing_done_is_not_an_unknown_outcome(t: Fixture) -> None:
     mock = await t.mock()
     c = await t.client(t.dead_node(), mock)

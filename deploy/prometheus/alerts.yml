@@ -40,6 +40,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded and is rejecting grabs"
 
+      - alert: QiangMemoryFull
+        expr: qiang_memory_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no memory for more orders, so the cluster refuses new grabs"
+
       - alert: QiangConnectionsRefused
         expr: increase(qiang_connections_refused_total[1m]) > 0
         labels: {severity: critical}
@@ -109,6 +115,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has less than 5 GiB free, or its disk will be full within an hour"
+
+      # New grabs are refused from 90 %.
+      - alert: QiangMemoryFills
+        expr: qiang_memory_needed_bytes / qiang_memory_budget_bytes > 0.75
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs more than 75 % of its memory budget"
 
       - alert: QiangLimitsLeftLowered
         expr: max by (job) (qiang_degraded) == 1

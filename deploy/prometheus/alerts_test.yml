@@ -105,6 +105,31 @@ tests:
             exp_annotations: {summary: "n1 has reached its connection limit and is closing new connections"}
       - {eval_time: 2m, alertname: QiangGrabsFail}
 
+  - name: a node warns before its memory is full, and a larger node does not
+    interval: 5s
+    input_series:
+      - {series: 'qiang_memory_budget_bytes{job="qiang", instance="n1"}', values: 1000x20}
+      - {series: 'qiang_memory_needed_bytes{job="qiang", instance="n1"}', values: 750+10x15 700x4}
+      - {series: 'qiang_memory_full{job="qiang", instance="n1"}', values: 0x14 1 0x4}
+      - {series: 'qiang_memory_budget_bytes{job="qiang", instance="n2"}', values: 2000x20}
+      - {series: 'qiang_memory_needed_bytes{job="qiang", instance="n2"}', values: 750+10x15 700x4}
+      - {series: 'qiang_memory_full{job="qiang", instance="n2"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QiangMemoryFills}
+      - eval_time: 35s
+        alertname: QiangMemoryFills
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 needs more than 75 % of its memory budget"}
+      - {eval_time: 70s, alertname: QiangMemoryFull}
+      - eval_time: 75s
+        alertname: QiangMemoryFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has no memory for more orders, so the cluster refuses new grabs"}
+      - {eval_time: 80s, alertname: QiangMemoryFull}
+      - {eval_time: 80s, alertname: QiangMemoryFills}
+
   - name: one node is cut off from a cluster that sells
     interval: 5s
     input_series:

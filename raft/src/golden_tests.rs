@@ -21,6 +21,7 @@ use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::discovery::{AcceptorState, Ballot, Founding};
+use crate::lease::liveness::NodeHeartbeat;
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
 use crate::testing::log_id;
 
@@ -158,4 +159,14 @@ fn the_state_of_a_founding_keeps_its_encoding() {
         chosen: Some(founding),
     };
     golden_value("founding", &state);
+}
+
+#[test]
+fn a_heartbeat_keeps_its_encoding_unless_the_memory_is_full() {
+    let heartbeat = |is_full| NodeHeartbeat {
+        lease_ms: 200,
+        is_memory_full: codec::Since(is_full),
+    };
+    assert_eq!(codec::encode(&heartbeat(None)), codec::encode(&200_u64));
+    golden_value("heartbeat_memory_full", &heartbeat(Some(true)));
 }

@@ -22,6 +22,7 @@ mod lease;
 mod legacy;
 mod log;
 mod mailbox;
+mod memory;
 mod node;
 pub mod offline;
 mod options;
@@ -52,6 +53,7 @@ pub use flows::reader::{Flow, FlowError, FlowQuery};
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
 pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result, own_shard};
+pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
 pub use options::{

@@ -343,7 +343,7 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
     groups.liveness.record(from, &heartbeat, Instant::now());
     match node.store().fault() {
         Some(fault) => Err(fault),
-        None => Ok(groups.liveness.own_heartbeat()),
+        None => Ok(node.own_heartbeat()),
     }
 }
 

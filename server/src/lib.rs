@@ -12,8 +12,8 @@
 //! 8. `auth`: tokens, roles, TLS, and the `Host` and `Origin` checks.
 //! 9. `metrics`, then `timeline` (sales over time) and `sheets` (spreadsheets).
 //! 10. [`service`]: the operations of a node, independent of any protocol.
-//! 11. [`settings`], `program` (exit codes, terminal output, signals) and `striped` (per-thread
-//!     counters).
+//! 11. [`settings`], `program` (exit codes, terminal output, signals), `process` (memory and CPU
+//!     use) and `striped` (per-thread counters).
 
 // These macros panic on a closed pipe. `cli::Output` and `terminal::print_stderr` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -27,6 +27,7 @@ mod demo;
 mod fast_path;
 mod http;
 mod metrics;
+mod process;
 mod program;
 mod redis;
 pub mod serve;

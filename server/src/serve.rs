@@ -2,6 +2,7 @@
 //! service, HTTP, fast path and signal handlers.
 
 mod cluster_start;
+mod memory_monitor;
 
 use std::io;
 use std::net::SocketAddr;
@@ -148,6 +149,7 @@ pub async fn run(
         started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
+    let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
     let mut service = Service::new(
@@ -214,6 +216,7 @@ pub async fn run(
     let served = http::serve(listener, context, phase, to_fast_path, shutdown).await;
     drop(fast_path);
     recording.end().await;
+    memory_monitor.abort();
     node.stop().await;
     access_log.iter().for_each(AccessLog::flush);
     if let Some(error) = halted {

@@ -33,9 +33,11 @@ foundCluster: true
 # "required" never puts two nodes on one machine. "preferred" allows it, for test clusters.
 antiAffinity: required
 
-# A node keeps all orders in memory, and is killed if it exceeds a memory limit.
+# A node keeps all orders in memory. The memory limit is its budget: near it, the cluster refuses
+# new grabs. Keep the request equal to the limit. 2Gi holds about 3 million orders.
 resources:
   requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 2Gi}
 
 # The volume of each node. It must honour fsync. An empty className selects the default class.
 storage:

@@ -202,6 +202,8 @@ pub enum Code {
     TooManyItems,
     /// The account cannot be erased, because it has orders that are not closed.
     OpenOrders,
+    /// Some node has no memory for more orders. Since protocol 14.
+    MemoryFull,
 }
 
 /// Why a command did not succeed.

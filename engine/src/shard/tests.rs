@@ -67,6 +67,42 @@ fn a_grab_on_a_full_shard_counts_as_an_attempt_on_all_its_promotions() {
 }
 
 #[test]
+fn a_full_memory_refuses_only_new_orders() {
+    let mut shard = Shard::new(1);
+    for command in [create("A"), create("B"), grab(0)] {
+        accept(&mut shard, &command);
+    }
+    let decide = |command: &Command, protocol_version| {
+        let context = DecisionContext {
+            is_memory_full: true,
+            protocol_version,
+            ..DecisionContext::at(UnixMs(1_000))
+        };
+        let decided = ShardSet::new([&shard]).decide(ShardIndex(0), command, &context);
+        decided.map(drop).map_err(|rejection| rejection.code)
+    };
+    assert_eq!(decide(&grab(1), 14), Err(Code::MemoryFull));
+    assert_eq!(decide(&grab(1), 13), Err(Code::ShardFull), "an older code");
+    assert_eq!(decide(&grab(0), 14), Ok(()), "a retry");
+}
+
+#[test]
+fn the_size_estimate_follows_the_orders_that_are_kept() {
+    let mut shard = Shard::new(1);
+    for command in [create("A"), create("B")] {
+        accept(&mut shard, &command);
+    }
+    let empty = shard.heap_bytes();
+    let records: Vec<_> = (0..100).map(|n| accept(&mut shard, &grab(n))).collect();
+    let per_order = (shard.heap_bytes() - empty) / 100;
+    assert!((200..300).contains(&per_order), "{per_order} bytes");
+    for record in records.iter().rev() {
+        shard.revert(record).unwrap();
+    }
+    assert_eq!(shard.heap_bytes(), empty);
+}
+
+#[test]
 fn reverted_orders_leak_no_memory() {
     let mut shard = Shard::new(1);
     let mut records = vec![

@@ -3,7 +3,7 @@
 
 /// The codes that are counted under their own name. The search is linear, so the most frequent come
 /// first.
-const NAMES: [&str; 43] = [
+const NAMES: [&str; 44] = [
     "granted",
     "sold_out",
     "replayed",
@@ -45,6 +45,7 @@ const NAMES: [&str; 43] = [
     "cluster_refused",
     "recovery_refused",
     "unpaid_limit",
+    "memory_full",
     "redis_error",
     "other",
 ];

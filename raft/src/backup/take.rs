@@ -14,7 +14,7 @@ use qiang_engine::Replica;
 use qiang_engine::executor::SingleThread;
 use qiang_storage::{GroupId, SnapshotReader, node_number};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::format::{Cut, Header, Writer};
 use super::source::ShardSource;
@@ -22,12 +22,16 @@ use crate::flows::compactor::make_snapshot;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
 use crate::log::types::LogId;
+use crate::memory::CopyPermit;
 use crate::node::Node;
 use crate::runtime::blocking;
 use crate::snapshot;
 
 /// How long this node may take to catch up with the leaders' commit indexes.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a backup waits for the memory that a snapshot is using.
+const MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// Poll interval while waiting to catch up.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -60,6 +64,11 @@ pub enum TakeError {
         "this node's replica of {0} is behind and did not catch up in time: use another node, or try again"
     )]
     Behind(String),
+    /// This node is building a snapshot, and has no memory for a backup as well.
+    #[error(
+        "this node is building a snapshot and has no memory for a backup as well: use another node, or try again"
+    )]
+    NoMemory,
     /// A log or snapshot could not be read.
     #[error("{group}: {source}")]
     Read {
@@ -106,6 +115,7 @@ pub struct Backup {
     shards: ShardSource,
     meta: SnapshotReader,
     _only_one: OwnedSemaphorePermit,
+    _copy: CopyPermit,
 }
 
 impl Node {
@@ -124,6 +134,8 @@ impl Node {
             sleep(POLL_INTERVAL).await;
         }
         self.check_holds_all()?;
+        let copy = timeout(MEMORY_WAIT, self.groups().shards.memory.wait_for_copy()).await;
+        let copy = copy.map_err(|_| TakeError::NoMemory)?;
         let history = self.history();
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
@@ -157,6 +169,7 @@ impl Node {
             shards,
             meta,
             _only_one: only_one,
+            _copy: copy,
         })
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, codec};
 use tokio::time::Instant;
 
@@ -16,6 +17,9 @@ use crate::runtime::{sleep_to_tick, spawn};
 
 /// The first protocol in which nodes exchange clock readings.
 pub const CLOCKS_PROTOCOL: u16 = 13;
+
+/// The first protocol in which a heartbeat can report a full memory.
+const MEMORY_PROTOCOL: u16 = 14;
 
 /// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,9 +38,10 @@ pub async fn run_heartbeats(node: Node) {
             return;
         }
         let groups = node.groups();
-        let heartbeat = codec::encode(&groups.liveness.own_heartbeat());
+        let heartbeat = codec::encode(&node.own_heartbeat());
         node.campaign_if_leaderless(&mut leaderless);
         node.pause_heartbeats_without_quorum(&mut quorum_times);
+        node.check_for_full_nodes();
         let others = node.other_nodes().into_iter();
         for other in others.filter(|other| *other > node.node_id()) {
             let requested_at = Instant::now();
@@ -52,6 +57,17 @@ pub async fn run_heartbeats(node: Node) {
                     groups.liveness.record(other, &heartbeat, requested_at);
                 }
             });
+        }
+    }
+}
+
+impl Node {
+    /// The heartbeat that this node sends.
+    pub(crate) fn own_heartbeat(&self) -> NodeHeartbeat {
+        let reports_full = self.protocol_version() >= MEMORY_PROTOCOL && self.is_memory_full();
+        NodeHeartbeat {
+            lease_ms: self.timing().election_ms_min,
+            is_memory_full: Since(reports_full.then_some(true)),
         }
     }
 }

@@ -269,6 +269,10 @@ async fn write_snapshot(
         last_log_id,
         is_written: false,
     };
+    let _copy = match groups.shard_group(group) {
+        Some(shards) => Some(shards.memory.wait_for_copy().await),
+        None => None,
+    };
     let built = blocking(move || builder.build()).await;
     built.map_err(BuildError::Write)?
 }

@@ -358,6 +358,7 @@ impl Groups {
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
                 revealed_index: revealed_index.clone(),
+                memory: shards.memory.clone(),
             };
             Machine::Sales(to_sequencer)
         } else {

@@ -23,6 +23,7 @@ use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::ReplySender;
 use crate::mailbox::{LogEvent, Mailbox};
+use crate::memory::MemoryBudget;
 use crate::runtime::{random_u64, watch};
 use crate::shard_threads::ShardThreads;
 
@@ -38,6 +39,7 @@ pub struct ShardGroup {
     /// The threads that run the shard actors.
     pub threads: ShardThreads,
     pub follower_acks: Arc<FollowerAcks>,
+    pub(crate) memory: Arc<MemoryBudget>,
     /// Present while the group runs on this node. The lock is sharded, so that readers do not
     /// contend for one cache line.
     raft: ShardedLock<Option<GroupRaft>>,
@@ -111,6 +113,7 @@ impl ShardGroup {
             mailbox,
             threads,
             follower_acks: Arc::default(),
+            memory: Arc::default(),
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
             revoked_term: AtomicU64::new(0),

@@ -22,6 +22,7 @@ use crate::group::groups::AliveGuard;
 use crate::group::meta_machine::MetaMachine;
 use crate::log::types::{LogId, Payload, StoredMembership, TypeConfig};
 use crate::mailbox::{LogEvent, Mailbox};
+use crate::memory::MemoryBudget;
 use crate::runtime::blocking;
 use crate::snapshot::{self, SnapshotBuilder, SnapshotFile};
 
@@ -57,6 +58,7 @@ pub struct ToSequencer {
     pub log_bytes: Arc<AtomicU64>,
     /// Raised to the index of each entry before it is delivered.
     pub revealed_index: Arc<AtomicU64>,
+    pub(crate) memory: Arc<MemoryBudget>,
 }
 
 impl ToSequencer {
@@ -143,6 +145,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
         match &mut self.state {
             Machine::Sales(sequencer) => {
+                let _copy = sequencer.memory.begin_copy();
                 let executor = self.executor.clone();
                 let load = move |mut reader| snapshot::load(&mut reader, &*executor);
                 let import = move || snapshot::import(&log, &snapshots, &file, load);

@@ -98,6 +98,7 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
             inherited_term: 0,
             log_bytes: std::sync::Arc::default(),
             revealed_index: std::sync::Arc::default(),
+            memory: std::sync::Arc::default(),
         };
         let machine = StateMachine {
             executor: std::sync::Arc::new(SingleThread),

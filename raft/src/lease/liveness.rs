@@ -1,5 +1,5 @@
 //! Node liveness. Each pair of nodes exchanges heartbeats a few times a second, once for all their
-//! groups. A heartbeat also carries the sender's lease duration.
+//! groups. A heartbeat also carries the sender's lease duration, and whether its memory is full.
 //!
 //! Invariant: if a heartbeat is recorded with some time, its sender was alive at that time or
 //! later.
@@ -9,10 +9,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::options::Timing;
+
+/// How long a silent node's full memory still stops the sale. It outlasts a network stall, and lets
+/// an operator resume the sale by stopping that node.
+const MEMORY_FULL_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// A heartbeat between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +25,8 @@ pub struct NodeHeartbeat {
     /// The sender's lease duration as a leader, in milliseconds. As a follower, the sender waits
     /// longer than this before it votes for a new leader.
     pub lease_ms: u64,
+    /// Whether the sender has no memory for more orders.
+    pub is_memory_full: Since<14, bool>,
 }
 
 /// The lease duration: the minimum of this node's setting and those of all nodes that have sent a
@@ -73,6 +80,7 @@ pub struct Liveness {
 #[derive(Clone, Copy)]
 struct LastHeartbeat {
     lease_ms: u64,
+    is_memory_full: bool,
     at: Instant,
 }
 
@@ -91,13 +99,6 @@ impl Liveness {
         self.timing.liveness_timeout()
     }
 
-    /// The heartbeat that this node sends.
-    pub fn own_heartbeat(&self) -> NodeHeartbeat {
-        NodeHeartbeat {
-            lease_ms: self.timing.election_ms_min,
-        }
-    }
-
     /// Drops the nodes that are no longer members.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().retain(|node, _| is_member(*node));
@@ -105,9 +106,13 @@ impl Liveness {
 
     /// Records a heartbeat that shows that `node` was alive at `at` or later.
     pub fn record(&self, node: u64, heartbeat: &NodeHeartbeat, at: Instant) {
-        let NodeHeartbeat { lease_ms } = *heartbeat;
+        let last = LastHeartbeat {
+            lease_ms: heartbeat.lease_ms,
+            is_memory_full: heartbeat.is_memory_full.0 == Some(true),
+            at,
+        };
         let mut last_seen = self.lock();
-        last_seen.insert(node, LastHeartbeat { lease_ms, at });
+        last_seen.insert(node, last);
         let others = last_seen.values().map(|last_seen| last_seen.lease_ms);
         let least = others.fold(self.timing.election_ms_min, u64::min);
         self.lease.set(least);
@@ -126,6 +131,15 @@ impl Liveness {
             .into_iter()
             .filter(|node| self.is_alive(*node))
             .collect()
+    }
+
+    /// The other nodes that have recently reported a full memory, ascending.
+    pub fn nodes_with_full_memory(&self) -> Vec<u64> {
+        let is_full =
+            |last: &LastHeartbeat| last.is_memory_full && last.at.elapsed() < MEMORY_FULL_VALID_FOR;
+        let last_seen = self.lock();
+        let full = last_seen.iter().filter(|(_, last)| is_full(last));
+        full.map(|(node, _)| *node).collect()
     }
 
     /// Time since the node's last heartbeat, or since this process started if there was none.
@@ -167,9 +181,33 @@ mod tests {
         let lease = Lease::of(timing);
         let liveness = Liveness::new(lease.clone());
         let hear = |lease_ms| {
-            liveness.record(2, &NodeHeartbeat { lease_ms }, Instant::now());
+            let heartbeat = NodeHeartbeat {
+                lease_ms,
+                is_memory_full: Since(None),
+            };
+            liveness.record(2, &heartbeat, Instant::now());
             lease.get().as_millis()
         };
         assert_eq!([hear(100), hear(300), hear(1_000)], [100, 300, 400]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_node_counts_until_it_has_room_or_has_been_silent_for_long() {
+        let liveness = Liveness::new(Lease::of(Timing::default()));
+        let hear = |node, is_full| {
+            let heartbeat = NodeHeartbeat {
+                lease_ms: 200,
+                is_memory_full: Since(is_full),
+            };
+            liveness.record(node, &heartbeat, Instant::now());
+            liveness.nodes_with_full_memory()
+        };
+        assert_eq!(hear(2, Some(true)), [2]);
+        assert_eq!(hear(3, Some(true)), [2, 3]);
+        assert_eq!(hear(2, None), [3]);
+        tokio::time::advance(MEMORY_FULL_VALID_FOR / 2).await;
+        assert_eq!(hear(2, None), [3]);
+        tokio::time::advance(MEMORY_FULL_VALID_FOR / 2).await;
+        assert!(hear(2, None).is_empty());
     }
 }

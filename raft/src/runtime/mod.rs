@@ -114,7 +114,7 @@ pub(crate) async fn yield_to_others() {
 }
 
 /// Sleeps for `duration`. Outside a simulation, the wake-up is aligned to the next timer tick.
-pub(crate) async fn sleep_to_tick(duration: Duration) {
+pub async fn sleep_to_tick(duration: Duration) {
     let wait = if is_simulated() {
         duration
     } else {

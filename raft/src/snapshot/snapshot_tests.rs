@@ -168,6 +168,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
         inherited_term: 0,
         log_bytes: Arc::default(),
         revealed_index: Arc::default(),
+        memory: Arc::default(),
     };
     let mut machine = StateMachine {
         executor: std::sync::Arc::new(SingleThread),

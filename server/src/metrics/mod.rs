@@ -1,11 +1,12 @@
 //! Prometheus metrics: request and grab counters, and node metrics read at scrape time.
 //!
-//! Invariant: every name starts with `qiang_`. No label value is chosen by a client, except the ids
-//! of the fifty busiest promotions.
+//! Invariant: every name starts with `qiang_`, except the standard `process_` metrics. No label
+//! value is chosen by a client, except the ids of the fifty busiest promotions.
 
 mod count;
 mod labelled;
 mod node;
+mod process;
 mod promotions;
 
 use std::fmt;
@@ -24,6 +25,7 @@ use tokio::sync::Semaphore;
 use self::count::Count;
 use self::labelled::Labelled;
 use self::node::NodeCollector;
+use self::process::ProcessCollector;
 use crate::service::{AdmissionControl, Service};
 use crate::striped::Striped;
 use crate::timeline::Timeline;
@@ -69,7 +71,9 @@ impl Metrics {
         admission: AdmissionControl,
         connections: Arc<Semaphore>,
     ) -> Self {
-        let mut registry = Registry::with_prefix("qiang");
+        let mut root = Registry::default();
+        root.register_collector(Box::new(ProcessCollector));
+        let registry = root.sub_registry_with_prefix("qiang");
         let requests = Labelled::<RequestLabels, Count>::default();
         let durations = Labelled::<RouteLabel, Durations>::default();
         let grabs = Labelled::<ResultLabel, Count>::default();
@@ -79,6 +83,7 @@ impl Metrics {
             "granted",
             "sold_out",
             "overloaded",
+            "memory_full",
             "unavailable",
             "outcome_unknown",
         ] {
@@ -118,7 +123,7 @@ impl Metrics {
             connections_max,
         }));
         Metrics {
-            registry,
+            registry: root,
             requests,
             durations,
             grabs,

@@ -41,6 +41,7 @@ impl Collector for NodeCollector {
         self.encode_shards(&mut encoder)?;
         self.encode_shard_loads(&mut encoder)?;
         self.encode_retained(&mut encoder)?;
+        self.encode_memory(&mut encoder)?;
         self.encode_clocks(&mut encoder)?;
         self.encode_storage(&mut encoder)
     }
@@ -206,6 +207,18 @@ impl NodeCollector {
         )
     }
 
+    fn encode_memory(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(memory) = self.service.node().memory_status() else {
+            return Ok(());
+        };
+        let help = "The most memory that the node should use";
+        gauge(encoder, "memory_budget_bytes", help, memory.budget_bytes)?;
+        let help = "Memory in use, plus room for a snapshot and for the store's caches";
+        gauge(encoder, "memory_needed_bytes", help, memory.needed_bytes)?;
+        let help = "1 while this node has no memory for more orders, so new grabs are refused";
+        gauge(encoder, "memory_full", help, memory.is_full.into())
+    }
+
     fn encode_clocks(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "How far a node's clock is ahead of the time that this node uses for decisions";
         let name = "clock_offset_seconds";
@@ -267,7 +280,12 @@ impl NodeCollector {
     }
 }
 
-fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
+pub(super) fn gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    value: u64,
+) -> fmt::Result {
     let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(value).encode(metric)
 }

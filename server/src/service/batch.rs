@@ -217,8 +217,12 @@ fn note_if_unresolved<'a>(
     result: &CommandResult,
     unresolved: &mut Unresolved<'a>,
 ) {
-    if let Err(refusal @ (Refusal::Overloaded | Refusal::Unavailable | Refusal::OutcomeUnknown)) =
-        result
+    let is_temporary = |refusal: &Refusal| match refusal {
+        Refusal::Rejected(rejection) => rejection.code == Code::MemoryFull,
+        Refusal::Overloaded | Refusal::Unavailable | Refusal::OutcomeUnknown => true,
+    };
+    if let Err(refusal) = result
+        && is_temporary(refusal)
     {
         let entry = unresolved.entry(request.order_id());
         entry.or_insert_with(|| refusal.clone());

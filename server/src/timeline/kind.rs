@@ -110,7 +110,7 @@ impl RefusalReason {
             Code::WaitingListFull => RefusalReason::WaitingListFull,
             Code::DrawPending => RefusalReason::DrawPending,
             Code::KeyLimit => RefusalReason::KeyLimit,
-            Code::ShardFull => RefusalReason::Overloaded,
+            Code::ShardFull | Code::MemoryFull => RefusalReason::Overloaded,
             _ => RefusalReason::Other,
         }
     }

@@ -28,6 +28,21 @@ pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Resul
     Err(Rejection::new(code, promotion_id.cloned()))
 }
 
+/// The first protocol whose nodes know [`Code::MemoryFull`].
+const MEMORY_FULL_PROTOCOL: u16 = 14;
+
+/// Rejects a request that would store more, if some node has no memory left.
+pub(crate) fn check_memory(context: &DecisionContext) -> Result<(), Rejection> {
+    if !context.is_memory_full {
+        Ok(())
+    } else if context.protocol_version >= MEMORY_FULL_PROTOCOL {
+        reject(Code::MemoryFull, None)
+    } else {
+        // The rejection may be forwarded to an older node.
+        reject(Code::ShardFull, None)
+    }
+}
+
 /// How many items of a grab count as attempts. An item counts if it passed the rate limit check,
 /// whatever was decided afterwards. `granted` is `Ok(true)` for a new grant and `Ok(false)` for a
 /// replay. A grab with a known order id never reaches the rate limit check.
@@ -57,7 +72,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
         | Code::DrawPending
         | Code::RateLimited { .. } => failing,
         // All items had passed all checks.
-        Code::ShardFull | Code::TooManyItems => grab.items.len(),
+        Code::ShardFull | Code::MemoryFull | Code::TooManyItems => grab.items.len(),
         _ => failing + 1,
     }
 }

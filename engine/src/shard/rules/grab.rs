@@ -5,7 +5,7 @@
 //! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
 //! of the items are checked last. A grab that waits joins the waiting list if only stock is lacking.
 
-use super::checks::{attempts_of, grant_record, reject};
+use super::checks::{attempts_of, check_memory, grant_record, reject};
 use super::pools::links_of;
 use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
@@ -127,6 +127,7 @@ impl ShardSet<'_> {
         if placement.lacks_capacity {
             return reject(Code::ShardFull, None);
         }
+        check_memory(context)?;
         if !placement.shards.is_single() {
             let grants = self.divide(first_shard, grab, &grab.items, pay_within_ms, context);
             let record =
@@ -192,6 +193,7 @@ impl ShardSet<'_> {
         if placement.lacks_capacity {
             return reject(Code::ShardFull, None);
         }
+        check_memory(context)?;
         let pay_within_ms = if ticket.is_some() { 0 } else { pay_within_ms };
         let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
             // A waiting order takes no units, so nothing "remains after its grant".

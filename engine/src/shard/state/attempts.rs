@@ -23,6 +23,8 @@ pub struct DecisionContext {
     /// A log index that is below that of the batch's own entry. Unless Raft has written entries of
     /// its own in the meantime, it is the index of the last entry decided before the batch.
     pub log_index: u64,
+    /// Whether some node has no memory for more orders.
+    pub is_memory_full: bool,
 }
 
 impl DecisionContext {
@@ -34,6 +36,7 @@ impl DecisionContext {
             rate_percent: 100,
             protocol_version: protocol::NEWEST,
             log_index: 0,
+            is_memory_full: false,
         }
     }
 

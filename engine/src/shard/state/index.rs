@@ -15,6 +15,9 @@
 /// The number of partitions of a large index.
 pub(crate) const PARTITIONS: usize = 256;
 
+/// The typical memory per entry. A partition is between 58 % and 88 % full while it grows.
+pub(crate) const INDEX_BYTES_PER_ENTRY: usize = 12;
+
 /// Extra positions at the end of a partition, for entries that collisions pushed past its nominal
 /// size.
 const SPILL: usize = 16;

@@ -14,6 +14,7 @@ pub(super) mod orders;
 pub(super) mod prefetch;
 pub(super) mod prices;
 pub(super) mod promotions;
+mod size;
 pub(super) mod slab;
 pub(super) mod texts;
 pub(super) mod timed_usage;

@@ -163,6 +163,14 @@ impl Texts {
         self.classes.iter().map(kept).sum()
     }
 
+    /// The memory of the texts that are kept.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |(number, class): (usize, &Class)| {
+            (class.used as usize - class.free.len()) * width_of(number)
+        };
+        self.classes.iter().enumerate().map(bytes).sum()
+    }
+
     /// The bytes at `text`.
     pub(crate) fn get(&self, text: TextAddress) -> &[u8] {
         let class = text.class();

@@ -169,6 +169,11 @@ impl Usages {
         self.slots.len()
     }
 
+    /// The approximate memory of the entries, without their keys.
+    pub(crate) fn bytes(&self) -> usize {
+        self.len() * (size_of::<Usage>() + super::index::INDEX_BYTES_PER_ENTRY)
+    }
+
     /// Adds units to an entry. Stock does not bound the units of waiting orders, so the sum may
     /// wrap. It cannot while a limit is in effect.
     pub(crate) fn add(&mut self, slot: u32, units: u32) {

@@ -46,6 +46,7 @@ impl SequencerTask {
             default_rate: policy.default_rate,
             rate_percent: policy.rate_percent,
             protocol_version: self.group.protocol_version(),
+            is_memory_full: self.group.memory.is_any_node_full(),
             ..DecisionContext::at(now)
         });
         let had_commands = sequencer.resolve_legacy_orders()? && self.decide_queued(sequencer)?;

@@ -52,6 +52,9 @@ const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 /// than a slow quorum takes to respond.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How often the size of the shards is estimated for the memory budget.
+const SIZE_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The parts of the node that the sequencer's task uses, besides its group.
 #[derive(Clone)]
 pub struct SequencerContext {
@@ -83,6 +86,7 @@ pub struct SequencerTask {
     /// When this leader stopped deciding commands because it had no quorum.
     no_quorum_since: Option<Instant>,
     next_blank_at: Instant,
+    next_size_at: Instant,
     /// When this node first became ready to accept writes as the leader.
     first_write_session_at: Option<Instant>,
     /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect: it
@@ -151,6 +155,7 @@ impl SequencerTask {
             next_maintenance_at: now,
             no_quorum_since: None,
             next_blank_at: now + BLANK_INTERVAL,
+            next_size_at: now,
             first_write_session_at: None,
             injected_delays: InjectedDelays::new(),
         }
@@ -210,8 +215,18 @@ impl SequencerTask {
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
+        self.publish_size(sequencer.replica());
         let has_more = self.should_run_batch(sequencer) && !self.group.mailbox.idle();
         Ok(had_events || had_commands || had_actions || has_more)
+    }
+
+    fn publish_size(&mut self, replica: &Replica) {
+        let now = Instant::now();
+        if now >= self.next_size_at {
+            self.next_size_at = now + SIZE_INTERVAL;
+            let bytes = replica.shards().map(|shard| shard.heap_bytes() as u64);
+            self.group.memory.set_shards_bytes(bytes.sum());
+        }
     }
 
     async fn end_iteration(&mut self) {

@@ -6,6 +6,9 @@ use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::api::Problem;
 
+/// Memory is freed by retention or by an operator, so a quick retry would only add load.
+const MEMORY_FULL_RETRY_AFTER_S: u64 = 10;
+
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         match refusal {
@@ -195,6 +198,11 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::EndBeforeStart => Problem::invalid("ends_at", "must be later than starts_at"),
         Code::ShardFull => {
             Problem::overloaded("the shard has reached its limit of orders; nothing was done")
+        }
+        Code::MemoryFull => {
+            let detail = "a node has no memory for more orders; nothing was done";
+            Problem::new(429, "memory_full", "Memory full", detail)
+                .with_retry_after(MEMORY_FULL_RETRY_AFTER_S)
         }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };

@@ -24,6 +24,9 @@ const MEMTABLE_BYTES_MIN: usize = 1 << 20;
 /// Maximum memtable size, 1 GiB. Four memtables may exist at a time.
 const MEMTABLE_BYTES_MAX: usize = 1 << 30;
 
+/// Minimum memory budget, 64 MiB. A smaller number was probably meant in another unit.
+const BUDGET_BYTES_MIN: u64 = 64 << 20;
+
 impl EffectiveConfig {
     /// Validates all settings.
     pub(super) fn check(&self) -> Result<(), NodeConfigError> {
@@ -34,6 +37,7 @@ impl EffectiveConfig {
             peer,
             discovery: _,
             storage,
+            memory,
             runtime,
             log,
         } = &self.config;
@@ -120,6 +124,11 @@ impl EffectiveConfig {
         ];
         if let Some((key, value)) = not_zero.into_iter().find(|(_, value)| *value == 0) {
             return Err(wrong(key, &value, at_least_one));
+        }
+        if (1..BUDGET_BYTES_MIN).contains(&memory.budget_bytes) {
+            let detail =
+                format!("must be at least {BUDGET_BYTES_MIN}, or 0 to follow the system's limit");
+            return Err(wrong("memory.budget_bytes", &memory.budget_bytes, &detail));
         }
         if runtime.shard_threads > usize::from(SHARDS) {
             let detail = format!("must be 1 to {SHARDS}, or 0 to follow the number of cores");

@@ -140,7 +140,7 @@ section! {
         advertise: String = String::new(),
         /// How long followers wait without hearing from the leader before they start an election.
         /// Each follower waits between 1 and 1.5 times this long. About three heartbeats are sent
-        /// in this time. Set it to at least ten round trips between the data centres.
+        /// in this time. Set it to at least five round trips between the data centres.
         election_timeout_ms: u64 = 200,
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
         /// together with `tls_key` and `tls_authority` to enable mutual TLS between nodes. It must
@@ -199,6 +199,16 @@ section! {
         snapshot_entries: u64 = 100_000,
         /// The size of the cache for reading old flows from disk.
         block_cache_bytes: usize = qiang_storage::Options::default().block_cache_bytes,
+    }
+}
+
+section! {
+    /// The node's memory.
+    MemorySection {
+        /// The most memory that the node should use. Near it, the cluster refuses new grabs with
+        /// `memory_full`. 0 means the lowest of the cgroup's limit, the machine's memory, and the
+        /// limits on the address space. Set it if other programs share that memory.
+        budget_bytes: u64 = 0,
     }
 }
 
@@ -281,6 +291,8 @@ pub struct NodeConfig {
     pub discovery: DiscoverySection,
     /// The log on disk.
     pub storage: StorageSection,
+    /// The memory budget.
+    pub memory: MemorySection,
     /// Threads.
     pub runtime: RuntimeSection,
     /// Log messages.
@@ -288,13 +300,14 @@ pub struct NodeConfig {
 }
 
 /// Every section in the order of the printed file.
-const SECTIONS: [(&str, Docs); 8] = [
+const SECTIONS: [(&str, Docs); 9] = [
     ("node", NodeSection::DOCS),
     ("http", HttpSection::DOCS),
     ("redis", RedisSection::DOCS),
     ("peer", PeerSection::DOCS),
     ("discovery", DiscoverySection::DOCS),
     ("storage", StorageSection::DOCS),
+    ("memory", MemorySection::DOCS),
     ("runtime", RuntimeSection::DOCS),
     ("log", LogSection::DOCS),
 ];

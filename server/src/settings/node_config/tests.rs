@@ -213,6 +213,10 @@ fn values_that_cannot_be_used_are_named_with_their_origin() {
         &["runtime.shard_threads", "1 to 16"],
     );
     refused(
+        load("[memory]\nbudget_bytes = 480\n", &[], &[]),
+        &["memory.budget_bytes", "at least"],
+    );
+    refused(
         load("[storage]\nmemtable_bytes = 1\n", &[], &[]),
         &["storage.memtable_bytes"],
     );

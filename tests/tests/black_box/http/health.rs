@@ -158,7 +158,7 @@ fn metrics_count_granted_and_rejected_grabs() {
     exactly(&["requests_total", "grab", "sold_out"], 2.0);
     for name in after.keys() {
         assert!(
-            name.starts_with("qiang_"),
+            name.starts_with("qiang_") || name.starts_with("process_"),
             "the metric lacks the qiang_ prefix: {name}"
         );
     }

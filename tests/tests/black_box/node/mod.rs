@@ -7,3 +7,4 @@ mod durability;
 mod full_disk;
 mod legacy_format;
 mod log;
+mod memory;

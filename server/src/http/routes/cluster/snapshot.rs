@@ -32,9 +32,10 @@ fn problem_of(error: &TakeError) -> Problem {
         TakeError::Busy | TakeError::NotHeld { .. } => {
             Problem::new(409, "snapshot_refused", "No snapshot from here", message)
         }
-        TakeError::NotFounded | TakeError::NoLeader(_) | TakeError::Behind(_) => {
-            Problem::new(503, "unavailable", "Unavailable", message)
-        }
+        TakeError::NotFounded
+        | TakeError::NoLeader(_)
+        | TakeError::Behind(_)
+        | TakeError::NoMemory => Problem::new(503, "unavailable", "Unavailable", message),
         TakeError::Read { .. } => {
             tracing::error!(%error, "cannot start a backup");
             Problem::internal(message)

@@ -1,0 +1,55 @@
+//! Estimates the memory of a shard from the lengths of its tables.
+//!
+//! Invariant: the estimate visits no order and ignores free slots. So it is the size of a fresh
+//! copy, and it falls as soon as orders are purged.
+
+use super::entry_tree::EntryKey;
+use super::index::INDEX_BYTES_PER_ENTRY;
+use super::orders::{Line, OrderSlot};
+use crate::keys::OrderKey;
+use crate::order::{AsGranted, GrantedItem, OrderExtras, SubOrderLink};
+use crate::promotion::Promotion;
+use crate::shard::Shard;
+
+/// An entry of `Shard::networks`: its share of a tree node, and the smallest set of addresses.
+const NETWORK_BYTES: usize = 160;
+
+/// A promotion is stored in its shard, in the read view and in several lists.
+const PROMOTION_BYTES: usize = 3 * size_of::<Promotion>();
+
+/// The bytes of a hash map or a tree. Either is about half full after it has grown.
+pub(super) fn entries_bytes<T>(entries: usize) -> usize {
+    2 * entries * size_of::<T>()
+}
+
+/// The bytes of a map by order slot.
+fn map_bytes<T>(entries: usize) -> usize {
+    entries_bytes::<(u32, T)>(entries)
+}
+
+impl Shard {
+    /// The approximate memory that the shard's promotions and orders take, in bytes.
+    pub fn heap_bytes(&self) -> usize {
+        let orders = self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY);
+        let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
+        // The lists behind these entries are assumed to be short.
+        let more_lines = map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len());
+        let carts = map_bytes::<SubOrderLink>(self.carts.len())
+            + self.carts.len() * size_of::<GrantedItem>();
+        let changed = map_bytes::<AsGranted>(self.as_granted.len());
+        let promotions = self.promotions.len() * PROMOTION_BYTES;
+        let rare = more_lines + carts + changed + self.extras_bytes();
+        orders + self.texts.bytes() + buyers + rare + promotions
+    }
+
+    /// The memory for pools, keys, waiting lists and limits per period.
+    fn extras_bytes(&self) -> usize {
+        let extras = map_bytes::<(OrderExtras, OrderKey)>(self.extras.len());
+        let lists = self.waiting.promotions();
+        let waiting = lists.map(|number| self.waiting.len_of(number) as usize);
+        let periods = self.limit_usage.periods.values();
+        let periods = periods.map(|usage| usage.pins.bytes() + usage.ips.bytes());
+        let limits = periods.sum::<usize>() + self.limit_usage.keys.bytes();
+        extras + map_bytes::<EntryKey>(waiting.sum()) + limits
+    }
+}

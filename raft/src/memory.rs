@@ -1,0 +1,287 @@
+//! The memory budget: decides when a node has no room for more orders.
+//!
+//! A snapshot or a backup needs a second copy of the state. So the node counts the memory that it
+//! *needs*: what it uses, plus that copy, plus what the store's caches can still take. A follower
+//! cannot refuse log entries, so nodes report a full memory in their heartbeats, and the leader
+//! refuses new grabs while any node is full.
+//!
+//! Invariants:
+//! - A copy of the state does not count twice, so building a snapshot does not stop a sale.
+//! - One copy may always be made. Another one waits unless it fits.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use qiang_storage::node_number;
+use tokio::time::sleep;
+
+use crate::node::Node;
+
+/// How often [`Node::record_memory`] should be called. A node at full speed needs about 10 MB more
+/// in this time.
+pub const MEMORY_READING_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The memory is full from this share of the budget. The rest covers grabs in flight, errors of the
+/// estimate, and the pages of the binary.
+const FULL_PERCENT: u64 = 90;
+
+/// The memory stays full down to this share of the budget, so that a sale does not stop and resume
+/// with every reading.
+const RESUME_PERCENT: u64 = 85;
+
+/// The overhead is the lowest of this many readings. The allocator takes seconds to return freed
+/// memory to the system.
+const OVERHEAD_READINGS: usize = 50;
+
+/// The most that saving or loading the state buffers, besides the state itself.
+const ENCODING_BYTES_MAX: u64 = 256 << 20;
+
+/// How often a copy that does not fit checks again.
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A measurement of the process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryReading {
+    /// The memory that the process uses and the system cannot reclaim.
+    pub used_bytes: u64,
+    /// The most that it may use.
+    pub budget_bytes: u64,
+}
+
+/// A node's memory at the last reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryStatus {
+    /// The memory that the node needs, including room for a snapshot and for its caches.
+    pub needed_bytes: u64,
+    /// The most that it may use.
+    pub budget_bytes: u64,
+    /// Whether the node has no room for more orders.
+    pub is_full: bool,
+}
+
+/// The memory budget of one node.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryBudget {
+    state: Mutex<BudgetState>,
+    /// Whether this node or another one is full.
+    is_any_node_full: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct BudgetState {
+    /// The estimated size of the shards.
+    shards_bytes: u64,
+    /// The number of copies of the shards that exist besides the live one.
+    copies: u64,
+    /// The memory that was used besides the shards, in the last readings without a copy.
+    overheads: VecDeque<u64>,
+    /// `None` until the first reading.
+    status: Option<MemoryStatus>,
+}
+
+/// Counts a copy of the shards until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct CopyPermit(Arc<MemoryBudget>);
+
+impl Drop for CopyPermit {
+    fn drop(&mut self) {
+        self.0.lock().copies -= 1;
+    }
+}
+
+impl BudgetState {
+    /// The peak memory of one copy. The encoded shards are about half as large as the shards.
+    fn copy_bytes(&self) -> u64 {
+        self.shards_bytes + ENCODING_BYTES_MAX.min(self.shards_bytes / 2)
+    }
+
+    fn has_room_for_copy(&self) -> bool {
+        let fits = |status: MemoryStatus| {
+            let needed_bytes = status.needed_bytes + self.copies * self.copy_bytes();
+            needed_bytes < share(status.budget_bytes, FULL_PERCENT)
+        };
+        self.copies == 0 || self.status.is_none_or(fits)
+    }
+}
+
+fn share(bytes: u64, percent: u64) -> u64 {
+    bytes / 100 * percent
+}
+
+impl MemoryBudget {
+    fn lock(&self) -> MutexGuard<'_, BudgetState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the estimated size of the shards.
+    pub fn set_shards_bytes(&self, bytes: u64) {
+        self.lock().shards_bytes = bytes;
+    }
+
+    /// Records a reading. `caches_bytes` is how much the store's caches may still grow.
+    fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
+        let MemoryReading {
+            used_bytes,
+            budget_bytes,
+        } = reading;
+        let mut state = self.lock();
+        if state.copies == 0 {
+            let overhead = used_bytes.saturating_sub(state.shards_bytes);
+            state.overheads.truncate(OVERHEAD_READINGS - 1);
+            state.overheads.push_front(overhead);
+        }
+        let overhead = state.overheads.iter().min().copied().unwrap_or(0);
+        let estimate = overhead + state.shards_bytes + state.copy_bytes() + caches_bytes;
+        let needed_bytes = estimate.max(used_bytes);
+        let was_full = state.status.is_some_and(|status| status.is_full);
+        let percent = if was_full {
+            RESUME_PERCENT
+        } else {
+            FULL_PERCENT
+        };
+        *state.status.insert(MemoryStatus {
+            needed_bytes,
+            budget_bytes,
+            is_full: needed_bytes >= share(budget_bytes, percent),
+        })
+    }
+
+    /// Whether the leader must refuse new grabs.
+    pub fn is_any_node_full(&self) -> bool {
+        self.is_any_node_full.load(Ordering::Relaxed)
+    }
+
+    /// Counts a copy of the shards that cannot wait.
+    pub fn begin_copy(self: &Arc<Self>) -> CopyPermit {
+        self.lock().copies += 1;
+        CopyPermit(self.clone())
+    }
+
+    /// Waits until there is room for a copy of the shards, and counts it.
+    pub async fn wait_for_copy(self: &Arc<Self>) -> CopyPermit {
+        loop {
+            if let Some(permit) = self.try_begin_copy() {
+                return permit;
+            }
+            sleep(COPY_POLL_INTERVAL).await;
+        }
+    }
+
+    fn try_begin_copy(self: &Arc<Self>) -> Option<CopyPermit> {
+        let mut state = self.lock();
+        state.has_room_for_copy().then(|| {
+            state.copies += 1;
+            CopyPermit(self.clone())
+        })
+    }
+}
+
+impl Node {
+    /// Records how much memory the process uses. Without readings, this node is never full.
+    pub fn record_memory(&self, reading: MemoryReading) {
+        let storage = &self.options().storage;
+        // A snapshot fills the block cache, and a second memtable exists during a flush.
+        let caches_bytes = (storage.block_cache_bytes as u64)
+            .saturating_add(storage.memtable_bytes as u64)
+            .min(reading.budget_bytes / 4);
+        self.groups().shards.memory.record(reading, caches_bytes);
+        self.check_for_full_nodes();
+    }
+
+    /// This node's memory, if it has been measured.
+    pub fn memory_status(&self) -> Option<MemoryStatus> {
+        self.groups().shards.memory.lock().status
+    }
+
+    /// Whether this node has no room for more orders.
+    pub(crate) fn is_memory_full(&self) -> bool {
+        self.memory_status().is_some_and(|status| status.is_full)
+    }
+
+    /// Updates whether any node is full, and logs a change.
+    pub(crate) fn check_for_full_nodes(&self) {
+        let mut full = self.groups().liveness.nodes_with_full_memory();
+        full.extend(self.is_memory_full().then_some(self.node_id()));
+        let flag = &self.groups().shards.memory.is_any_node_full;
+        match (flag.swap(!full.is_empty(), Ordering::Relaxed), full.len()) {
+            (false, 1..) => {
+                let nodes: Vec<u64> = full.into_iter().map(node_number).collect();
+                tracing::error!(
+                    ?nodes,
+                    "memory is full, so new grabs are refused: give these nodes more memory, or lower order_retention_ms"
+                );
+            }
+            (true, 0) => tracing::info!("memory is no longer full, so new grabs are accepted"),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BUDGET: u64 = 1_000;
+    const CACHES: u64 = 50;
+    const OVERHEAD: u64 = 100;
+
+    /// Records shards of this size, and `extra` bytes of use besides them and the overhead.
+    fn read(budget: &MemoryBudget, shards_bytes: u64, extra: u64) -> (u64, bool) {
+        budget.set_shards_bytes(shards_bytes);
+        let reading = MemoryReading {
+            used_bytes: OVERHEAD + shards_bytes + extra,
+            budget_bytes: BUDGET,
+        };
+        let status = budget.record(reading, CACHES);
+        (status.needed_bytes, status.is_full)
+    }
+
+    #[test]
+    fn the_memory_is_full_while_a_snapshot_still_fits_and_resumes_lower() {
+        let budget = MemoryBudget::default();
+        assert_eq!(read(&budget, 298, 0), (895, false));
+        assert_eq!(read(&budget, 300, 0), (900, true));
+        assert_eq!(read(&budget, 280, 0), (850, true));
+        assert_eq!(read(&budget, 278, 0), (845, false));
+    }
+
+    #[test]
+    fn a_copy_does_not_count_twice_but_orders_granted_meanwhile_count() {
+        let budget = Arc::new(MemoryBudget::default());
+        read(&budget, 280, 0);
+        let copy = budget.begin_copy();
+        for _ in 0..2 * OVERHEAD_READINGS {
+            assert_eq!(read(&budget, 280, 420), (850, false));
+        }
+        assert_eq!(read(&budget, 300, 420), (900, true));
+        drop(copy);
+    }
+
+    #[test]
+    fn other_use_counts_once_it_lasts_and_at_once_near_the_budget() {
+        let budget = MemoryBudget::default();
+        read(&budget, 200, 0);
+        for _ in 1..OVERHEAD_READINGS {
+            assert_eq!(read(&budget, 200, 300), (650, false));
+        }
+        assert_eq!(read(&budget, 200, 300), (950, true));
+        assert_eq!(read(&budget, 200, 0), (650, false));
+        assert_eq!(read(&budget, 200, 600), (900, true));
+    }
+
+    #[test]
+    fn one_copy_is_always_allowed_and_a_second_only_if_it_fits() {
+        let budget = Arc::new(MemoryBudget::default());
+        read(&budget, 300, 0);
+        let first = budget.try_begin_copy().expect("its room was reserved");
+        assert!(budget.try_begin_copy().is_none());
+        read(&budget, 100, 0);
+        assert!(budget.try_begin_copy().is_some());
+        read(&budget, 300, 0);
+        drop(first);
+        assert!(budget.try_begin_copy().is_some());
+    }
+}

@@ -1,0 +1,142 @@
+//! A node reaches its memory budget.
+//!
+//! Invariant: new grabs are refused on every path, everything else continues, and the node stays
+//! within its budget.
+
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use qiang_tests::{Cluster, Node, RedisClient, free_port, millis_since_epoch, wait_until};
+use serde_json::{Value, json};
+
+const WITHIN: Duration = Duration::from_secs(20);
+
+/// A budget that an empty node nearly needs.
+const BUDGET_BYTES: u64 = 80 << 20;
+
+const BATCH_GRABS: usize = 500;
+
+/// Far more batches than fit into the budget.
+const BATCHES_MAX: usize = 200;
+
+fn metric(node: &Node, name: &str) -> f64 {
+    let page = node.get("/metrics").text;
+    let mut samples = page.lines().filter_map(|line| line.split_once(' '));
+    let (_, value) = samples.find(|(found, _)| *found == name).expect(name);
+    value.parse().expect("a number")
+}
+
+/// A field of the process's status in `/proc`, in bytes.
+fn status_bytes(node: &Node, name: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("Linux");
+    let value = status.lines().find_map(|line| line.strip_prefix(name));
+    let kib = value.expect(name).trim().trim_end_matches(" kB");
+    kib.parse::<u64>().expect("a number") << 10
+}
+
+/// Restarts a node with this budget.
+fn restart_with_budget(node: &mut Node, bytes: u64) {
+    let file = node.scratch("node.toml");
+    fs::write(&file, format!("[memory]\nbudget_bytes = {bytes}\n")).expect("a scratch file");
+    node.kill();
+    node.set_flags(&["--config", file.to_str().expect("UTF-8")]);
+    node.restart();
+}
+
+/// Grabs with the longest ids until the memory is full.
+fn fill(node: &Node) {
+    let is_refused = |batch: usize| {
+        let grab = |number: usize| {
+            let id = format!("{:0128}", batch * BATCH_GRABS + number);
+            node.grab(&id, &id).of("A", 1).body()
+        };
+        let grabs: Vec<Value> = (0..BATCH_GRABS).map(grab).collect();
+        let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
+        response.expect(200)["results"][BATCH_GRABS - 1]["code"] == "memory_full"
+    };
+    assert!((0..BATCHES_MAX).any(is_refused), "{}", node.log());
+}
+
+#[test]
+fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
+    let redis = format!("127.0.0.1:{}", free_port());
+    let node = Node::builder()
+        .env("QIANG_MEMORY__BUDGET_BYTES", &BUDGET_BYTES.to_string())
+        .env("QIANG_REDIS__LISTEN", &redis)
+        .env("QIANG_RUNTIME__THREADS", "2")
+        .start();
+    node.promotion("A").quantity(1_000_000).create();
+    node.promotion("B").quantity(1).create();
+    node.grab("paid", "alice").of("A", 1).granted();
+    node.grab("returned", "bob").of("B", 1).granted();
+    assert!(metric(&node, "qiang_memory_full") < 0.5);
+    fill(&node);
+
+    let new = node.grab("new", "carol").of("A", 1);
+    new.refused(429, "memory_full");
+    assert_eq!(new.response().header("retry-after"), Some("10"));
+    let reply = RedisClient::connect(&redis).call("GRAB new carol 203.0.113.9 app A 1");
+    assert!(reply.contains("MEMORY_FULL"), "{reply}");
+    let requests = json!([{"grab": new.body()}, {"confirm": {"order_id": "new"}},
+        {"confirm": {"order_id": "paid"}}]);
+    let batch = node.post("/v1/batch", &json!({"requests": requests}));
+    let results = &batch.expect(200)["results"];
+    let statuses = [0, 1, 2].map(|position| &results[position]["status"]);
+    assert_eq!(statuses, [429, 429, 200], "{results}");
+
+    node.grab("paid", "alice").of("A", 1).replayed();
+    let late = node.grab("late", "dave").of("B", 1);
+    late.refused(409, "sold_out");
+    node.order("returned").cancel("user").expect(200);
+    assert_eq!(node.promotion_by_id("B").remaining(), 1);
+    assert_eq!(node.get("/readyz").status, 200);
+    assert!(metric(&node, "qiang_memory_full") > 0.5);
+    assert!(node.log().contains("memory is full"), "{}", node.log());
+
+    let backup = node.scratch("backup");
+    let save = ["raft", "snapshot", "save", backup.to_str().expect("UTF-8")];
+    node.cli(&save).ok();
+    let peak = status_bytes(&node, "VmHWM:") - status_bytes(&node, "RssFile:");
+    assert!(peak < BUDGET_BYTES, "{peak} bytes");
+}
+
+#[test]
+fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    let small = Node::builder().node_id(2, "b");
+    cluster.add_with(small.env("QIANG_RUNTIME__THREADS", "2"));
+    cluster.settle();
+    restart_with_budget(cluster.node_mut(2), BUDGET_BYTES);
+    cluster.settle();
+    assert_eq!(cluster.leader_of(0), 1);
+    cluster.any().promotion("A").quantity(1_000_000).create();
+    fill(cluster.node(1));
+    assert!(metric(cluster.node(1), "qiang_memory_full") < 0.5);
+    let forwarded = cluster.node(2).grab("new", "alice").of("A", 1);
+    forwarded.refused(429, "memory_full");
+
+    restart_with_budget(cluster.node_mut(2), 0);
+    wait_until(WITHIN, "the sale resumes", || {
+        let response = cluster.node(2).grab("new", "alice").of("A", 1).response();
+        let is_granted = response.status == 200;
+        is_granted.then_some(()).ok_or_else(|| response.to_string())
+    });
+}
+
+#[test]
+fn the_process_metrics_agree_with_the_system() {
+    let node = Node::start();
+    let ratio = |name, field| metric(&node, name) / status_bytes(&node, field) as f64;
+    let resident = ratio("process_resident_memory_bytes", "VmRSS:");
+    assert!((0.5..2.0).contains(&resident), "{resident}");
+    let size = ratio("process_virtual_memory_bytes", "VmSize:");
+    assert!((0.5..2.0).contains(&size), "{size}");
+    assert!(metric(&node, "process_cpu_seconds_total") > 0.0);
+    let age = millis_since_epoch(SystemTime::now()) as f64 / 1e3
+        - metric(&node, "process_start_time_seconds");
+    assert!(age.abs() < 3_600.0, "started {age} s ago");
+    let open = metric(&node, "process_open_fds");
+    assert!((3.0..metric(&node, "process_max_fds")).contains(&open));
+    let needed = metric(&node, "qiang_memory_needed_bytes");
+    assert!((1.0..metric(&node, "qiang_memory_budget_bytes")).contains(&needed));
+}
