@@ -53,6 +53,7 @@ fn a_declared_channel_sells_and_its_orders_outlive_the_declaration() {
 
     assert_eq!(declare(&node, &json!([])).expect(200).get("channels"), None);
     at_the_door("o-4", "door").invalid_field("channel");
+    node.kill();
     node.restart();
     assert_eq!(node.order("o-1").view()["channel"], "box-office");
     assert_eq!(node.promotion_by_id("newer").view()["channels"], all);
