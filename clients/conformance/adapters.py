@@ -106,7 +106,10 @@ class Client:
     def __call__(self, op: str, resource: str | None = None, /, timeout_ms: int | None = None, **args: object) -> Call:
         return self._adapter.send(op, self._name, args | ({} if resource is None else {"id": resource}), timeout_ms)
 
-    def grab(self, order_id: str, promotion_id: str = "P", quantity: int = 1, **others: Any) -> Call:
+    def grab(self, order_id: str, promotion_id: str = "P", quantity: int = 1, op: str = "grab", **others: Any) -> Call:
         items = [{"promotion_id": promotion_id, "quantity": quantity}]
         fields: Json = {"order_id": order_id, "pin": "alice", "ip": "203.0.113.9", "channel": "app", "items": items}
-        return self("grab", **(fields | others))
+        return self(op, **(fields | others))
+
+    def grab_or_wait(self, order_id: str, promotion_id: str = "P", **others: Any) -> Call:
+        return self.grab(order_id, promotion_id, op="grab_or_wait", **others)

@@ -11,6 +11,7 @@ from mock_node import TIME, Mock, Request, problem, success
 
 BATCHES_MAX = 4
 ABANDONED = {"cancel": {"order_id": "o", "reason": "downstream", "promotion_ids": ["P"]}}
+WAITING: Json = {"status": 202, "order_id": "o", "outcome": "waiting", "position": 3, "replayed": False}
 PROMOTION: Json = {"promotion_id": "P", "state": "ended", "limits": {}, "rate": None, "price": None, "created_at": TIME}
 
 
@@ -50,6 +51,34 @@ async def test_concurrent_calls_share_a_batch(t: Fixture) -> None:
     shared.succeed()
     results = await asyncio.gather(*calls)
     assert [(result.get("order") or result)["order_id"] for result in results] == ["o-0", "o-1", "o-2", "o-3"]
+
+
+async def test_a_waiting_order_shares_a_batch_and_is_not_cancelled(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    held = await occupy_all_batches(c, mock)
+    plain, waiting = c.grab("plain", channel="box-office"), c.grab_or_wait("o", keys={"card": "c-1"})
+    await wait_for_queued_calls(c)
+    held[0].succeed()
+    shared = await mock.next()
+    sent = {request["grab"]["order_id"]: request["grab"] for request in shared.batch}
+    expect(sent, plain={"channel": "box-office"}, o={"wait": True, "keys": {"card": "c-1"}})
+    # An older node would reject these fields.
+    assert not {"wait", "keys"} & sent["plain"].keys(), sent
+    shared.results(*(WAITING if "wait" in request["grab"] else success(request) for request in shared.batch))
+    expect(await plain, granted=True)
+    expect(await waiting, granted=False, waiting=True, position=3)
+    await assert_next_is_not_a_cancel(c, mock)
+
+
+async def test_terms_that_are_not_set_are_not_sent(t: Fixture) -> None:
+    mock = await t.mock()
+    terms: Json = {"limits": {"per_pin": 1}, "rate": {"window_ms": 1000, "attempts": 0}}
+    call = (await t.client(mock))("change_promotion", "P", **terms)
+    request = await mock.next()
+    assert json.loads(request.body) == terms, request.body
+    request.respond(200, PROMOTION)
+    expect(await call, available=None)
 
 
 async def test_a_request_that_breaks_its_batch_fails_alone(t: Fixture) -> None:
@@ -249,18 +278,20 @@ async def test_an_aborted_grab_is_cancelled(t: Fixture) -> None:
 
 
 async def test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before(t: Fixture) -> None:
-    mock = await t.mock()
-    c = await t.client(mock, hold_results=True)
-    grab = c.grab("o")
-    (await mock.next()).succeed()
-    await c("abort_held_result", call=grab.command["call"])
-    await grab.fails("cancelled")
-    # The executor still holds the grant. If the cancel waited for it, it would release the order of this repeat.
-    c.grab("o")
-    cancel = await mock.next()
-    expect(cancel.batch[0], **ABANDONED)
-    cancel.succeed()
-    assert "grab" in (await mock.next()).batch[0]
+    grant = success({"grab": {"order_id": "o", "items": [{"promotion_id": "P", "quantity": 1}]}})
+    for op, result in (("grab", grant), ("grab_or_wait", WAITING)):
+        mock = await t.mock()
+        c = await t.client(mock, hold_results=True)
+        grab = c.grab("o", op=op)
+        (await mock.next()).results(result)
+        await c("abort_held_result", call=grab.command["call"])
+        await grab.fails("cancelled")
+        # The executor still holds the grant. If the cancel waited for it, it would release the order of this repeat.
+        c.grab("o")
+        cancel = await mock.next()
+        expect(cancel.batch[0], **ABANDONED)
+        cancel.succeed()
+        assert "grab" in (await mock.next()).batch[0]
 
 
 async def test_a_refusal_after_a_lost_attempt_is_cancelled_unless_the_order_exists(t: Fixture) -> None:
@@ -471,3 +502,14 @@ async def test_closing_the_client_ends_a_waiting_feed(t: Fixture) -> None:
     await mock.next()
     await c("close")
     await call.fails("unavailable")
+
+
+async def test_the_feed_reports_erasures_and_token_names(t: Fixture) -> None:
+    mock = await t.mock()
+    call = (await t.client(mock))("changes", count=2)
+    granted: Json = {"type": "order.granted", "order_id": "a", "pin": None, "ip": None}
+    erased = {"type": "buyer.erased", "order_ids": ["a", "b"], "handed_over_ids": ["a"], "received_ids": ["b"]}
+    changes = [granted, erased | {"by": "support"}]
+    page = feed_page(2) | {"changes": [{"cursor": cursor(n), "at": TIME} | c for n, c in enumerate(changes, 1)]}
+    (await mock.next()).respond(200, page)
+    expect(await call, changes=changes)

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import cases_api
+import cases_fair
 import cases_mock
 import failover
 from adapters import Adapter
@@ -26,7 +27,7 @@ CONCURRENT_CASES = 4
 Case = Callable[[Fixture], Awaitable[None]]
 CASES: dict[str, Case] = {
     f"{group}::{name.removeprefix('test_')}": case
-    for group, module in (("api", cases_api), ("mock", cases_mock))
+    for group, module in (("api", cases_api), ("fair", cases_fair), ("mock", cases_mock))
     for name, case in vars(module).items()
     if name.startswith("test_")
 }

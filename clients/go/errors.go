@@ -38,6 +38,8 @@ type Problem struct {
 	Oldest string `json:"oldest"`
 	// History is the current id of the change feed.
 	History string `json:"history"`
+	// Key is the name of the key that is missing or has reached its limit.
+	Key string `json:"key"`
 }
 
 // String returns the status, the code and the detail.
@@ -61,7 +63,11 @@ const (
 	CodePinLimit          = "pin_limit"
 	CodeUnpaidLimit       = "unpaid_limit"
 	CodeIPLimit           = "ip_limit"
+	CodeKeyLimit          = "key_limit"
 	CodeSoldOut           = "sold_out"
+	CodeWaitingListFull   = "waiting_list_full"
+	CodeDrawPending       = "draw_pending"
+	CodeOrderWaiting      = "order_waiting"
 	CodeOrderNotFound     = "order_not_found"
 	CodeOrderReturned     = "order_returned"
 	CodeOrderConfirmed    = "order_confirmed"

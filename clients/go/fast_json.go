@@ -20,7 +20,10 @@ func isPlain[T string | []byte](text T) bool {
 	return true
 }
 
-func encodeGrabFast(grab Grab) ([]byte, bool) {
+func encodeGrabFast(grab grabRequest) ([]byte, bool) {
+	if grab.Wait || len(grab.Keys) > 0 {
+		return nil, false
+	}
 	out, ok := make([]byte, 0, 192), true
 	add := func(before, value string) {
 		out = append(append(out, before...), value...)

@@ -21,8 +21,8 @@ const (
 )
 
 var changeTypes = []string{
-	"order.granted", "order.confirmed", "order.returned", "order.changed",
-	"promotion.created", "promotion.changed", "promotion.closed",
+	"order.waiting", "order.granted", "order.confirmed", "order.returned", "order.changed",
+	"promotion.created", "promotion.changed", "promotion.closed", "buyer.erased",
 }
 
 // FeedPosition is a place in the change feed. Store both fields together.
@@ -55,6 +55,15 @@ type Change struct {
 	Paid        bool         `json:"paid"`
 	PayBy       *time.Time   `json:"pay_by"`
 	Items       []ChangeItem `json:"items"`
+	DrawEntry   bool         `json:"draw_entry"`
+	Served      bool         `json:"served"`
+	// By is the name of the token that made an audited change.
+	By string `json:"by"`
+	// OrderIDs are the orders from which "buyer.erased" removed an account. Of those, HandedOverIDs
+	// belong to another account now, and another account had grabbed ReceivedIDs.
+	OrderIDs      []string `json:"order_ids"`
+	HandedOverIDs []string `json:"handed_over_ids"`
+	ReceivedIDs   []string `json:"received_ids"`
 	// Raw has all fields as they were sent.
 	Raw json.RawMessage `json:"-"`
 }
@@ -64,6 +73,8 @@ type ChangeItem struct {
 	Item
 	// Released is the number of units that the change gave back.
 	Released int64 `json:"released"`
+	// Taken is the number of units that the exchange added.
+	Taken int64 `json:"taken"`
 }
 
 // UnmarshalJSON tolerates a newer type that uses the same field names for other things.

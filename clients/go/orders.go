@@ -13,6 +13,12 @@ import (
 // cancelTimeout is how long the cancel of an abandoned grab is retried in the background.
 const cancelTimeout = time.Minute
 
+// grabRequest is a grab in a batch.
+type grabRequest struct {
+	Grab
+	Wait bool `json:"wait,omitempty"`
+}
+
 // closingRequest is a confirm or a cancel in a batch.
 type closingRequest struct {
 	OrderID string `json:"order_id"`
@@ -21,12 +27,27 @@ type closingRequest struct {
 
 // Grab reserves stock for an order. A refusal such as sold_out is a result, not an error.
 func (c *Client) Grab(ctx context.Context, grab Grab) (GrabResult, error) {
+	result, err := c.grab(ctx, grabRequest{Grab: grab})
+	if result.Waiting {
+		refusal := &Problem{Status: http.StatusConflict, Code: CodeOrderWaiting, Detail: "the order is on a waiting list"}
+		return GrabResult{OrderID: grab.OrderID, Refusal: refusal}, nil
+	}
+	return result.GrabResult, err
+}
+
+// GrabOrWait is like Grab for one promotion, but joins its waiting list if too few units are free,
+// or enters its draw.
+func (c *Client) GrabOrWait(ctx context.Context, grab Grab) (GrabOrWaitResult, error) {
+	return c.grab(ctx, grabRequest{Grab: grab, Wait: true})
+}
+
+func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, error) {
 	if c.closing.Load() {
-		return GrabResult{}, errClosed
+		return GrabOrWaitResult{}, errClosed
 	}
 	body, err := encodeGrab(grab)
 	if err != nil {
-		return GrabResult{}, err
+		return GrabOrWaitResult{}, err
 	}
 	deadline := c.deadline(ctx)
 	leave := c.orders.enter(ctx, deadline, grab.OrderID)
@@ -45,36 +66,43 @@ func (c *Client) Grab(ctx context.Context, grab Grab) (GrabResult, error) {
 	return result, err
 }
 
-func encodeGrab(grab Grab) ([]byte, error) {
+func encodeGrab(grab grabRequest) ([]byte, error) {
 	if body, ok := encodeGrabFast(grab); ok {
 		return body, nil
 	}
-	return encode(map[string]Grab{"grab": grab})
+	return encode(map[string]grabRequest{"grab": grab})
 }
 
-func grabResult(last reply, err error) (GrabResult, error) {
+func grabResult(last reply, err error) (result GrabOrWaitResult, _ error) {
 	if err != nil {
-		return GrabResult{}, err
+		return result, err
 	}
 	if last.isRefusal() {
-		return GrabResult{Refusal: last.problem}, nil
+		result.Refusal = last.problem
+		return result, nil
 	}
 	if grant, ok := decodeGrantFast(last.body); ok {
-		return grant, nil
+		return GrabOrWaitResult{GrabResult: grant}, nil
 	}
 	var grant struct {
 		Outcome  string
 		Replayed bool
 		PayBy    time.Time `json:"pay_by"`
 		Items    []GrantedItem
+		Position *int64
 	}
 	if err := decode(http.MethodPost, last, &grant); err != nil {
-		return GrabResult{}, err
+		return result, err
 	}
-	if grant.Outcome != "granted" {
-		return GrabResult{}, fmt.Errorf("%w: the outcome %q is not known", ErrOutcomeUnknown, grant.Outcome)
+	switch grant.Outcome {
+	case "granted":
+		result.GrabResult = GrabResult{Granted: true, Replayed: grant.Replayed, PayBy: grant.PayBy, Items: grant.Items}
+	case "waiting":
+		result.Waiting, result.Position, result.Replayed = true, grant.Position, grant.Replayed
+	default:
+		return result, fmt.Errorf("%w: the outcome %q is not known", ErrOutcomeUnknown, grant.Outcome)
 	}
-	return GrabResult{Granted: true, Replayed: grant.Replayed, PayBy: grant.PayBy, Items: grant.Items}, nil
+	return result, nil
 }
 
 // cancelAbandoned takes over the grab's place in the queue of its order.
@@ -117,7 +145,7 @@ func (c *Client) GetOrder(ctx context.Context, orderID string) (order Order, err
 	return order, err
 }
 
-// ChangeOrder releases some units, moves the payment deadline or transfers the order.
+// ChangeOrder releases or takes units, moves the payment deadline or transfers the order.
 // It is not retried after an unknown outcome.
 func (c *Client) ChangeOrder(ctx context.Context, orderID string, change OrderChange) (OrderResult, error) {
 	body, err := encode(change)

@@ -10,6 +10,7 @@ import (
 
 // CreatePromotion creates a promotion. Creating it again with the same values is not an error.
 func (c *Client) CreatePromotion(ctx context.Context, promotion NewPromotion) (created Promotion, err error) {
+	promotion.Draw = promotion.Draw.timeOnly()
 	body, err := encode(promotion)
 	if err == nil {
 		_, err = c.call(ctx, request{method: http.MethodPost, path: "/v1/promotions", body: body}, &created)
@@ -42,6 +43,7 @@ func (c *Client) ChangePromotion(ctx context.Context, id string, change Promotio
 }
 
 func encodeChange(change PromotionChange) ([]byte, error) {
+	change.Draw = change.Draw.timeOnly()
 	body, err := encode(change)
 	if err != nil {
 		return nil, err
@@ -57,6 +59,14 @@ func encodeChange(change PromotionChange) ([]byte, error) {
 		}
 	}
 	return encode(fields)
+}
+
+// timeOnly drops the fields that the server chooses, so that terms that were read can be sent again.
+func (d *Draw) timeOnly() *Draw {
+	if d == nil {
+		return nil
+	}
+	return &Draw{At: d.At}
 }
 
 // StopPromotion pauses a sale. It is not retried after an unknown outcome.

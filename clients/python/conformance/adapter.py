@@ -18,7 +18,9 @@ import qiang
 
 IS_BLOCKING = sys.argv[1] == "blocking"
 CONVERSIONS: dict[str, Any] = {
-    "items": lambda items: {item["promotion_id"]: item["quantity"] for item in items},
+    **dict.fromkeys(("items", "take"), lambda items: {item["promotion_id"]: item["quantity"] for item in items}),
+    "waiting_list": lambda fields: qiang.WaitingList(**fields),
+    "draw": lambda fields: qiang.Draw(datetime.fromisoformat(fields["at"])),
     "limits": lambda fields: qiang.Limits(**fields),
     "rate": lambda fields: qiang.Rate(**fields),
     "price": lambda fields: qiang.Price(**fields),
@@ -72,8 +74,9 @@ async def execute(command: dict[str, Any]) -> Any:
         return await collect(method(**args), None)
     ids = [args.pop("id")] if "id" in args else []
     result = await (in_thread(method, *ids, **args) if IS_BLOCKING else method(*ids, **args))
-    if op == "grab":
-        return {"granted": result.granted, **dataclasses.asdict(result)}
+    if op in ("grab", "grab_or_wait"):
+        assert bool(result) == result.granted
+        return {"granted": result.granted, "waiting": isinstance(result, qiang.Waiting), **dataclasses.asdict(result)}
     if op in ("confirm", "cancel", "change_order"):
         return {"ok": result.ok, **dataclasses.asdict(result)}
     return result

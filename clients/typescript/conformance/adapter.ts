@@ -41,6 +41,7 @@ async function execute(
   const operations: Record<string, () => Promise<unknown>> = {
     close: () => client.close(),
     grab: () => client.grab(body, options),
+    grab_or_wait: () => client.grabOrWait(body, options),
     confirm: () => client.confirm(id, options),
     cancel: () => client.cancel(id, body, options),
     get_order: () => client.getOrder(id, options),

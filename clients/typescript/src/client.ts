@@ -50,6 +50,22 @@ export class Client {
 
   /** Reserves stock for an order. A refusal such as `sold_out` is a result, not an error. */
   async grab(grab: api.GrabRequest, options?: api.CallOptions): Promise<api.GrabResult> {
+    const result = await this.#grab(grab, options);
+    if (result.granted || "status" in result) return result;
+    return { granted: false, status: 409, code: "order_waiting", detail: "the order is on a waiting list" };
+  }
+
+  /** Like `grab` for one promotion, but joins its waiting list if too few units are free, or enters its draw. */
+  async grabOrWait(grab: api.GrabRequest, options?: api.CallOptions): Promise<api.GrabOrWaitResult> {
+    const result = await this.#grab({ ...grab, wait: true }, options);
+    return result.granted || "status" in result ? { ...result, waiting: false } : { ...result, waiting: true };
+  }
+
+  /** Of the results that are not granted, only a refusal has a `status`. */
+  async #grab(
+    grab: api.GrabRequest & { wait?: true },
+    options: api.CallOptions | undefined,
+  ): Promise<api.GrabResult | ({ granted: false } & api.Waiting)> {
     const json = encode({ grab });
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(grab.order_id);
@@ -62,7 +78,10 @@ export class Client {
         abandoned = call.uncertain && problem.promotion_id !== undefined && !problem.order;
         return { ...problem, granted: false };
       }
-      const grant = body as api.Grant & { outcome: string };
+      const grant = body as api.Grant & api.Waiting & { outcome: string };
+      if (grant.outcome === "waiting") {
+        return { granted: false, order_id: grant.order_id, position: grant.position, replayed: grant.replayed };
+      }
       if (grant.outcome !== "granted") throw new OutcomeUnknownError(`the outcome "${grant.outcome}" is not known`);
       return {
         granted: true,
@@ -97,7 +116,7 @@ export class Client {
     return bodyOf(await this.#onOrder(orderId, options, "read", (call) => this.#transport.exchange(request, call)));
   }
 
-  /** Releases some units, moves the payment deadline or transfers the order. Not retried after an unknown outcome. */
+  /** Releases or takes units, moves the deadline or transfers the order. Not retried after an unknown outcome. */
   async changeOrder(orderId: string, change: api.OrderChange, options?: api.CallOptions): Promise<api.OrderResult> {
     const path = `/v1/orders/${segment(orderId)}`;
     const request: Request = { method: "PATCH", path, body: encode(change), once: true };

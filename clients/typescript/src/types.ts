@@ -3,9 +3,10 @@
 /** One of the known strings, or a value that a newer server has added. */
 export type Open<Known extends string> = Known | (string & {});
 
+/** A built-in channel, or one that the cluster's configuration declares. */
 export type Channel = Open<"app" | "wechat" | "qq" | "web">;
 export type CancelReason = Open<"user" | "stock" | "downstream">;
-export type OrderState = Open<"held" | "confirmed" | "returned">;
+export type OrderState = Open<"waiting" | "held" | "confirmed" | "returned">;
 export type PromotionState = Open<"scheduled" | "active" | "sold_out" | "stopped" | "ended" | "deleted">;
 export type RefusalCode = Open<
   | "promotion_not_found"
@@ -19,8 +20,12 @@ export type RefusalCode = Open<
   | "pin_limit"
   | "unpaid_limit"
   | "ip_limit"
+  | "key_limit"
   | "sold_out"
+  | "waiting_list_full"
+  | "draw_pending"
   | "order_not_found"
+  | "order_waiting"
   | "order_returned"
   | "order_confirmed"
   | "order_mismatch"
@@ -52,6 +57,8 @@ export interface Problem {
   oldest?: string;
   /** The current id of the change feed. */
   history?: string;
+  /** The name of the key that is missing or has reached its limit. */
+  key?: string;
 }
 
 /** A business refusal, such as `sold_out`. */
@@ -67,6 +74,16 @@ export interface GrabRequest {
   ip: string;
   channel: Channel;
   items: readonly { promotion_id: string; quantity: number }[];
+  /** Identifies the buyer for `limits.per_key`, such as `{ card: fingerprint }`. */
+  keys?: Readonly<Record<string, string>>;
+}
+
+/** Units that an exchange added to an item, at the price of that time. The item's `quantity` includes them. */
+export interface AddedUnits {
+  quantity: number;
+  price_cents?: number;
+  currency?: string;
+  at: string;
 }
 
 export interface Item {
@@ -74,6 +91,7 @@ export interface Item {
   quantity: number;
   price_cents?: number;
   currency?: string;
+  added?: AddedUnits[];
 }
 
 export interface Grant {
@@ -86,9 +104,21 @@ export interface Grant {
 
 export type GrabResult = ({ granted: true } & Grant) | ({ granted: false } & Refusal);
 
+/** An order on a waiting list or in a draw. It holds no units. */
+export interface Waiting {
+  order_id: string;
+  /** The place on the list, from 1. Null before a draw. */
+  position: number | null;
+  /** The order was waiting already. */
+  replayed: boolean;
+}
+
+export type GrabOrWaitResult = ({ waiting: false } & GrabResult) | ({ granted: false; waiting: true } & Waiting);
+
 export interface Order {
   order_id: string;
   state: OrderState;
+  /** Null, like `ip`, if the order was cancelled before its grab or its buyer was erased. */
   pin: string | null;
   ip: string | null;
   channel: Channel | null;
@@ -96,7 +126,13 @@ export interface Order {
   granted_at: string | null;
   pay_by: string | null;
   closed_at: string | null;
-  reason: CancelReason | "expired" | null;
+  reason: CancelReason | "expired" | "not_served" | null;
+  /** The place on the waiting list, from 1. Null before a draw, and once the order has left the list. */
+  position?: number | null;
+  /** Only if the order joined a waiting list: whether it entered the draw. */
+  draw_entry?: boolean;
+  /** Only if the order joined a waiting list: whether it was granted its units. */
+  served?: boolean;
 }
 
 export type OrderResult = { ok: true; order: Order } | ({ ok: false } & Refusal);
@@ -112,6 +148,10 @@ export interface Cancel {
 export interface OrderChange {
   /** The units to keep. */
   items?: readonly { promotion_id: string; quantity: number }[];
+  /** Target quantities that may be larger or new. They are decided together with `items`. */
+  take?: readonly { promotion_id: string; quantity: number }[];
+  /** Needed if a promotion in `take` limits a key that the order lacks. */
+  keys?: Readonly<Record<string, string>>;
   refund?: boolean;
   restock?: boolean;
   pay_by?: string | Date;
@@ -131,11 +171,31 @@ export interface Limits {
   per_ip?: number | null;
   unpaid_per_pin?: number | null;
   ipv6_prefix?: number | null;
+  /** The units for each value of a key, such as `{ card: 1 }`. */
+  per_key?: Record<string, number> | null;
+  /** The limits per pin, ip and key count only the grants of this last period. */
+  period_ms?: number | null;
+  unpaid_counts_cancels?: boolean | null;
 }
 
+/** Attempts per window: of all callers, of one account, and of one IP address. At least one is needed. */
 export interface Rate {
   window_ms: number;
-  attempts: number;
+  attempts?: number;
+  per_pin?: number;
+  per_ip?: number;
+}
+
+export interface WaitingList {
+  max: number;
+}
+
+export interface Draw {
+  at: string;
+  /** The SHA-256 of the seed, in hexadecimal. */
+  commitment: string;
+  /** Null until the draw has taken place. */
+  seed: string | null;
 }
 
 export interface Price {
@@ -153,6 +213,11 @@ export interface PromotionTerms {
   payment_timeout_ms?: number;
   channels?: readonly Channel[];
   price?: Price | null;
+  waiting_list?: WaitingList | null;
+  /** Needs a waiting list. A change can only move a draw that has not taken place. */
+  draw?: { at: string | Date };
+  /** The promotions whose stock and limits this one shares. */
+  pools?: readonly string[] | null;
 }
 
 export interface NewPromotion extends PromotionTerms {
@@ -197,6 +262,13 @@ export interface Promotion {
   current_price_cents: number | null;
   version: number;
   created_at: string;
+  waiting_list?: WaitingList;
+  draw?: Draw;
+  pools?: string[];
+  /** The smallest remainder of the promotion and its pools. A node without support for pools omits it. */
+  available?: number;
+  /** The number of waiting orders. Only with a waiting list. */
+  waiting?: number;
 }
 
 export interface Availability {
@@ -209,9 +281,12 @@ export interface Availability {
   starts_at: string | null;
   ends_at: string | null;
   server_time: string;
+  /** As in `Promotion`. */
+  available?: number;
 }
 
 export type ChangeType = Open<
+  | "order.waiting"
   | "order.granted"
   | "order.confirmed"
   | "order.returned"
@@ -219,6 +294,7 @@ export type ChangeType = Open<
   | "promotion.created"
   | "promotion.changed"
   | "promotion.closed"
+  | "buyer.erased"
 >;
 
 export interface ChangeItem {
@@ -226,6 +302,9 @@ export interface ChangeItem {
   quantity: number | null;
   /** The units that this change gave back. */
   released?: number;
+  /** The units that this exchange added. */
+  taken?: number;
+  added?: AddedUnits[];
   price_cents: number | null;
   currency: string | null;
 }
@@ -242,5 +321,15 @@ export interface Change {
   paid?: boolean;
   pay_by?: string | null;
   items?: ChangeItem[];
+  draw_entry?: boolean;
+  served?: boolean;
+  /** The name of the token that made an audited change. */
+  by?: string;
+  /** In `buyer.erased`: the orders from which the account was removed. */
+  order_ids?: string[];
+  /** Those of `order_ids` that belong to another account now. */
+  handed_over_ids?: string[];
+  /** Those of `order_ids` that another account had grabbed. */
+  received_ids?: string[];
   [field: string]: unknown;
 }

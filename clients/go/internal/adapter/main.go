@@ -122,6 +122,12 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		return nil, c.Close()
 	case "grab":
 		return grab(c.Grab(ctx, parse[qiang.Grab](cmd.Args)))
+	case "grab_or_wait":
+		result, err := c.GrabOrWait(ctx, parse[qiang.Grab](cmd.Args))
+		if result.Refusal != nil {
+			return grab(result.GrabResult, err)
+		}
+		return result, err
 	case "confirm":
 		return order(c.Confirm(ctx, args.ID))
 	case "cancel":

@@ -5,9 +5,11 @@ from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
 from ._sync import ChangeFeed, Client
 from ._types import (
+    AddedUnits,
     Availability,
     Change,
     ChangeItem,
+    Draw,
     FeedPosition,
     Granted,
     GrantedItem,
@@ -21,9 +23,12 @@ from ._types import (
     PromotionTerms,
     Rate,
     Refusal,
+    Waiting,
+    WaitingList,
 )
 
 __all__ = [
+    "AddedUnits",
     "ApiError",
     "AsyncChangeFeed",
     "AsyncClient",
@@ -32,6 +37,7 @@ __all__ = [
     "ChangeFeed",
     "ChangeItem",
     "Client",
+    "Draw",
     "FeedPosition",
     "Granted",
     "GrantedItem",
@@ -48,4 +54,6 @@ __all__ = [
     "Rate",
     "Refusal",
     "UnavailableError",
+    "Waiting",
+    "WaitingList",
 ]

@@ -28,6 +28,7 @@ from ._types import (
     Promotion,
     PromotionTerms,
     Refusal,
+    Waiting,
 )
 
 # How long the cancel of an abandoned grab is retried in the background.
@@ -86,11 +87,46 @@ class AsyncClient:
         await asyncio.gather(*self._cancels)
 
     async def grab(
-        self, *, order_id: str, pin: str, ip: str, channel: str, items: Mapping[str, int], timeout: float | None = None
+        self,
+        *,
+        order_id: str,
+        pin: str,
+        ip: str,
+        channel: str,
+        items: Mapping[str, int],
+        keys: Mapping[str, str] | None = None,
+        timeout: float | None = None,
     ) -> Granted | Refusal:
-        """Reserves stock. `items` maps promotion ids to quantities. A refusal such as `sold_out` is a result."""
-        lines = encode_items(items)
-        json = encode({"grab": {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": lines}})
+        """Reserves stock. `items` maps promotion ids to quantities. A refusal such as `sold_out` is a result.
+
+        `keys` identifies the buyer for limits per key, such as `{"card": fingerprint}`.
+        """
+        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": encode_items(items)}
+        result = await self._grab(grab, keys, timeout)
+        if isinstance(result, Waiting):
+            return Refusal(409, result.code, "the order is on a waiting list")
+        return result
+
+    async def grab_or_wait(
+        self,
+        *,
+        order_id: str,
+        pin: str,
+        ip: str,
+        channel: str,
+        items: Mapping[str, int],
+        keys: Mapping[str, str] | None = None,
+        timeout: float | None = None,
+    ) -> Granted | Waiting | Refusal:
+        """Like `grab` for one promotion, but joins its waiting list if too few units are free, or enters its draw."""
+        grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": encode_items(items)}
+        return await self._grab(grab | {"wait": True}, keys, timeout)
+
+    async def _grab(
+        self, grab: Json, keys: Mapping[str, str] | None, timeout: float | None
+    ) -> Granted | Waiting | Refusal:
+        order_id, lines = grab["order_id"], grab["items"]
+        json = encode({"grab": grab | {"keys": keys} if keys else grab})
         call = self._new_call(timeout)
         if not self._orders.try_enter(order_id):
             await self._enter(order_id, call)
@@ -102,7 +138,9 @@ class AsyncClient:
                 # A promotion refused this copy, but it could still grant a copy that is stuck in another node.
                 abandoned = call.uncertain and refusal.promotion_id is not None and refusal.order is None
                 return refusal
-            if (outcome := _body(reply).get("outcome")) != "granted":
+            if (outcome := _body(reply).get("outcome")) == "waiting":
+                return Waiting.from_json(reply.body)
+            if outcome != "granted":
                 raise OutcomeUnknownError(f'the outcome "{outcome}" is not known')
             return Granted.from_json(reply.body)
         except OutcomeUnknownError:
@@ -151,15 +189,20 @@ class AsyncClient:
         order_id: str,
         *,
         items: Mapping[str, int] | None = None,
+        take: Mapping[str, int] | None = None,
+        keys: Mapping[str, str] | None = None,
         refund: bool | None = None,
         restock: bool | None = None,
         pay_by: datetime | None = None,
         pin: str | None = None,
         timeout: float | None = None,
     ) -> OrderUpdated | Refusal:
-        """Changes an order. `items` has the units to keep. Not retried after an unknown outcome."""
-        kept = None if items is None else encode_items(items)
-        body = encode(without_none(items=kept, refund=refund, restock=restock, pay_by=pay_by, pin=pin))
+        """Changes an order. Not retried after an unknown outcome.
+
+        `items` has the units to keep. `take` has target quantities that may be larger or new, and `keys` their keys.
+        """
+        units = {name: encode_items(value) for name, value in (("items", items), ("take", take)) if value is not None}
+        body = encode(without_none(**units, keys=keys, refund=refund, restock=restock, pay_by=pay_by, pin=pin))
         request = Request("PATCH", f"/v1/orders/{segment(order_id)}", body, once=True)
         return _result(await self._on_order(order_id, timeout, "once", lambda c: self._transport.exchange(request, c)))
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from urllib.parse import quote, urlencode
 
 from ._errors import invalid_request
-from ._types import Json
+from ._types import Draw, Json
 
 # The limit of one request and of a whole batch. It is well below the node's limit of 1 MiB.
 REQUEST_BYTES_MAX = 256 * 1024
@@ -18,8 +18,13 @@ def _to_json(value: object) -> object:
         if value.utcoffset() is None:
             raise ValueError(f"the time {value} has no time zone")
         return value.isoformat(timespec="milliseconds")
+    if isinstance(value, Draw):
+        return {"at": value.at}
+    if isinstance(value, Mapping):
+        return dict(value)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return dataclasses.asdict(value)
+        # An older node rejects a field that it does not know, even if its value is null.
+        return without_none(**{field.name: getattr(value, field.name) for field in dataclasses.fields(value)})
     raise TypeError(f"a {type(value).__name__} cannot be sent as JSON")
 
 

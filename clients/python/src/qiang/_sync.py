@@ -152,6 +152,7 @@ class Client:
         self._worker().close()
 
     grab = _blocking(AsyncClient.grab)
+    grab_or_wait = _blocking(AsyncClient.grab_or_wait)
     confirm = _blocking(AsyncClient.confirm)
     cancel = _blocking(AsyncClient.cancel)
     get_order = _blocking(AsyncClient.get_order)

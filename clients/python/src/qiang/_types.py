@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, ClassVar, Literal, Self, TypedDict, TypeVar
@@ -11,8 +11,10 @@ from typing import Any, ClassVar, Literal, Self, TypedDict, TypeVar
 Json = dict[str, Any]
 T = TypeVar("T")
 
-_CHANGE_TYPES = {f"order.{name}" for name in ("granted", "confirmed", "returned", "changed")} | {
-    f"promotion.{name}" for name in ("created", "changed", "closed")
+_CHANGE_TYPES = {
+    *(f"order.{name}" for name in ("waiting", "granted", "confirmed", "returned", "changed")),
+    *(f"promotion.{name}" for name in ("created", "changed", "closed")),
+    "buyer.erased",
 }
 
 
@@ -27,11 +29,26 @@ def _build(cls: type[T], json: Json, **converted: Any) -> T:
 
 
 @dataclass(frozen=True, slots=True)
+class AddedUnits:
+    """Units that an exchange added to an item, at the price of that time. The item's `quantity` includes them."""
+
+    quantity: int
+    price_cents: int | None
+    currency: str | None
+    at: datetime
+
+
+def _build_items(cls: type[T], items: list[Json]) -> list[T]:
+    return [_build(cls, i, added=tuple(_build(AddedUnits, units) for units in i.get("added", ()))) for i in items]
+
+
+@dataclass(frozen=True, slots=True)
 class Item:
     promotion_id: str
     quantity: int
     price_cents: int | None
     currency: str | None
+    added: tuple[AddedUnits, ...] = ()
 
 
 @dataclass(slots=True)
@@ -66,8 +83,33 @@ class Granted:
 
 
 @dataclass(frozen=True, slots=True)
+class Waiting:
+    """An order on a waiting list or in a draw. It holds no units, and is false in a condition.
+
+    `position` counts from 1, and is None before a draw. `replayed` means that the order was waiting already.
+    """
+
+    granted: ClassVar[Literal[False]] = False
+    code: ClassVar[Literal["order_waiting"]] = "order_waiting"
+
+    order_id: str
+    position: int | None
+    replayed: bool
+
+    def __bool__(self) -> Literal[False]:
+        return False
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        return _build(cls, json)
+
+
+@dataclass(frozen=True, slots=True)
 class Order:
-    """An order that was cancelled before its grab has no buyer and no items."""
+    """An order that was cancelled before its grab has no buyer and no items. An erased buyer has no `pin` or `ip`.
+
+    `draw_entry` and `served` are None unless the order joined a waiting list. `position` is its place on that list.
+    """
 
     order_id: str
     state: str
@@ -79,10 +121,13 @@ class Order:
     pay_by: datetime | None
     closed_at: datetime | None
     reason: str | None
+    position: int | None = None
+    draw_entry: bool | None = None
+    served: bool | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
-        return _build(cls, json, items=[_build(Item, item) for item in json["items"]])
+        return _build(cls, json, items=_build_items(Item, json["items"]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +155,7 @@ class Problem:
     version: int | None = None
     oldest: str | None = None
     history: str | None = None
+    key: str | None = None
 
     def __str__(self) -> str:
         return f"{self.status} {self.code}: {self.detail}" if self.status else self.detail
@@ -138,12 +184,33 @@ class Limits:
     per_ip: int | None = None
     unpaid_per_pin: int | None = None
     ipv6_prefix: int | None = None
+    per_key: Mapping[str, int] | None = None
+    period_ms: int | None = None
+    unpaid_counts_cancels: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Rate:
+    """Attempts per window: of all callers, of one account, and of one IP address. At least one is needed."""
+
     window_ms: int
-    attempts: int
+    attempts: int | None = None
+    per_pin: int | None = None
+    per_ip: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WaitingList:
+    max: int
+
+
+@dataclass(frozen=True, slots=True)
+class Draw:
+    """The server chooses `commitment` and `seed`, and reveals the seed after the draw. Only `at` is sent."""
+
+    at: datetime
+    commitment: str | None = None
+    seed: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,10 +231,15 @@ class PromotionTerms(TypedDict, total=False):
     payment_timeout_ms: int
     channels: Sequence[str]
     price: Price | None
+    waiting_list: WaitingList | None
+    draw: Draw
+    pools: Sequence[str] | None
 
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
+    """`available` is the smallest remainder of the promotion and its pools. `waiting` counts its waiting orders."""
+
     promotion_id: str
     kind: int
     title: str
@@ -190,12 +262,17 @@ class Promotion:
     current_price_cents: int | None
     version: int
     created_at: datetime
+    waiting_list: WaitingList | None = None
+    draw: Draw | None = None
+    pools: list[str] | None = None
+    available: int | None = None
+    waiting: int | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
-        rate = json["rate"] and _build(Rate, json["rate"])
-        price = json["price"] and _build(Price, json["price"])
-        return _build(cls, json, limits=_build(Limits, json["limits"]), rate=rate, price=price)
+        types = {"rate": Rate, "price": Price, "waiting_list": WaitingList, "draw": Draw}
+        terms: Json = {name: _build(term, json[name]) for name, term in types.items() if json.get(name)}
+        return _build(cls, json, limits=_build(Limits, json["limits"]), **terms)
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +286,7 @@ class Availability:
     starts_at: datetime | None
     ends_at: datetime | None
     server_time: datetime
+    available: int | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
@@ -233,11 +311,16 @@ class ChangeItem:
     released: int | None
     price_cents: int | None
     currency: str | None
+    taken: int | None = None
+    added: tuple[AddedUnits, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """An entry of the change feed. Fields that its type lacks are None. `raw` has all fields as they were sent."""
+    """An entry of the change feed. Fields that its type lacks are None. `raw` has all fields as they were sent.
+
+    `by` names the token that made an audited change. The three lists of order ids belong to `buyer.erased`.
+    """
 
     cursor: str
     type: str
@@ -250,9 +333,15 @@ class Change:
     pay_by: datetime | None
     items: list[ChangeItem]
     raw: Json = dataclasses.field(repr=False)
+    draw_entry: bool | None = None
+    served: bool | None = None
+    by: str | None = None
+    order_ids: list[str] | None = None
+    handed_over_ids: list[str] | None = None
+    received_ids: list[str] | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
         # A newer type may use the same field names for other things.
         known = json if json["type"] in _CHANGE_TYPES else {name: json[name] for name in ("cursor", "type", "at")}
-        return _build(cls, known, items=[_build(ChangeItem, item) for item in known.get("items", ())], raw=json)
+        return _build(cls, known, items=_build_items(ChangeItem, known.get("items", [])), raw=json)

@@ -22,6 +22,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
@@ -95,8 +96,9 @@ final class Adapter {
                 throw new IllegalStateException(error);
             }
         }
-        if (value instanceof GrabResult result) {
+        if (value instanceof GrabOrWaitResult result) {
             fields.put("granted", result.granted());
+            fields.put("waiting", result instanceof Waiting);
         }
         if (value instanceof OrderResult result) {
             fields.put("ok", result.ok());
@@ -139,6 +141,7 @@ final class Adapter {
             return switch (op) {
                 case "close" -> inThread(() -> run(c::close));
                 case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
+                case "grab_or_wait" -> either(() -> c.grabOrWait(grab()), () -> a.grabOrWait(grab()));
                 case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
                 case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
                 case "get_order" -> either(() -> c.getOrder(id), () -> a.getOrder(id));
@@ -214,7 +217,13 @@ final class Adapter {
         private Grab grab() {
             Grab grab = Grab.order(args.string("order_id")).pin(args.string("pin")).ip(args.string("ip"));
             args.objects("items", item -> grab.item(item.string("promotion_id"), item.number("quantity")));
+            forEachKey(grab::key);
             return grab.channel(args.string("channel"));
+        }
+
+        private void forEachKey(BiConsumer<String, String> action) {
+            ifSet("keys", name -> args.object(name, JsonObject::toMap)
+                    .forEach((key, value) -> action.accept(key, (String) value)));
         }
 
         private Cancel cancel() {
@@ -226,6 +235,8 @@ final class Adapter {
         private OrderChange orderChange() {
             OrderChange change = new OrderChange();
             args.objects("items", item -> change.keep(item.string("promotion_id"), item.number("quantity")));
+            args.objects("take", item -> change.take(item.string("promotion_id"), item.number("quantity")));
+            forEachKey(change::key);
             ifSet("refund", name -> change.refund(args.flag(name)));
             ifSet("restock", name -> change.restock(args.flag(name)));
             ifSet("pay_by", name -> change.payBy(args.time(name)));
@@ -267,6 +278,9 @@ final class Adapter {
             ifSet("payment_timeout_ms", name -> terms.paymentTimeout(Duration.ofMillis(args.number(name))));
             ifSet("channels", name -> terms.channels(args.strings(name)));
             ifSet("price", name -> terms.price(args.object(name, Price::of)));
+            ifSet("waiting_list", name -> terms.waitingList(args.object(name, WaitingList::of)));
+            ifSet("draw", name -> terms.drawAt(args.object(name, Draw::of).at()));
+            ifSet("pools", name -> terms.pools(args.strings(name)));
             return terms;
         }
 

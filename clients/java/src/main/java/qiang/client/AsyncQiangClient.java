@@ -25,6 +25,11 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.grab(grab));
     }
 
+    /** See {@link QiangClient#grabOrWait}. */
+    public CompletableFuture<GrabOrWaitResult> grabOrWait(Grab grab) {
+        return session.async(timeout, () -> operations.grabOrWait(grab));
+    }
+
     /** See {@link QiangClient#confirm}. */
     public CompletableFuture<OrderResult> confirm(String orderId) {
         return session.async(timeout, () -> operations.confirm(orderId));

@@ -2,7 +2,11 @@ package qiang.client;
 
 import java.time.Instant;
 
-/** What a product page shows of a promotion. */
+/**
+ * What a product page shows of a promotion.
+ *
+ * @param available as in {@link Promotion}
+ */
 public record Availability(
         String promotionId,
         String state,
@@ -12,7 +16,17 @@ public record Availability(
         String currency,
         Instant startsAt,
         Instant endsAt,
-        Instant serverTime) {
+        Instant serverTime,
+        Long available) {
+
+    /** The availability of a promotion without pools. */
+    public Availability(
+            String promotionId, String state, long remaining, String priceState, Long currentPriceCents,
+            String currency, Instant startsAt, Instant endsAt, Instant serverTime) {
+        this(
+                promotionId, state, remaining, priceState, currentPriceCents, currency, startsAt, endsAt,
+                serverTime, remaining);
+    }
 
     static Availability of(JsonObject json) {
         return new Availability(
@@ -24,6 +38,7 @@ public record Availability(
                 json.string("currency"),
                 json.time("starts_at"),
                 json.time("ends_at"),
-                json.time("server_time"));
+                json.time("server_time"),
+                json.longOrNull("available"));
     }
 }

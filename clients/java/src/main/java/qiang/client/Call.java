@@ -16,8 +16,8 @@ final class Call {
     /** An attempt got no definite response, so it may have taken effect, or may still do so. */
     boolean uncertain;
 
-    /** The grant of a grab, until it is cancelled because its caller will not see it. */
-    Grant grant;
+    /** Cancels the granted or waiting order of a grab, in case its caller will not see the result. */
+    Runnable cancelOrder;
 
     private CompletableFuture<?> waiting;
 

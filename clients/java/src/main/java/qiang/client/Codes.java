@@ -13,7 +13,11 @@ public final class Codes {
     public static final String PIN_LIMIT = "pin_limit";
     public static final String UNPAID_LIMIT = "unpaid_limit";
     public static final String IP_LIMIT = "ip_limit";
+    public static final String KEY_LIMIT = "key_limit";
     public static final String SOLD_OUT = "sold_out";
+    public static final String WAITING_LIST_FULL = "waiting_list_full";
+    public static final String DRAW_PENDING = "draw_pending";
+    public static final String ORDER_WAITING = "order_waiting";
     public static final String ORDER_NOT_FOUND = "order_not_found";
     public static final String ORDER_RETURNED = "order_returned";
     public static final String ORDER_CONFIRMED = "order_confirmed";

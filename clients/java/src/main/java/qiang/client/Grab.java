@@ -11,6 +11,7 @@ public final class Grab {
     final String orderId;
     final Map<String, Object> fields = new LinkedHashMap<>();
     final List<Map<String, Object>> items = new ArrayList<>();
+    private final Map<String, String> keys = new LinkedHashMap<>();
 
     private Grab(String orderId) {
         this.orderId = Objects.requireNonNull(orderId, "orderId");
@@ -38,6 +39,13 @@ public final class Grab {
     /** The sales channel: {@code app}, {@code wechat}, {@code qq}, {@code web}, or a declared one. */
     public Grab channel(String channel) {
         fields.put("channel", channel);
+        return this;
+    }
+
+    /** Adds a key of the buyer for {@link Limits#perKey}, such as the fingerprint of a payment card. */
+    public Grab key(String name, String value) {
+        keys.put(Objects.requireNonNull(name, "name"), value);
+        fields.put("keys", keys);
         return this;
     }
 

@@ -60,6 +60,16 @@ record JsonObject(Map<?, ?> fields) {
         return Collections.unmodifiableList(converted);
     }
 
+    Map<String, Long> numbers() {
+        Map<String, Long> numbers = new LinkedHashMap<>();
+        fields.forEach((name, value) -> {
+            if (value instanceof Long number) {
+                numbers.put((String) name, number);
+            }
+        });
+        return numbers;
+    }
+
     Map<String, Object> toMap() {
         Map<String, Object> copy = new LinkedHashMap<>();
         fields.forEach((name, value) -> copy.put((String) name, value));

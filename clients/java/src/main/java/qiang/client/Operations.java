@@ -7,7 +7,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
-import java.util.stream.Stream;
 import qiang.client.Request.Effect;
 
 /** Builds the operation for each method of the API. The blocking and the asynchronous client share them. */
@@ -28,7 +27,25 @@ final class Operations {
     }
 
     Operation<GrabResult> grab(Grab grab) {
-        Operation<Reply> send = batched("grab", grab.fields);
+        Operation<GrabOrWaitResult> send = sendGrab(grab, grab.fields);
+        return call -> send.apply(call).thenApply(result -> {
+            if (result instanceof GrabResult decided) {
+                return decided;
+            }
+            // An earlier call put the order on the list, so abandoning this call must not cancel it.
+            call.cancelOrder = null;
+            return new Refusal(Problem.of(409, Codes.ORDER_WAITING, "the order is on a waiting list"));
+        });
+    }
+
+    Operation<GrabOrWaitResult> grabOrWait(Grab grab) {
+        Map<String, Object> fields = new LinkedHashMap<>(grab.fields);
+        fields.put("wait", true);
+        return sendGrab(grab, fields);
+    }
+
+    private Operation<GrabOrWaitResult> sendGrab(Grab grab, Map<String, Object> fields) {
+        Operation<Reply> send = batched("grab", fields);
         String orderId = grab.orderId;
         List<Map<String, Object>> items = List.copyOf(grab.items);
         return call -> {
@@ -40,35 +57,33 @@ final class Operations {
                         ? call.uncertain && refusal.problem().promotionId() != null && refusal.problem().order() == null
                         : error != null && error.getCause() instanceof OutcomeUnknownException;
                 if (abandoned && cancelAbandoned) {
-                    cancelAbandoned(orderId, items.stream().map(item -> item.get("promotion_id")), ticket);
+                    cancelAbandoned(orderId, items, ticket);
                 } else {
                     ticket.leave();
+                }
+                if (cancelAbandoned && (result instanceof Grant || result instanceof Waiting)) {
+                    call.cancelOrder = () -> cancelAbandoned(orderId, items, orders.enter(orderId));
                 }
             });
         };
     }
 
-    private static GrabResult grabResult(Reply reply) {
+    private static GrabOrWaitResult grabResult(Reply reply) {
         if (reply.isRefusal()) {
             return new Refusal(reply.problem());
         }
         String outcome = reply.bodyOrThrow().string("outcome");
+        if ("waiting".equals(outcome)) {
+            return Waiting.of(reply.body());
+        }
         if (!"granted".equals(outcome)) {
             throw new OutcomeUnknownException("the outcome \"" + outcome + "\" is not known", null);
         }
         return Grant.of(reply.body());
     }
 
-    /** Cancels a grant that never reached its caller. Used on the event loop. */
-    void abandon(Grant grant) {
-        if (cancelAbandoned) {
-            Stream<String> promotionIds = grant.items().stream().map(Grant.Item::promotionId);
-            cancelAbandoned(grant.orderId(), promotionIds, orders.enter(grant.orderId()));
-        }
-    }
-
-    private void cancelAbandoned(String orderId, Stream<?> promotions, OrderQueues.Ticket ticket) {
-        List<?> promotionIds = promotions.distinct().toList();
+    private void cancelAbandoned(String orderId, List<Map<String, Object>> items, OrderQueues.Ticket ticket) {
+        List<?> promotionIds = items.stream().map(item -> item.get("promotion_id")).distinct().toList();
         Map<String, ?> cancel = Map.of("order_id", orderId, "reason", "downstream", "promotion_ids", promotionIds);
         new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS)
                 .run(transport.loop, call -> ticket.inTurn(call, () -> batched("cancel", cancel).apply(call)))

@@ -5,11 +5,14 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /** The desired state of an order. Fields that are not set stay unchanged. */
 public final class OrderChange {
     final Map<String, Object> fields = new LinkedHashMap<>();
     private final List<Map<String, Object>> items = new ArrayList<>();
+    private final List<Map<String, Object>> taken = new ArrayList<>();
+    private final Map<String, String> keys = new LinkedHashMap<>();
 
     /** Creates a change that changes nothing yet. */
     public OrderChange() {}
@@ -18,6 +21,18 @@ public final class OrderChange {
     public OrderChange keep(String promotionId, long quantity) {
         items.add(Map.of("promotion_id", promotionId, "quantity", quantity));
         return set("items", items);
+    }
+
+    /** Sets a target quantity that may be larger or new. It is decided together with {@link #keep}. */
+    public OrderChange take(String promotionId, long quantity) {
+        taken.add(Map.of("promotion_id", promotionId, "quantity", quantity));
+        return set("take", taken);
+    }
+
+    /** Needed if a promotion in {@link #take} limits a key that the order lacks. */
+    public OrderChange key(String name, String value) {
+        keys.put(Objects.requireNonNull(name, "name"), value);
+        return set("keys", keys);
     }
 
     /** Required to release units of a confirmed order. */

@@ -12,6 +12,7 @@ import java.util.List;
  * @param orders the orders that count towards the limit
  * @param oldest a cursor just before the oldest available change
  * @param history the current id of the change feed
+ * @param key the name of the key that is missing or has reached its limit
  */
 public record Problem(
         int status,
@@ -24,7 +25,16 @@ public record Problem(
         List<String> orders,
         Long version,
         String oldest,
-        String history) {
+        String history,
+        String key) {
+
+    /** A problem that concerns no key. */
+    public Problem(
+            int status, String code, String detail, String field, String promotionId, Long remaining, Order order,
+            List<String> orders, Long version, String oldest, String history) {
+        this(
+                status, code, detail, field, promotionId, remaining, order, orders, version, oldest, history, null);
+    }
 
     static Problem of(int status, String code, String detail) {
         return new Problem(status, code, detail, null, null, null, null, List.of(), null, null, null);
@@ -42,7 +52,8 @@ public record Problem(
                 json.strings("orders"),
                 json.longOrNull("version"),
                 json.string("oldest"),
-                json.string("history"));
+                json.string("history"),
+                json.string("key"));
     }
 
     String summary() {

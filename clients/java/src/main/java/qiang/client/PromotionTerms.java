@@ -55,5 +55,20 @@ public abstract sealed class PromotionTerms<T extends PromotionTerms<T>> permits
         return set("price", price == null ? null : price.toJson());
     }
 
+    /** Null means no list. Removing a list returns its orders. */
+    public T waitingList(WaitingList list) {
+        return set("waiting_list", list == null ? null : Map.of("max", list.max()));
+    }
+
+    /** Needs a waiting list. A change can only move a draw that has not taken place. */
+    public T drawAt(Instant time) {
+        return set("draw", Map.of("at", time));
+    }
+
+    /** The promotions whose stock and limits this one shares. */
+    public T pools(Collection<String> promotionIds) {
+        return set("pools", List.copyOf(promotionIds));
+    }
+
     abstract T set(String name, Object value);
 }

@@ -56,6 +56,11 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.grab(grab));
     }
 
+    /** Like {@link #grab} for one promotion, but joins its waiting list or enters its draw if it gets no units. */
+    public GrabOrWaitResult grabOrWait(Grab grab) {
+        return session.block(timeout, operations.grabOrWait(grab));
+    }
+
     /** Marks an order as paid. If the result's code is {@code order_returned}, refund the payment. */
     public OrderResult confirm(String orderId) {
         return session.block(timeout, operations.confirm(orderId));
@@ -71,7 +76,7 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.getOrder(orderId));
     }
 
-    /** Releases some units, moves the payment deadline or transfers the order. Not retried after an unknown outcome. */
+    /** Releases or takes units, moves the deadline or transfers the order. Not retried after an unknown outcome. */
     public OrderResult changeOrder(String orderId, OrderChange change) {
         return session.block(timeout, operations.changeOrder(orderId, change));
     }

@@ -96,7 +96,6 @@ final class Session {
         }
         loop.execute(() -> call.run(loop, operation).whenComplete((value, error) -> {
             Throwable cause = error instanceof CompletionException ? error.getCause() : error;
-            call.grant = value instanceof Grant grant ? grant : null;
             Runnable complete = error == null
                     ? () -> deliver(call, result, value)
                     : () -> result.completeExceptionally(cause);
@@ -118,9 +117,9 @@ final class Session {
     /** A grant that still waits for the executor is cancelled now, so that no later call on its order comes first. */
     private void abandon(Call call) {
         call.abort();
-        if (call.grant != null) {
-            operations.abandon(call.grant);
-            call.grant = null;
+        if (call.cancelOrder != null) {
+            call.cancelOrder.run();
+            call.cancelOrder = null;
         }
     }
 
