@@ -66,7 +66,7 @@ impl Listener for ModelChecker {
     fn on_time(&mut self, now: UnixMs) {
         let late = self.0.late(now, SLACK_MS);
         assert!(late.is_empty(), "not expired by {now:?}: {late:?}");
-        assert_eq!(self.0.overdue(now), 0, "promotions past their end");
+        assert_eq!(self.0.overdue(now), [], "promotions past their end");
     }
 
     fn on_orders_purged(&mut self, mut orders: Vec<Order>, now: UnixMs) {

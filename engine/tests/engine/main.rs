@@ -12,6 +12,7 @@ mod channels;
 mod draws;
 mod early_refusal;
 mod erasure;
+mod fair_sales;
 mod legacy_orders;
 mod limits;
 mod model;

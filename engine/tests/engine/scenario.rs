@@ -27,8 +27,8 @@ const BEGINS_AT: u64 = 1_750_000_000_000;
 pub const RETENTION_MS: u64 = 30_000;
 
 const PROMOTIONS: [&str; 4] = ["A", "B", "C", "never-created"];
-const PINS: [&str; 3] = ["alice", "bob", "carol-with-a-long-name"];
-const IPS: [&str; 4] = ["1.2.3.4", "2001:db8::1", "2001:db8::2", "2001:db8:1::1"];
+pub const PINS: [&str; 3] = ["alice", "bob", "carol-with-a-long-name"];
+pub const IPS: [&str; 4] = ["1.2.3.4", "2001:db8::1", "2001:db8::2", "2001:db8:1::1"];
 const ORDERS: [&str; 7] = ["o-1", "o-2", "o-3", "order-4", "order-000005", "o:6", "o.7"];
 
 /// Generated items: indexes into `PROMOTIONS`, with quantities. A promotion may appear twice.
@@ -361,18 +361,10 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 quantity: *quantity,
                 terms: Box::new(from_now(terms, self.context.now)),
             },
-            Step::Change { promotion, change } => {
-                let mut change = change.clone();
-                for time in [&mut change.starts_at, &mut change.ends_at] {
-                    if let Some(Some(time)) = time {
-                        *time = self.context.now.plus_ms(time.0);
-                    }
-                }
-                Command::ChangePromotion {
-                    promotion_id: promotion_at(promotion),
-                    change: Box::new(change),
-                }
-            }
+            Step::Change { promotion, change } => Command::ChangePromotion {
+                promotion_id: promotion_at(promotion),
+                change: Box::new(change_from_now(change, self.context.now)),
+            },
             Step::Stop { promotion, stopped } => Command::StopPromotion {
                 promotion_id: promotion_at(promotion),
                 stopped: *stopped,
@@ -425,12 +417,25 @@ impl<L: Listener> ScenarioRunner<'_, L> {
 }
 
 /// The times in generated terms are relative to the time of the command.
-fn from_now(terms: &Terms, now: UnixMs) -> Terms {
-    Terms {
-        starts_at: terms.starts_at.map(|at| now.plus_ms(at.0)),
-        ends_at: terms.ends_at.map(|at| now.plus_ms(at.0)),
-        ..terms.clone()
+pub fn from_now(terms: &Terms, now: UnixMs) -> Terms {
+    let mut terms = terms.clone();
+    let draw_at = terms.draw.as_mut().map(|draw| &mut draw.at);
+    let times = [terms.starts_at.as_mut(), terms.ends_at.as_mut(), draw_at];
+    for time in times.into_iter().flatten() {
+        *time = now.plus_ms(time.0);
     }
+    terms
+}
+
+/// The times in a generated change are relative to the time of the command.
+pub fn change_from_now(change: &PromotionChange, now: UnixMs) -> PromotionChange {
+    let mut change = change.clone();
+    let draw_at = change.extras.0.as_mut().map(|extras| &mut extras.draw_at);
+    let times = [change.starts_at.as_mut(), change.ends_at.as_mut(), draw_at];
+    for time in times.into_iter().flatten().flatten() {
+        *time = now.plus_ms(time.0);
+    }
+    change
 }
 
 fn items_of(items: &GeneratedItems) -> Items {
@@ -489,7 +494,7 @@ fn payment_timeout_ms() -> impl Strategy<Value = u64> {
     prop_oneof![Just(1u64), Just(63), Just(64), Just(1_000), Just(100_000)]
 }
 
-fn price() -> impl Strategy<Value = Option<Price>> {
+pub fn price() -> impl Strategy<Value = Option<Price>> {
     let price = (1..=9u64).prop_map(|cents| Price {
         original_cents: 10,
         promotion_cents: cents,

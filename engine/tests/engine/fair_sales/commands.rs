@@ -1,0 +1,139 @@
+//! Turns the steps of a scenario into commands, using the model's state to select orders.
+
+use std::collections::BTreeMap;
+
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Exchange, Grab, OrderChange, OrderFilter, OrderSearch};
+use qiang_engine::order::{Item, ReturnReason};
+use qiang_engine::{Command, OrderId, UnixMs};
+
+use super::steps::{Amendment, Pick, Step};
+use crate::model::Model;
+use crate::scenario::{change_from_now, from_now};
+use crate::support::{order_id, pin};
+
+/// The clients of a scenario. They remember their grabs, for retries.
+#[derive(Default)]
+pub struct Clients {
+    grabs: BTreeMap<OrderId, Grab>,
+    previous: Option<OrderId>,
+}
+
+impl Clients {
+    pub fn command(&mut self, step: &Step, model: &Model, now: UnixMs) -> Command {
+        let command = match step {
+            Step::Grab(grab) => {
+                let mut grab = grab.clone();
+                grab.order_id = order_id(&format!("o-{}", self.grabs.len()));
+                self.grabs.insert(grab.order_id.clone(), grab.clone());
+                Command::Grab(grab)
+            }
+            Step::Retry(pick) => {
+                let order_id = self.pick(*pick, model);
+                let read = read(&order_id);
+                self.grabs
+                    .get(&order_id)
+                    .cloned()
+                    .map_or(read, Command::Grab)
+            }
+            Step::Confirm(pick) => Command::Confirm {
+                order_id: self.pick(*pick, model),
+                promotion_hint: None,
+            },
+            Step::Cancel(pick, reason, refund) => Command::Cancel {
+                order_id: self.pick(*pick, model),
+                reason: *reason,
+                refund: *refund,
+                promotion_ids: Vec::new(),
+                promotion_hint: None,
+            },
+            Step::Change(pick, change) => change_of(self.pick(*pick, model), change, model, now),
+            Step::Find(promotion_id, state) => Command::FindOrders(Box::new(OrderSearch {
+                filter: OrderFilter {
+                    promotion_id: promotion_id.clone(),
+                    state: *state,
+                    ..OrderFilter::default()
+                },
+                after: None,
+                from: None,
+                wanted: usize::MAX,
+            })),
+            Step::Promotion(command) => at_time(command.clone(), now),
+        };
+        self.previous = command.order_id().cloned().or(self.previous.take());
+        with_hint(command, model)
+    }
+
+    fn pick(&self, pick: Pick, model: &Model) -> OrderId {
+        let nth = |ids: Vec<OrderId>, n: usize| ids.get(n % ids.len().max(1)).cloned();
+        let picked = match pick {
+            Pick::Same => self.previous.clone(),
+            Pick::Holding(n) => nth(model.order_ids(|order| order.state.holds_units()), n),
+            Pick::Any(n) => nth(model.order_ids(|_| true), n),
+        };
+        picked.unwrap_or_else(|| order_id("unknown"))
+    }
+}
+
+pub fn read(order_id: &OrderId) -> Command {
+    Command::GetOrder {
+        order_id: order_id.clone(),
+        promotion_hint: None,
+    }
+}
+
+/// For a part of the orders, names the last item. A command with a hint finds its shards in another
+/// way, and an exchange may have added that item in the same batch.
+fn with_hint(mut command: Command, model: &Model) -> Command {
+    let order = command.order_id().and_then(|id| model.orders.get(id));
+    let order = order.filter(|order| order.order_id.as_bytes().last().unwrap() % 2 == 0);
+    let last = order.and_then(|order| order.items.iter().rfind(|item| item.quantity > 0));
+    let hint = last.map(|item| item.promotion_id.clone());
+    match &mut command {
+        Command::Confirm { promotion_hint, .. } | Command::Cancel { promotion_hint, .. } => {
+            *promotion_hint = hint;
+        }
+        Command::ChangeOrder(change) => change.promotion_hint = hint,
+        _ => {}
+    }
+    command
+}
+
+fn change_of(order_id: OrderId, change: &Amendment, model: &Model, now: UnixMs) -> Command {
+    let item = |(promotion_id, quantity): (&_, &u32)| Item {
+        promotion_id: Clone::clone(promotion_id),
+        quantity: *quantity,
+    };
+    let ordered = model.orders.get(&order_id).into_iter();
+    let ordered = ordered.flat_map(|order| &order.items);
+    let ordered = ordered.filter(|item| item.quantity > 0);
+    let kept = ordered.zip(&change.keep).filter_map(|(ordered, keep)| {
+        let id = &ordered.promotion_id;
+        Some((id, keep.as_ref().filter(|_| !change.take.contains_key(id))?))
+    });
+    let exchange = Exchange {
+        take: change.take.iter().map(item).collect(),
+        keys: change.keys.clone(),
+    };
+    Command::ChangeOrder(Box::new(OrderChange {
+        order_id,
+        promotion_hint: None,
+        items: kept.map(item).collect(),
+        reason: ReturnReason::User,
+        refund: change.refund,
+        restock: change.restock,
+        pay_by: change.pay_within_ms.map(|ms| now.plus_ms(ms)),
+        pin: change.pin.map(pin),
+        exchange: Since((!change.take.is_empty()).then_some(exchange)),
+    }))
+}
+
+/// Makes the times in a command absolute.
+fn at_time(mut command: Command, now: UnixMs) -> Command {
+    match &mut command {
+        Command::CreatePromotion { terms, .. } => **terms = from_now(terms, now),
+        Command::ChangePromotion { change, .. } => **change = change_from_now(change, now),
+        _ => {}
+    }
+    command
+}

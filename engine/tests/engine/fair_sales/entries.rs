@@ -1,0 +1,113 @@
+//! Checks one log entry: its records can be reverted and replayed, and its change events describe
+//! what the model did.
+
+use std::collections::BTreeMap;
+
+use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in};
+use qiang_engine::{ChangeSet, OrderId, PromotionId, Replica, Shard};
+
+use crate::model::OrderUpdate;
+
+/// The events about each order must be the model's updates of that order.
+pub fn check_events(entry: &[u8], expected: &[OrderUpdate]) {
+    let by_order = |updates: Vec<OrderUpdate>| {
+        let mut by_order: BTreeMap<OrderId, Vec<OrderUpdate>> = BTreeMap::new();
+        for update in updates {
+            by_order
+                .entry(update.order_id.clone())
+                .or_default()
+                .push(update);
+        }
+        by_order
+    };
+    let events = events_in(entry).unwrap();
+    let found = events.iter().filter_map(|event| match event {
+        ChangeEvent::Order(order) => Some(update_of(order, event.type_name())),
+        _ => None,
+    });
+    assert_eq!(by_order(found.collect()), by_order(expected.to_vec()));
+}
+
+fn update_of(event: &OrderEvent, type_name: &'static str) -> OrderUpdate {
+    let mut taken: BTreeMap<PromotionId, i64> = BTreeMap::new();
+    for item in event.items.iter().chain(&event.pools) {
+        *taken.entry(item.promotion_id.clone()).or_default() += match event.kind {
+            OrderEventKind::Granted { .. } => i64::from(item.quantity.unwrap()),
+            _ => i64::from(item.taken) - i64::from(item.released),
+        };
+    }
+    taken.retain(|_, units| *units != 0);
+    let items = event.items.iter().filter(|item| item.quantity != Some(0));
+    let items = items.map(|item| (item.promotion_id.clone(), item.quantity.unwrap().into()));
+    OrderUpdate {
+        order_id: event.order_id.clone(),
+        type_name,
+        items: items.collect(),
+        taken,
+    }
+}
+
+fn remaining(shards: &[Shard]) -> BTreeMap<PromotionId, i64> {
+    let promotions = shards.iter().flat_map(Shard::promotions);
+    promotions
+        .map(|promotion| {
+            (
+                promotion.id.clone(),
+                promotion.counters.remaining.cast_signed(),
+            )
+        })
+        .collect()
+}
+
+/// The entry, cut after any event, must leave the stock that the events up to there describe.
+/// Reverting the cut entry must give the state before it. `shards` is that state.
+pub fn check_cuts(entry: &[u8], shards: &mut [Shard]) {
+    let digests: Vec<u64> = shards.iter().map(Shard::digest).collect();
+    let mut expected = remaining(shards);
+    for (position, event) in (0..).zip(events_in(entry).unwrap()) {
+        match &event {
+            ChangeEvent::Order(order) => {
+                for (id, units) in update_of(order, "").taken {
+                    *expected.get_mut(&id).unwrap() -= units;
+                }
+            }
+            ChangeEvent::PromotionCreated(promotion) => {
+                expected.insert(
+                    promotion.id.clone(),
+                    promotion.counters.original.cast_signed(),
+                );
+            }
+            ChangeEvent::PromotionChanged(changed) => {
+                *expected.get_mut(&changed.promotion_id).unwrap() += changed.add_quantity;
+            }
+            _ => {}
+        }
+        let cut = change_set_until(entry, position).unwrap();
+        apply(&cut, shards);
+        assert_eq!(remaining(shards), expected, "after {event:?}");
+        revert(&cut, shards);
+        assert!(shards.iter().map(Shard::digest).eq(digests.iter().copied()));
+    }
+}
+
+/// Applies the entry to a follower, which must then equal the leader.
+pub fn check_replay(entry: &[u8], follower: &mut [Shard], leader: &Replica) {
+    apply(&ChangeSet::decode(entry).unwrap(), follower);
+    assert!(leader.shards().eq(&*follower), "the replayed state");
+}
+
+fn apply(change_set: &ChangeSet, shards: &mut [Shard]) {
+    for (shard, record) in change_set.records() {
+        let applied = shards[shard.index()].apply(record);
+        applied.unwrap_or_else(|error| panic!("{error}: {record:?}"));
+    }
+}
+
+fn revert(change_set: &ChangeSet, shards: &mut [Shard]) {
+    for section in &change_set.sections {
+        for record in section.records.iter().rev() {
+            let reverted = shards[section.shard_index.index()].revert(record);
+            reverted.unwrap_or_else(|error| panic!("{error}: {record:?}"));
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Waiting lists, draws, pools, limit keys, periods and exchanges, in random scenarios over sixteen
+//! shards. Every batch of a scenario is checked in these ways:
+//!
+//! - Responses, promotions, orders, the read view and early refusals match the reference model.
+//! - Deciding the commands in parallel gives the same log entry as deciding them one by one.
+//! - A follower that applies the entry equals the leader, and so does a loaded snapshot.
+//! - A refused entry is reverted completely.
+//! - The change events describe the model's changes, and the entry can be cut after each of them.
+
+mod commands;
+mod coverage;
+mod entries;
+mod large_release;
+mod leader;
+mod responses;
+mod steps;
+
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+use qiang_engine::limits::DEADLINE_BUCKET_MS_LOG2;
+use qiang_engine::routing::{SHARDS, shard_of};
+use qiang_engine::shard::{Decision, DecisionContext, Retention, ShardSet};
+use qiang_engine::{Answer, ChangeSet, Command, Refusal, Replica, Shard, UnixMs, early_refusal};
+
+use self::commands::Clients;
+use self::coverage::Coverage;
+use self::leader::{Leader, Schedule};
+use self::steps::{Batch, Ending, Step};
+use crate::model::{Model, Outcome};
+
+/// When a scenario starts, in milliseconds of Unix time.
+const BEGINS_AT: u64 = 1_750_000_000_000;
+
+/// The retention in a purge. All other batches keep everything.
+const RETENTION_MS: u64 = 200;
+const NO_PURGE_MS: u64 = 3_600_000;
+
+struct Scenario<'c> {
+    parallel: Leader,
+    serial: Leader,
+    follower: Vec<Shard>,
+    model: Model,
+    clients: Clients,
+    context: DecisionContext,
+    coverage: &'c mut Coverage,
+}
+
+fn run(batches: &[Batch], seed: u64, coverage: &mut Coverage) {
+    let empty = |hash_seed| Replica::new(SHARDS.into(), hash_seed);
+    let mut scenario = Scenario {
+        parallel: Leader::new(empty(1), 0, Schedule::Parallel(seed)),
+        serial: Leader::new(empty(1), 0, Schedule::Serial),
+        follower: empty(2).into_shards().collect(),
+        model: Model::default(),
+        clients: Clients::default(),
+        context: DecisionContext::at(UnixMs(BEGINS_AT)),
+        coverage,
+    };
+    for batch in batches {
+        scenario.context.now = scenario.context.now.plus_ms(batch.after_ms);
+        scenario.batch(&batch.steps, batch.ending == Ending::Refuse, NO_PURGE_MS);
+        match batch.ending {
+            Ending::Commit | Ending::Refuse => {}
+            Ending::Restart => scenario.restart(),
+            Ending::Purge => scenario.purge(),
+        }
+        scenario.check_state();
+    }
+}
+
+impl Scenario<'_> {
+    fn batch(&mut self, steps: &[Step], is_refused: bool, retention_ms: u64) {
+        self.model.updates.clear();
+        let (committed, now) = (self.model.clone(), self.context.now);
+        let mut expected = Vec::new();
+        let mut commands = Vec::new();
+        for step in steps {
+            let command = self.clients.command(step, &self.model, now);
+            self.check_early_refusal(&command, &committed);
+            expected.push(self.expect(&command));
+            commands.push(command);
+        }
+        self.model.pass_time(now, 1 << DEADLINE_BUCKET_MS_LOG2);
+        self.model.end_batch(now);
+
+        let retention = Retention::of(retention_ms);
+        let entry = self.parallel.propose(&commands, self.context, retention);
+        let serial = self.serial.propose(&commands, self.context, retention);
+        let decoded = entry
+            .as_ref()
+            .map(|entry| ChangeSet::decode(entry).unwrap());
+        assert!(entry == serial, "parallel and serial differ: {decoded:?}");
+        if let Some(entry) = entry.as_ref().filter(|_| is_refused) {
+            self.parallel.refuse(entry);
+            self.serial.refuse(entry);
+            let reverted = self.parallel.replica().shards();
+            assert!(reverted.eq(&self.follower), "the reverted state");
+            return self.model.revert_to(committed);
+        }
+        self.serial.commit(entry.as_ref());
+        let results = self.parallel.commit(entry.as_ref());
+        assert_eq!(results.len(), commands.len());
+        for ((result, expected), command) in results.into_iter().zip(expected).zip(&commands) {
+            let found = result.map_err(|refusal| match refusal {
+                Refusal::Rejected(rejection) => rejection,
+                other => panic!("{other:?} for {command:?}"),
+            });
+            responses::assert_among(found, expected, command);
+        }
+        if let Some((entry, decoded)) = entry.zip(decoded) {
+            entries::check_events(&entry, &self.model.updates);
+            entries::check_cuts(&entry, &mut self.follower);
+            entries::check_replay(&entry, &mut self.follower, self.parallel.replica());
+            self.coverage.note_entry(&decoded, &self.model);
+        }
+    }
+
+    /// Executes a command in the model, and returns the acceptable responses.
+    ///
+    /// The model has a formula for the units that waiting entries claim. This checks its purpose: a
+    /// grab must not change which entries are served.
+    fn expect(&mut self, command: &Command) -> Vec<Outcome> {
+        let served = |model: &Model| model.clone().serve(self.context.now);
+        let has_entries = |model: &Model| {
+            let mut states = model.orders.values().map(|order| order.state);
+            states.any(|state| state.live() && !state.holds_units())
+        };
+        let competes = matches!(command, Command::Grab(_)) && has_entries(&self.model);
+        let without_grab = competes.then(|| served(&self.model));
+        let outcome = self.model.execute(command, &self.context);
+        if let (Some(without_grab), Ok(Answer::Granted(_))) = (without_grab, &outcome) {
+            assert_eq!(served(&self.model), without_grab, "after {command:?}");
+        }
+        self.coverage.note_outcome(command, &outcome, &self.model);
+        let others = self.model.other_refusals.drain(..).map(Err);
+        others.chain([outcome]).collect()
+    }
+
+    /// An early refusal must be the model's response in the committed state.
+    fn check_early_refusal(&mut self, command: &Command, committed: &Model) {
+        let Command::Grab(grab) = command else { return };
+        let id = &grab.items[0].promotion_id;
+        let keys = (&self.parallel.known_keys, shard_of(id).shard_index());
+        let published = self.parallel.published.get(id);
+        let refuse = |published| early_refusal::refuse(published, grab, keys, &self.context);
+        let Some(refused) = published.map(|published| &**published).and_then(refuse) else {
+            return;
+        };
+        self.coverage.note_refusal("early_", &refused.rejection);
+        let mut model = committed.clone();
+        let attempts = |model: &Model| model.view(id, &self.context).attempts;
+        let expected = model.execute(command, &self.context);
+        responses::assert_among(Err(refused.rejection), [expected], command);
+        let counted = u64::from(refused.counts_as_attempt);
+        assert_eq!(attempts(&model), attempts(committed) + counted);
+    }
+
+    fn restart(&mut self) {
+        self.parallel = self.parallel.restarted();
+        self.serial = self.serial.restarted();
+        self.model.forget_attempts();
+    }
+
+    /// A scan continues where the last one stopped, and a promotion is purged after its last order.
+    /// So three batches are needed to purge everything that is due.
+    fn purge(&mut self) {
+        for _ in 0..3 {
+            self.batch(&[], false, RETENTION_MS);
+        }
+        self.model.purge(self.context.now, RETENTION_MS);
+        self.model.purge_promotions(self.context.now, RETENTION_MS);
+    }
+
+    /// Reads every promotion and order, over all shards at once.
+    fn check_state(&mut self) {
+        let (leader, context) = (&self.parallel, &self.context);
+        let ids: Vec<_> = self.model.promotion_ids().cloned().collect();
+        assert!(leader.published.keys().eq(&ids), "the read view");
+        let mut reads: Vec<Command> = self.model.orders.keys().map(commands::read).collect();
+        for promotion_id in ids {
+            let (view, published) = (
+                self.model.view(&promotion_id, context),
+                &leader.published[&promotion_id],
+            );
+            assert_eq!(published.promotion(), view.promotion, "the read view");
+            assert_eq!(published.waiting(), view.waiting.0, "the read view");
+            reads.push(Command::GetPromotion { promotion_id });
+        }
+        let all = ShardSet::new(leader.replica().shards());
+        for read in reads {
+            let shard = leader::sent_to(&read).unwrap_or_default();
+            let found = all
+                .decide(shard, &read, context)
+                .map(|decision| match decision {
+                    Decision::Answer(answer) => answer,
+                    Decision::Records(records) => panic!("a read wrote {records:?}"),
+                });
+            responses::assert_among(found, [self.model.execute(&read, context)], &read);
+        }
+        for shard in leader
+            .replica()
+            .shards()
+            .filter(|shard| shard.order_count() > 0)
+        {
+            for order in shard.orders() {
+                assert!(self.model.orders.contains_key(&order.order_id), "{order:?}");
+            }
+            for (id, pin, units) in shard.pin_units() {
+                assert_eq!(u64::from(units), self.model.pin_units(&id, &pin), "{pin}");
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(300))]
+
+    #[test]
+    fn every_batch_matches_the_reference_model(batches in steps::batches(), seed in any::<u64>()) {
+        run(&batches, seed, &mut Coverage::default());
+    }
+}
+
+#[test]
+fn scenarios_cover_every_rule() {
+    let (mut runner, mut coverage) = (TestRunner::deterministic(), Coverage::default());
+    for seed in 0..300 {
+        let batches = steps::batches().new_tree(&mut runner).unwrap().current();
+        run(&batches, seed, &mut coverage);
+    }
+    let all = "served_mixed_sizes served_before_a_larger_entry served_two_lists_of_a_pool \
+        served_while_another_list_of_the_pool_waits draw_with_winners_and_losers units_claimed \
+        retry_while_waiting long_list not_served expired created_with_pools_and_grabbed \
+        exchange_adds_shard_among_other_changes exchange_of_paid_order purged_with_extras \
+        WaitingListFull DrawPending OrderWaiting KeyLimit MissingKey PinLimit IpLimit UnpaidLimit \
+        RateLimited PoolsFixed NestedPool InvalidDraw pool_SoldOut pool_PinLimit pool_KeyLimit \
+        pool_Stopped exchange_SoldOut exchange_PinLimit exchange_KeyLimit \
+        exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending";
+    for name in all.split_whitespace() {
+        let times = coverage.times(name);
+        assert!(
+            times >= 10,
+            "{name} was reached {times} times: {coverage:?}"
+        );
+    }
+}

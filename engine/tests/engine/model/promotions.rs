@@ -1,0 +1,281 @@
+//! The model of promotions: their commands, counters and states.
+
+use std::sync::Arc;
+
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Code, ExtraTermsChange, PromotionChange};
+use qiang_engine::order::{Order, OrderState};
+use qiang_engine::promotion::{
+    CloseReason, Counters, Promotion, PromotionState, PromotionView, Terms,
+};
+use qiang_engine::shard::DecisionContext;
+use qiang_engine::waiting_list::Draw;
+use qiang_engine::{Answer, PromotionId, Rejection, UnixMs};
+
+use super::rates::Windows;
+use super::{Model, Outcome, Sale, holds_units, open, refuse};
+
+impl Model {
+    pub(super) fn sale(&mut self, promotion_id: &PromotionId) -> Result<&mut Sale, Rejection> {
+        match self.sales.get_mut(promotion_id) {
+            Some(sale) => Ok(sale),
+            None => refuse(Code::PromotionNotFound, Some(promotion_id)),
+        }
+    }
+
+    pub(super) fn changeable(
+        &mut self,
+        promotion_id: &PromotionId,
+        now: UnixMs,
+    ) -> Result<&mut Sale, Rejection> {
+        self.sale(promotion_id)?;
+        match self.state(promotion_id, now) {
+            PromotionState::Ended => refuse(Code::Ended, Some(promotion_id)),
+            PromotionState::Deleted => refuse(Code::Deleted, Some(promotion_id)),
+            _ => self.sale(promotion_id),
+        }
+    }
+
+    pub(super) fn create(
+        &mut self,
+        promotion_id: &PromotionId,
+        quantity: u64,
+        terms: &Terms,
+        context: &DecisionContext,
+    ) -> Outcome {
+        if let Some(sale) = self.sales.get(promotion_id) {
+            if matches!(sale.closed, Some((CloseReason::Deleted, _))) {
+                return refuse(Code::Deleted, Some(promotion_id));
+            }
+            // A retry has another seed.
+            let timed = |terms: &Terms| Terms {
+                draw: terms.draw.map(|draw| Draw::new(draw.at, [0; 32])),
+                ..terms.clone()
+            };
+            if sale.original != quantity || timed(&sale.created) != timed(terms) {
+                return refuse(Code::PromotionExists, Some(promotion_id));
+            }
+            return Ok(self.view_answer(promotion_id, false, context));
+        }
+        check_draw(promotion_id, terms)?;
+        self.check_pools(promotion_id, &terms.pools)?;
+        let sale = Sale {
+            terms: terms.clone(),
+            created: terms.clone(),
+            original: quantity,
+            added: 0,
+            stopped: false,
+            closed: None,
+            version: 1,
+            created_at: context.now,
+            granted: 0,
+            returned: 0,
+            purged: 0,
+            windows: Windows::default(),
+        };
+        self.sales.insert(promotion_id.clone(), sale);
+        Ok(self.view_answer(promotion_id, true, context))
+    }
+
+    pub(super) fn change(
+        &mut self,
+        promotion_id: &PromotionId,
+        change: &PromotionChange,
+        context: &DecisionContext,
+    ) -> Outcome {
+        let state = match self.sale(promotion_id) {
+            Ok(_) => self.state(promotion_id, context.now),
+            Err(refused) => return Err(refused),
+        };
+        if state == PromotionState::Deleted {
+            return refuse(Code::Deleted, Some(promotion_id));
+        }
+        let remaining = self.remaining(promotion_id);
+        let sale = self.sale(promotion_id)?;
+        let mut terms = sale.terms.clone();
+        let PromotionChange {
+            expected_version,
+            add_quantity,
+            title,
+            starts_at,
+            ends_at,
+            limits,
+            rate,
+            payment_timeout_ms,
+            channels,
+            price,
+            extras,
+        } = change.clone();
+        let version = sale.version;
+        if expected_version.is_some_and(|expected| expected != version) {
+            return refuse(Code::VersionConflict { version }, Some(promotion_id));
+        }
+        let goes_on = match ends_at {
+            Some(end) => end.is_none_or(|end| end > context.now),
+            None => false,
+        };
+        if state == PromotionState::Ended && !goes_on {
+            return refuse(Code::Ended, Some(promotion_id));
+        }
+        if let Some(starts_at) = starts_at {
+            let is_to_come = terms.starts_at.is_some_and(|start| start > context.now);
+            if !is_to_come && starts_at != terms.starts_at {
+                return refuse(Code::AlreadyStarted, Some(promotion_id));
+            }
+            terms.starts_at = starts_at;
+        }
+        terms.title = title.unwrap_or(terms.title);
+        terms.ends_at = ends_at.unwrap_or(terms.ends_at);
+        terms.limits = limits.unwrap_or(terms.limits);
+        terms.rate = rate.unwrap_or(terms.rate);
+        terms.payment_timeout_ms = payment_timeout_ms.unwrap_or(terms.payment_timeout_ms);
+        terms.channels = channels.unwrap_or(terms.channels);
+        terms.price = price.unwrap_or(terms.price);
+        if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
+            && end <= start
+        {
+            return refuse(Code::EndBeforeStart, Some(promotion_id));
+        }
+        let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
+        let sale = self.sale(promotion_id)?;
+        let add = add_quantity.unwrap_or(0);
+        if i128::from(remaining) + i128::from(add) < 0 {
+            return refuse(
+                Code::InsufficientRemaining { remaining },
+                Some(promotion_id),
+            );
+        }
+        if i128::from(sale.original) + i128::from(sale.added) + i128::from(add) > 1 << 31 {
+            return refuse(Code::QuantityTooLarge, Some(promotion_id));
+        }
+        if add != 0 || terms != sale.terms || sale.closed.take().is_some() {
+            sale.closed = None;
+            sale.added += add;
+            sale.terms = terms;
+            sale.version += 1;
+        }
+        Ok(self.view_answer(promotion_id, false, context))
+    }
+
+    fn with_extras(
+        &self,
+        promotion_id: &PromotionId,
+        mut terms: Terms,
+        extras: ExtraTermsChange,
+    ) -> Result<Terms, Rejection> {
+        terms.waiting_list = extras.waiting_list.unwrap_or(terms.waiting_list);
+        terms.caller_rate = extras.caller_rate.unwrap_or(terms.caller_rate);
+        if let Some(at) = extras.draw_at {
+            match &mut terms.draw {
+                Some(draw) if !draw.drawn || draw.at == at => draw.at = at,
+                _ => return refuse(Code::InvalidDraw, Some(promotion_id)),
+            }
+        }
+        check_draw(promotion_id, &terms)?;
+        if let Some(pools) = extras.pools.filter(|pools| *pools != terms.pools) {
+            if self.has_had_an_order(promotion_id) {
+                return refuse(Code::PoolsFixed, Some(promotion_id));
+            }
+            self.check_pools(promotion_id, &pools)?;
+            terms.pools = pools;
+        }
+        Ok(terms)
+    }
+
+    /// Records that the promotion has ended.
+    pub fn end(&mut self, promotion_id: &PromotionId, now: UnixMs) {
+        let sale = self.sales.get_mut(promotion_id).unwrap();
+        assert!(sale.closed.is_none(), "{promotion_id} was closed before");
+        assert!(sale.terms.ends_at.is_some_and(|end| end <= now));
+        sale.closed = Some((CloseReason::Ended, now));
+        sale.version += 1;
+    }
+
+    /// The promotions that are past their end time but not closed yet.
+    pub fn overdue(&self, now: UnixMs) -> Vec<PromotionId> {
+        let is_over = |sale: &Sale| sale.terms.ends_at.is_some_and(|end| end <= now);
+        let sales = self.sales.iter();
+        let overdue = sales.filter(|(_, sale)| sale.closed.is_none() && is_over(sale));
+        overdue.map(|(id, _)| id.clone()).collect()
+    }
+
+    pub(super) fn units(&self, promotion_id: &PromotionId, counts: impl Fn(&Order) -> bool) -> u64 {
+        let orders = self.orders.values().filter(|order| counts(order));
+        orders.map(|order| self.units_of(order, promotion_id)).sum()
+    }
+
+    /// The offered units minus the reserved and paid ones. Panics on overselling.
+    pub fn remaining(&self, promotion_id: &PromotionId) -> u64 {
+        let sale = &self.sales[promotion_id];
+        let offered = i128::from(sale.original) + i128::from(sale.added);
+        let out = self.units(promotion_id, holds_units) + sale.purged;
+        u64::try_from(offered - i128::from(out)).expect("more was granted than was offered")
+    }
+
+    pub(super) fn state(&self, promotion_id: &PromotionId, now: UnixMs) -> PromotionState {
+        let sale = &self.sales[promotion_id];
+        if matches!(sale.closed, Some((CloseReason::Deleted, _))) {
+            PromotionState::Deleted
+        } else if sale.closed.is_some() || sale.terms.ends_at.is_some_and(|end| end <= now) {
+            PromotionState::Ended
+        } else if sale.stopped {
+            PromotionState::Stopped
+        } else if sale.terms.starts_at.is_some_and(|start| start > now) {
+            PromotionState::Scheduled
+        } else if self.available(promotion_id) == 0 {
+            PromotionState::SoldOut
+        } else {
+            PromotionState::Active
+        }
+    }
+
+    pub fn view(&self, promotion_id: &PromotionId, context: &DecisionContext) -> PromotionView {
+        let sale = &self.sales[promotion_id];
+        let paid = |order: &Order| matches!(order.state, OrderState::Confirmed { .. });
+        let entries = u32::try_from(self.entries(promotion_id).len()).unwrap();
+        PromotionView {
+            promotion: Promotion {
+                id: promotion_id.clone(),
+                terms: Arc::new(sale.terms.clone()),
+                created_terms: Arc::new(sale.created.clone()),
+                counters: Counters {
+                    original: sale.original,
+                    added: sale.added,
+                    remaining: self.remaining(promotion_id),
+                    held: self.units(promotion_id, open),
+                    confirmed: self.units(promotion_id, paid) + sale.purged,
+                    granted: sale.granted,
+                    returned: sale.returned,
+                },
+                stopped: sale.stopped,
+                closed: sale.closed,
+                version: sale.version,
+                created_at: sale.created_at,
+            },
+            attempts: self.attempts(promotion_id, context),
+            waiting: Since(sale.terms.waiting_list.map(|_| entries)),
+            pool_remaining: Since(self.pool_remaining(promotion_id)),
+        }
+    }
+
+    pub(super) fn view_answer(
+        &self,
+        promotion_id: &PromotionId,
+        created: bool,
+        context: &DecisionContext,
+    ) -> Answer {
+        let view = Box::new(self.view(promotion_id, context));
+        Answer::Promotion { view, created }
+    }
+
+    pub fn promotion_ids(&self) -> impl Iterator<Item = &PromotionId> {
+        self.sales.keys()
+    }
+}
+
+fn check_draw(promotion_id: &PromotionId, terms: &Terms) -> Result<(), Rejection> {
+    if terms.draw.is_some_and(|draw| !draw.drawn) && terms.waiting_list.is_none() {
+        return refuse(Code::InvalidDraw, Some(promotion_id));
+    }
+    Ok(())
+}
