@@ -29,6 +29,8 @@ use crate::workloads::backups;
 use crate::workloads::buyers::{self, ObservedOrder};
 use crate::workloads::concurrent_edits;
 use crate::workloads::erasures;
+use crate::workloads::fair_sales;
+use crate::workloads::feed_reader;
 use crate::workloads::flow_readers;
 use crate::workloads::purchase_limits;
 use crate::workloads::restock;
@@ -125,6 +127,8 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
         .map(|number| tokio::spawn(buyers::run(sim.clone(), number)))
         .collect();
     users.push(tokio::spawn(buyers::watch(sim.clone())));
+    users.push(tokio::spawn(fair_sales::run(sim.clone())));
+    users.push(tokio::spawn(feed_reader::follow(sim.clone())));
     users.push(tokio::spawn(backups::run(sim.clone())));
     users.push(tokio::spawn(ticket_sales::run(sim.clone())));
     users.push(tokio::spawn(erasures::run(sim.clone())));

@@ -13,6 +13,7 @@ use qiang_engine::{FlowRecord, OrderId, PromotionId, ShardId};
 use qiang_raft::{Flow, FlowError, FlowQuery};
 use tokio::time::{Instant, sleep};
 
+use crate::checks::fairness::check_pools;
 use crate::environment::machine::Process;
 use crate::sim::Sim;
 use crate::workloads::backups::{self, BackupContents};
@@ -136,6 +137,9 @@ pub fn check_orders(sim: &Sim, shards: &[Shard], orders: impl IntoIterator<Item 
 
 /// Checks that nothing is oversold and that every unit is accounted for.
 pub fn check_offers(sim: &Sim, shards: &[Shard], place: &str) {
+    if let Err(why) = check_pools(shards) {
+        sim.trace.violate(format_args!("{place}: {why}"));
+    }
     for offer in &sim.offers {
         if let Err(why) = check_offer(shards, &offer.id, offer.quantity) {
             let trace = &sim.trace;
@@ -258,7 +262,10 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
                     "{flow:?} is invalid at its timestamp or in its promotion's state"
                 ));
             }
-            let applied = shard.apply(&as_decided(&flow.record));
+            let Some(record) = as_decided(&flow.record, shard) else {
+                continue;
+            };
+            let applied = shard.apply(&record);
             applied.map_err(|error| format!("the flow {flow:?} cannot be applied: {error}"))?;
             concurrent_edits::note_applied(sim, shard, &flow.record);
         }
@@ -276,19 +283,27 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 
 /// Converts a flow's record back to the form that the shard applied. Flows show an attempt id
 /// (`try_id`) for each multi-shard order. An order that was decided atomically has no such id in
-/// the log, so this resets it.
-fn as_decided(record: &FlowRecord) -> FlowRecord {
+/// the log, so this resets it. `None` for the `sealed` flow of a record that is complete by itself.
+fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
     let mut record = record.clone();
-    if let FlowRecord::Granted(GrantRecord {
-        cart: Some(cart),
-        at,
-        ..
-    }) = &mut record
-        && cart.tentative_until == *at
-    {
+    let cart = match &mut record {
+        FlowRecord::Granted(GrantRecord { cart, at, .. }) => {
+            cart.as_mut().filter(|cart| cart.tentative_until == *at)
+        }
+        FlowRecord::Placed(placed) => placed.grant.cart.as_mut(),
+        FlowRecord::OrderReplaced(replaced) if replaced.is_grant() => replaced.after.cart.as_mut(),
+        FlowRecord::Sealed { order_id, .. } => {
+            let is_complete = shard
+                .order(order_id)
+                .is_some_and(|order| order.state == OrderState::Held);
+            return (!is_complete).then_some(record);
+        }
+        _ => None,
+    };
+    if let Some(cart) = cart {
         cart.try_id = ATOMIC_TRY;
     }
-    record
+    Some(record)
 }
 
 /// Describes a difference between two shards.

@@ -9,7 +9,8 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use qiang_engine::{ChangeSet, codec, protocol};
+use qiang_engine::promotion::Terms;
+use qiang_engine::{ChangeSet, FlowRecord, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
 
@@ -149,8 +150,30 @@ fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     }
     let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
     let mut records = change_set.records().map(|(_, record)| record);
-    let unknown = records.find(|record| codec::encode(record)[1] > LAST_RECORD);
+    let unknown =
+        records.find(|record| codec::encode(record)[1] > LAST_RECORD || has_newer_terms(record));
     unknown.map_or(Ok(()), |record| {
         Err(format!("a record {}", record.type_name()))
+    })
+}
+
+/// Whether an old kind of record holds terms that the older binary does not know.
+fn has_newer_terms(record: &FlowRecord) -> bool {
+    let terms: Option<&Terms> = match record {
+        FlowRecord::PromotionCreated { promotion } => Some(&promotion.terms),
+        FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
+            changed.terms_after.as_deref()
+        }
+        _ => None,
+    };
+    terms.is_some_and(|terms| {
+        let limits = &terms.limits;
+        terms.waiting_list.is_some()
+            || terms.draw.is_some()
+            || !terms.pools.is_empty()
+            || terms.caller_rate.is_some()
+            || !limits.per_key.is_empty()
+            || limits.period_ms.is_some()
+            || limits.unpaid_counts_cancels
     })
 }

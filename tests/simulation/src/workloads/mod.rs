@@ -5,6 +5,8 @@ pub mod backups;
 pub mod buyers;
 pub mod concurrent_edits;
 pub mod erasures;
+pub mod fair_sales;
+pub mod feed_reader;
 pub mod flow_readers;
 pub mod purchase_limits;
 pub mod restock;
