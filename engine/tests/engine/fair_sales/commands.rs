@@ -58,6 +58,10 @@ impl Clients {
                 from: None,
                 wanted: usize::MAX,
             })),
+            Step::Erase(name) => Command::ErasePin {
+                pin: pin(name),
+                is_resumed: false,
+            },
             Step::Promotion(command) => at_time(command.clone(), now),
         };
         self.previous = command.order_id().cloned().or(self.previous.take());

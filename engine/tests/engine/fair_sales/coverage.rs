@@ -76,6 +76,13 @@ impl Coverage {
                     self.note_new_shard(&replaced.after.order_id, model);
                 }
                 FlowRecord::Returned { reason, .. } => self.note_if(true, reason.as_str()),
+                FlowRecord::OrdersErased(erased) => {
+                    let has_extras = erased
+                        .orders
+                        .iter()
+                        .any(|order| order.before.extras.is_some());
+                    self.note_if(has_extras, "erased_with_extras");
+                }
                 FlowRecord::Forgotten { orders, .. } => {
                     let has_extras = orders.iter().any(|order| order.extras.is_some());
                     self.note_if(has_extras, "purged_with_extras");

@@ -236,7 +236,8 @@ fn scenarios_cover_every_rule() {
         WaitingListFull DrawPending OrderWaiting KeyLimit MissingKey PinLimit IpLimit UnpaidLimit \
         RateLimited PoolsFixed NestedPool InvalidDraw pool_SoldOut pool_PinLimit pool_KeyLimit \
         pool_Stopped exchange_SoldOut exchange_PinLimit exchange_KeyLimit \
-        exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending";
+        exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending \
+        erased_with_extras";
     for name in all.split_whitespace() {
         let times = coverage.times(name);
         assert!(

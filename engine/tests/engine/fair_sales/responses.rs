@@ -1,6 +1,7 @@
 //! Compares a response of the engine with that of the model, as far as a client can see it.
 
 use qiang_engine::command::{Basis, Rejection};
+use qiang_engine::erasure::ErasureStep;
 use qiang_engine::order::{GrantedItem, Order, OrderExtras, OrderState};
 use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{Answer, Command};
@@ -43,6 +44,8 @@ fn comparable(mut outcome: Outcome) -> Outcome {
             basis: Basis::Order(order),
             ..
         }) => without_layout(order),
+        // The model has no log.
+        Ok(Answer::Erased(ErasureStep::Complete { through })) => *through = 0,
         Ok(Answer::FoundOrders { orders, state, .. }) => {
             *state = 0;
             orders.iter_mut().for_each(without_layout);

@@ -67,6 +67,7 @@ pub enum Step {
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
     Find(Option<PromotionId>, Option<OrderStage>),
+    Erase(&'static str),
     Promotion(Command),
 }
 
@@ -276,6 +277,7 @@ fn step() -> impl Strategy<Value = Step> {
         10 => (pick(), amendment()).prop_map(|(pick, change)| Step::Change(pick, change)),
         1 => (option::of(any_promotion()), option::of(select(&OrderStage::ALL[..])))
             .prop_map(|(promotion_id, state)| Step::Find(promotion_id, state)),
+        2 => select(&PINS[..]).prop_map(Step::Erase),
         8 => promotion_step(),
     ]
     .boxed()
