@@ -11,6 +11,10 @@ use super::{ProcessMemory, field};
 /// The address space of one thread's stack. RocksDB's threads have 8 MiB, and most others 2 MiB.
 const STACK_BYTES: u64 = 4 << 20;
 
+/// Under a limit, mimalloc reserves address space in steps of this size. RocksDB cannot use the
+/// free part of a step, and neither can a large buffer once that part is fragmented.
+const ALLOCATOR_SLACK_BYTES: u64 = 128 << 20;
+
 /// The limits that apply to this process. They can change while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct MemoryLimits {
@@ -34,13 +38,13 @@ impl MemoryLimits {
     /// The most memory that the process can use for its data. Address space that holds code or
     /// stacks, or is only reserved, is not available.
     pub(crate) fn budget_bytes(self, memory: ProcessMemory) -> Option<u64> {
-        let stacks = memory.threads * STACK_BYTES;
+        let reserved = memory.threads * STACK_BYTES + ALLOCATOR_SLACK_BYTES;
         let unwritable = memory.virtual_bytes.saturating_sub(memory.data_bytes);
         let less = |limit: Option<u64>, taken| limit.map(|limit| limit.saturating_sub(taken));
         let limits = [
             self.physical_bytes,
-            less(self.virtual_bytes, stacks + unwritable),
-            less(self.data_bytes, stacks),
+            less(self.virtual_bytes, reserved + unwritable),
+            less(self.data_bytes, reserved),
         ];
         limits.into_iter().flatten().min()
     }
@@ -123,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_space_limit_counts_without_stacks_and_code() {
+    fn an_address_space_limit_counts_without_stacks_code_and_slack() {
         let memory = ProcessMemory {
             resident_bytes: 0,
             anonymous_bytes: 0,
@@ -134,9 +138,9 @@ mod tests {
         let mut limits = MemoryLimits::default();
         assert_eq!(limits.budget_bytes(memory), None);
         limits.data_bytes = Some(500 << 20);
-        assert_eq!(limits.budget_bytes(memory), Some(460 << 20));
+        assert_eq!(limits.budget_bytes(memory), Some(332 << 20));
         limits.virtual_bytes = Some(500 << 20);
-        assert_eq!(limits.budget_bytes(memory), Some(360 << 20));
+        assert_eq!(limits.budget_bytes(memory), Some(232 << 20));
         limits.physical_bytes = Some(1 << 20);
         assert_eq!(limits.budget_bytes(memory), Some(1 << 20));
     }
