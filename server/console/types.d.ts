@@ -61,6 +61,8 @@ interface Fieldset {
   fields: Field[];
   /** It is seldom needed, and shown when its legend is pressed. */
   folded?: boolean;
+  /** A folded fieldset starts unfolded. */
+  open?: boolean;
 }
 
 /** What fields hold, by name. A box that is not ticked holds the empty text. */

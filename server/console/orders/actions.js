@@ -4,18 +4,20 @@ import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { fromField, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
-import { timeField } from "../parts/fields.js";
+import { pairsIn, timeField } from "../parts/fields.js";
 import { button } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 
+const UNITS_MAX = 2 ** 31;
+
 /** @type {(order: Order, among: Query) => Child} */
 export function actions(order, among) {
   if (order.state === "returned") return null;
-  const deed = order.state === "held" ? "cancel" : "refund";
+  const deed = order.state === "confirmed" ? "refund" : "cancel";
   return [
     may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
-    may("change_orders") && button(t("word.change"), () => change(order, among)),
+    may("change_orders") && order.state !== "waiting" && button(t("word.change"), () => change(order, among)),
     may(`${deed}_orders`) && button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
   ];
 }
@@ -34,14 +36,31 @@ const confirm = ({ order_id: id }, among) =>
 function change(order, among) {
   const { order_id: id, state, items, pin, pay_by } = order;
   const kept = items.map(({ promotion_id: label, quantity: value }, at) => {
-    return { name: `kept.${at}`, label, value, type: "number", min: 0, max: value, required: true };
+    return { name: `kept.${at}`, label, value, type: "number", min: 0, max: UNITS_MAX, required: true };
   });
   const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
   openDialog({
     title: t("change.title", { id }),
-    about: [state === "confirmed" && t("refund.about")],
+    about: state === "confirmed" ? [t("refund.about"), t("order.new_units_paid")] : [],
     fields: [
       { legend: t("order.keeps"), fields: [...kept, restock] },
+      {
+        legend: t("order.exchange"),
+        folded: true,
+        fields: [
+          { name: "take", label: t("order.new_promotion"), maxlength: 128, hint: t("order.exchange_about") },
+          {
+            name: "take.quantity",
+            label: t("order.new_units"),
+            type: "number",
+            min: 1,
+            max: UNITS_MAX,
+            value: 1,
+            required: true,
+          },
+          { name: "keys", label: t("order.keys"), hint: t("order.keys_about") },
+        ],
+      },
       { name: "pin", label: t("order.pin"), value: pin, required: pin !== null, hint: t("order.hand_on") },
       ...(state === "held" ? [timeField("pay_by", t("order.pay_by"), pay_by)] : []),
     ],
@@ -55,21 +74,26 @@ function change(order, among) {
 function changesOf({ state, items, pin, pay_by }, values) {
   const left = items.map(({ promotion_id }, at) => ({ promotion_id, quantity: Number(values[`kept.${at}`]) }));
   const fewer = left.filter(({ quantity }, at) => quantity < items[at].quantity);
+  const take = left.filter(({ quantity }, at) => quantity > items[at].quantity);
+  if (items.some(({ promotion_id }) => promotion_id === values.take)) throw mistake("take", t("mistake.in_the_order"));
+  if (values.take) take.push({ promotion_id: values.take, quantity: Number(values["take.quantity"]) });
+  const keys = pairsIn(values.keys, mistake("keys", t("mistake.keys")));
   const due = toField(values.pay_by) !== toField(pay_by) && fromField(values.pay_by);
   if (due && Date.parse(due) <= now()) throw mistake("pay_by", t("mistake.past"));
   return {
     ...(fewer.length > 0 && { items: fewer, refund: state === "confirmed", restock: Boolean(values.restock) }),
+    ...(take.length > 0 && { take, keys: keys.length > 0 ? Object.fromEntries(keys) : undefined }),
     ...(values.pin !== (pin ?? "") && { pin: values.pin }),
     ...(due && { pay_by: due }),
   };
 }
 
 /** @type {(order: Order, among: Query, deed: "cancel" | "refund") => void} */
-function giveBack({ order_id: id }, among, deed) {
+function giveBack({ order_id: id, state }, among, deed) {
   const options = { user: t("reason.user"), stock: t("reason.stock"), downstream: t("reason.downstream") };
   openDialog({
     title: t(`${deed}.title`, { id }),
-    about: [t("order.goes_back"), t(`${deed}.about`)],
+    about: state === "waiting" ? [t("order.leaves_list")] : [t("order.goes_back"), t(`${deed}.about`)],
     fields: [{ name: "reason", label: t("order.reason"), options, value: "user" }],
     action: t(`${deed}.action`),
     danger: true,

@@ -3,7 +3,7 @@
 import { may } from "../base/access.js";
 import { api, Problem } from "../base/api.js";
 import { element, valuesOf } from "../base/dom.js";
-import { count, money } from "../base/format.js";
+import { count, money, sum } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { fromField } from "../base/time.js";
 import { downloadButton } from "../parts/download.js";
@@ -30,7 +30,7 @@ import { actions, eraseButton } from "./actions.js";
 /** Orders on one page. */
 const ROWS = 100;
 
-const STATES = ["held", "confirmed", "returned"];
+const STATES = ["waiting", "held", "confirmed", "returned"];
 
 export const needs = "read_order";
 
@@ -82,7 +82,11 @@ function listed({ orders, next }) {
     key: order.order_id,
     cells: [
       link(order.order_id, "orders", { order: order.order_id }),
-      [badge(order.state), order.reason && small(t(`reason.${order.reason}`))],
+      [
+        badge(order.state),
+        order.reason && small(t(`reason.${order.reason}`)),
+        order.state === "waiting" && small(positionOf(order)),
+      ],
       order.pin ?? "–",
       order.items.map((item) => `${item.promotion_id} × ${count(item.quantity)}`).join(", "),
       moment(order.granted_at),
@@ -98,6 +102,22 @@ function listed({ orders, next }) {
     t("order.pay_by"),
   ];
   return table(t("orders.title"), columns, rows);
+}
+
+/**
+ * A waiting order has no position before its draw.
+ * @param {Order} order
+ */
+const positionOf = ({ position }) => (position ? t("order.position", { position }) : t("order.in_draw"));
+
+/**
+ * The units of an item by price: those of the grab, then those of each exchange.
+ * @param {Schemas["Item"]} item
+ */
+function byPrice(item) {
+  const added = item.added ?? [];
+  const first = { ...item, quantity: item.quantity - sum(added.map(({ quantity }) => quantity)) };
+  return [first, ...added].filter(({ quantity }) => quantity > 0).map((units) => ({ ...units, id: item.promotion_id }));
 }
 
 /** @param {Place} place */
@@ -125,7 +145,7 @@ function search({ order, promotion, pin, state, due }) {
 /** @type {(order: Order, place: Place) => Child} */
 function found(order, place) {
   const { order_id, state, pin, pay_by } = order;
-  const rows = order.items.map(({ promotion_id: id, quantity, price_cents = 0, currency }) => ({
+  const rows = order.items.flatMap(byPrice).map(({ id, quantity, price_cents = 0, currency }) => ({
     cells: [link(id, "promotion", { id }), count(quantity), currency ? money(price_cents, currency) : "–"],
   }));
   return [
@@ -134,6 +154,7 @@ function found(order, place) {
       [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
       [t("order.ip"), order.ip],
       [t("order.channel"), order.channel && (textIfKnown(`channel.${order.channel}`) ?? order.channel)],
+      [t("order.waiting_list"), state === "waiting" && positionOf(order)],
       [t("order.granted"), moment(order.granted_at)],
       [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],

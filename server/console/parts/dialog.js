@@ -54,7 +54,9 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     // A second Esc closes it in some browsers all the same.
     if (!dialog.open) present(dialog);
     const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
-    const wrong = all.find(({ name }) => name === problem.told.field?.split("[")[0]);
+    const path = problem.told.field?.split("[")[0];
+    // One field may hold a whole object, such as `limits.per_key` for `limits.per_key.card`.
+    const wrong = all.find(({ name }) => name === path) ?? all.find(({ name }) => path?.startsWith(`${name}.`));
     show(outcome, explain(problem, wrong?.label), problem.mayBeDone && paragraph(null, t("dialog.may_be_done")));
     if (wrong) focus(form, wrong.name);
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
@@ -101,7 +103,10 @@ const askWhetherMeant = (doubts) =>
 function focus(form, name) {
   const input = form.elements.namedItem(name);
   unfold(input);
-  if (input instanceof HTMLElement) input.focus();
+  if (!(input instanceof HTMLElement)) return;
+  input.focus();
+  // At the edge of a long form, the footer would cover the field.
+  input.scrollIntoView({ block: "center" });
 }
 
 /** @param {unknown} input */

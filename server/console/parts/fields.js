@@ -1,6 +1,7 @@
 // The fields of dialogs.
 
 import { element, show } from "../base/dom.js";
+import { namesIn } from "../base/format.js";
 import { fromField, howFar, toField, ZONE } from "../base/time.js";
 import { choice, small } from "./parts.js";
 
@@ -22,6 +23,20 @@ export const timeField = (name, label, at, whenEmpty) => ({
   hint: (typed) => [fromField(typed) ? howFar(typed) : whenEmpty, ZONE].filter(Boolean).join(" · "),
 });
 
+/**
+ * Parses `card=1, device=2`. Throws `wrong` if a name or a value is missing, or a name is repeated.
+ * @type {(text: string, wrong: Error) => [name: string, value: string][]}
+ */
+export function pairsIn(text, wrong) {
+  const pairs = new Map();
+  for (const entry of namesIn(text)) {
+    const [, name, value] = /^([^=＝\s]+)\s*[=＝]\s*(.+)$/.exec(entry) ?? [];
+    if (!name || pairs.has(name)) throw wrong;
+    pairs.set(name, value);
+  }
+  return [...pairs];
+}
+
 /** @type {(field: Field | Fieldset) => Node} */
 export function drawField(field) {
   if (!("name" in field)) return drawFieldset(field);
@@ -37,7 +52,12 @@ export function drawField(field) {
 }
 
 /** @param {Fieldset} fieldset */
-const drawFieldset = ({ legend, fields, folded }) =>
+const drawFieldset = ({ legend, fields, folded, open }) =>
   folded
-    ? element("details", {}, element("summary", {}, legend), element("div", { class: "fields" }, fields.map(drawField)))
+    ? element(
+        "details",
+        { open },
+        element("summary", {}, legend),
+        element("div", { class: "fields" }, fields.map(drawField)),
+      )
     : element("fieldset", {}, element("legend", {}, legend), fields.map(drawField));

@@ -6,13 +6,50 @@ import { t } from "../texts/language.js";
 import { mistake } from "./refusal.js";
 
 /** @param {Schemas["Rate"]} rate */
-export const rateText = ({ attempts, window_ms }) => t("rate.text", { attempts, span: span(window_ms) });
+export const rateText = (rate) =>
+  /** @type {const} */ ([
+    ["rate.text", rate.attempts],
+    ["rate.text_per_pin", rate.per_pin],
+    ["rate.text_per_ip", rate.per_ip],
+  ])
+    .filter(([, attempts]) => attempts !== undefined)
+    .map(([text, attempts]) => t(text, { attempts, span: span(rate.window_ms) }))
+    .join(", ");
 
 /** @type {(rate: Maybe<Schemas["Rate"]>, hint: string) => Field[]} */
 export const rateFields = (rate, hint) => [
   { name: "rate.attempts", label: t("rate.attempts"), type: "number", min: 0, value: rate?.attempts, hint },
   { name: "rate.window_ms", label: t("rate.window"), type: "number", min: 1, max: DAY_MS, value: rate?.window_ms },
 ];
+
+const PER_CALLER = /** @type {const} */ (["per_pin", "per_ip"]);
+
+/**
+ * The limits of one caller, which only a promotion has.
+ * @type {(rate: Maybe<Schemas["Rate"]>) => Field[]}
+ */
+export const callerRateFields = (rate) =>
+  PER_CALLER.map((name) => ({
+    name: `rate.${name}`,
+    label: t(`field.rate_${name}`),
+    type: "number",
+    min: 1,
+    max: 2 ** 31,
+    value: rate?.[name],
+    hint: t("hint.no_limit"),
+  }));
+
+/**
+ * The rate of a promotion, in which `attempts` is optional if it limits single callers.
+ * @type {(values: Values) => Schemas["Rate"] | null}
+ */
+export function promotionRateOf(values) {
+  if (PER_CALLER.every((name) => !values[`rate.${name}`])) return rateOf(values);
+  if (!values["rate.window_ms"]) throw mistake("rate.window_ms", t("mistake.half_a_rate"));
+  const given = ["attempts", ...PER_CALLER].filter((name) => values[`rate.${name}`]);
+  const limits = Object.fromEntries(given.map((name) => [name, Number(values[`rate.${name}`])]));
+  return { window_ms: Number(values["rate.window_ms"]), ...limits };
+}
 
 /**
  * Null where neither field has a number.

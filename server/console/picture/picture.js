@@ -144,5 +144,6 @@ function charts(steps, axis) {
       ENDINGS.map((name) => series(name, steps[name])),
       axis,
     ),
+    steps.waiting && bars(t("chart.waiting"), [series("waiting", steps.waiting)], axis),
   );
 }

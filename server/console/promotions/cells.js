@@ -23,6 +23,15 @@ export function stock({ original, added, remaining }) {
   return [element("span", {}, count(remaining), " ", small(t("counter.of", { all }))), bar];
 }
 
+/**
+ * Notes for a table: the units that its pools still allow, and the waiting orders.
+ * @type {(promotion: Promotion) => Child}
+ */
+export const stockNotes = ({ remaining, available, waiting }) => [
+  available < remaining && small(t("counter.only_available", { available })),
+  Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
+];
+
 /** @param {Terms} terms */
 export const prices = ({ price }) =>
   price

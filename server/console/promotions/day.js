@@ -19,7 +19,7 @@ import {
 } from "../parts/parts.js";
 import { loadPicture, picture } from "../picture/picture.js";
 import { t } from "../texts/language.js";
-import { flags, limit, named, prices, stock } from "./cells.js";
+import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
 import { revenueCells, revenueTiles } from "./revenue.js";
@@ -124,7 +124,7 @@ function row(promotion, date) {
     named(promotion),
     [badge(state), state === "scheduled" && flags(doubtsOf({ price, limits }))],
     when(startOf(promotion)),
-    stock(promotion),
+    [stock(promotion), stockNotes(promotion)],
     ...revenueCells(promotion),
     prices(promotion),
     limit(limits.per_pin),

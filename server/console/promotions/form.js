@@ -10,10 +10,11 @@ import { linkTo } from "../base/place.js";
 import { DAY_MS, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
-import { rateFields, rateOf } from "../parts/rate.js";
+import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { questions } from "./doubts.js";
+import { fairFields, fairLimitsOf, fairTermsOf } from "./fair.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
@@ -35,7 +36,8 @@ export function createPromotion(model) {
     // Those of the model may have commas within them.
     sku_ids: values.sku_ids === skus ? terms.sku_ids : skusOf(values.sku_ids),
     kind: Number(values.kind),
-    ...checkEnd(termsOf(values)),
+    ...checkDraw(checkEnd(termsOf(values))),
+    ...(values.pools === terms.pools?.join(", ") && { pools: terms.pools }),
     // By default, a promotion also gets the declared channels, which not every role may read.
     ...(!model && String(channelsOf(values)) === String(CHANNELS) && { channels: undefined }),
   });
@@ -55,6 +57,7 @@ export function createPromotion(model) {
         value: terms.kind,
         hint: t("hint.kind"),
       }),
+      fairFields(terms),
     ],
     action: t("create.action"),
     doubts: (values) => questions(promotionOf(values)),
@@ -64,7 +67,10 @@ export function createPromotion(model) {
       return t("create.done", { id });
     },
   });
-  if (model?.ends_at) keepLength(dialog, Date.parse(model.ends_at) - Date.parse(model.starts_at ?? model.created_at));
+  if (!model) return;
+  const start = Date.parse(model.starts_at ?? model.created_at);
+  if (model.ends_at) keepDistance(dialog, "ends_at", Date.parse(model.ends_at) - start);
+  if (model.draw) keepDistance(dialog, "draw.at", Date.parse(model.draw.at) - start);
 }
 
 /** @param {string} text */
@@ -76,17 +82,17 @@ function skusOf(text) {
 }
 
 /**
- * The end of a duplicate moves with its start, until somebody gives it another.
- * @type {(dialog: HTMLDialogElement, lengthMs: number) => void}
+ * The end or the draw of a duplicate moves with its start, until the user enters another time.
+ * @type {(dialog: HTMLDialogElement, name: string, distanceMs: number) => void}
  */
-function keepLength(dialog, lengthMs) {
-  const [start, end] = dialog.querySelectorAll(/** @type {"input"} */ ("[type=datetime-local]"));
-  let moved = end.value;
+function keepDistance(dialog, name, distanceMs) {
+  const [start, later] = dialog.querySelectorAll(/** @type {"input"} */ (`[name=starts_at], [name='${name}']`));
+  let moved = later.value;
   start.addEventListener("input", () => {
-    if (!start.value || end.value !== moved) return;
-    end.value = toField(Date.parse(start.value) + lengthMs);
-    moved = end.value;
-    end.dispatchEvent(new Event("input", { bubbles: true }));
+    if (!start.value || later.value !== moved) return;
+    later.value = toField(Date.parse(start.value) + distanceMs);
+    moved = later.value;
+    later.dispatchEvent(new Event("input", { bubbles: true }));
   });
 }
 
@@ -98,20 +104,34 @@ export function changePromotion(promotion) {
   /** @type {(values: Values) => Terms} */
   const changed = (values) => {
     const after = checkEnd(termsOf(values));
-    const changes = differences(before, after);
-    // The node merges limits, too.
-    return changes.limits ? { ...changes, limits: differences(before.limits, after.limits) } : changes;
+    const changes = mergePatch(before, after);
+    // Null would also remove limits that the form does not show. The node drops a rate without any.
+    if (before.rate && !after.rate) {
+      const removed = mergePatch(before.rate, { window_ms: before.rate.window_ms });
+      changes.rate = { window_ms: before.rate.window_ms, ...removed };
+    }
+    // The amounts of a price make sense only together with its currency.
+    return checkDraw(changes.price ? { ...changes, price: after.price } : changes);
   };
   const dialog = openDialog({
     title: t("change.title", { id }),
-    fields: [titleField(promotion), ...(mayMove ? [startField(promotion)] : []), ...laterFields(promotion)],
+    fields: [
+      titleField(promotion),
+      ...(mayMove ? [startField(promotion)] : []),
+      ...laterFields(promotion),
+      fairFields(promotion, promotion),
+    ],
     action: t("word.save"),
-    doubts: (values) => [...questions(changed(values)), ...raised(promotion, changed(values))],
+    doubts: (values) => [
+      ...questions(changed(values)),
+      ...raised(promotion, changed(values)),
+      ...unlisted(promotion, changed(values)),
+    ],
     send: (values) => {
       const changes = changed(values);
       // A new end would go on with a sale that somebody has called off meanwhile.
       const restsOn = "ends_at" in changes && { expected_version: promotion.version };
-      return api.changePromotion(id, { ...changes, ...restsOn });
+      return api.changePromotion(id, { ...changes, draw: changes.draw ?? undefined, ...restsOn });
     },
     done: () => t("change.done", { id }),
   });
@@ -129,12 +149,36 @@ export function checkEnd(terms) {
   return terms;
 }
 
-/** @type {<T extends object>(before: T, after: T) => Partial<T>} */
-function differences(before, after) {
-  const changes = { ...after };
-  for (const name in after) if (JSON.stringify(after[name]) === JSON.stringify(before[name])) delete changes[name];
-  return changes;
+/**
+ * Refuses a draw that would take place at once, before anybody else can enter it.
+ * @type {<T extends Terms>(terms: T) => T}
+ */
+function checkDraw(terms) {
+  if (terms.draw && Date.parse(terms.draw.at) <= now()) throw mistake("draw.at", t("mistake.past"));
+  return terms;
 }
+
+/**
+ * The JSON Merge Patch (RFC 7396) from `before` to `after`. The node keeps every field that the
+ * patch does not name, so terms that this form does not know survive a change.
+ * @type {<T extends object>(before: T, after: T) => Partial<T>}
+ */
+function mergePatch(before, after) {
+  /** @type {(value: unknown) => value is object} */
+  const isObject = (value) => value instanceof Object && !Array.isArray(value);
+  const [old, next] = [before, after].map((fields) => new Map(Object.entries(fields)));
+  const patch = {};
+  for (const name of new Set([...old.keys(), ...next.keys()])) {
+    const [from, to] = [old.get(name) ?? null, next.get(name) ?? null];
+    if (JSON.stringify(from) === JSON.stringify(to)) continue;
+    Reflect.set(patch, name, isObject(from) && isObject(to) ? mergePatch(from, to) : to);
+  }
+  return patch;
+}
+
+/** @type {(before: Promotion, changes: Terms) => string[]} */
+const unlisted = ({ waiting }, { waiting_list }) =>
+  waiting_list === null ? [t("question.list_removed", { waiting })] : [];
 
 /** @type {(before: Terms, changes: Terms) => string[]} */
 function raised({ price: before }, { price: after }) {
@@ -154,7 +198,7 @@ function laterFields(
   { ends_at, limits, rate, price, channels = CHANNELS, payment_timeout_ms = 20 * MINUTE_MS },
   ...seldom
 ) {
-  /** @param {keyof Schemas["Limits"]} name */
+  /** @param {"per_pin" | "per_order" | "per_ip" | "unpaid_per_pin" | "ipv6_prefix"} name */
   const limit = (name) => ({ name: `limits.${name}`, label: t(`terms.${name}`), value: limits?.[name], ...UNITS });
   /** @type {(name: "promotion_cents" | "original_cents", label: string) => Field} */
   const amount = (name, label) => ({
@@ -194,7 +238,14 @@ function laterFields(
           ...MINUTES,
         },
         { ...limit("unpaid_per_pin"), hint: t("hint.unpaid") },
+        {
+          name: "limits.unpaid_counts_cancels",
+          label: t("field.unpaid_counts_cancels"),
+          type: "checkbox",
+          checked: limits?.unpaid_counts_cancels,
+        },
         ...rateFields(rate, t("hint.rate")),
+        ...callerRateFields(rate),
         { ...limit("ipv6_prefix"), max: 128, hint: t("hint.ipv6") },
         {
           name: "declared_channels",
@@ -226,11 +277,14 @@ function termsOf(values) {
       per_ip: toNumber(values["limits.per_ip"]),
       unpaid_per_pin: toNumber(values["limits.unpaid_per_pin"]),
       ipv6_prefix: toNumber(values["limits.ipv6_prefix"]),
+      unpaid_counts_cancels: Boolean(values["limits.unpaid_counts_cancels"]),
+      ...fairLimitsOf(values),
     },
-    rate: rateOf(values),
+    rate: promotionRateOf(values),
     payment_timeout_ms: Math.round(Number(values.payment_timeout_ms) * MINUTE_MS),
     channels,
     price: priceOf(values),
+    ...fairTermsOf(values),
   };
 }
 

@@ -20,7 +20,7 @@ import {
   table,
 } from "../parts/parts.js";
 import { t } from "../texts/language.js";
-import { named, prices, stock } from "./cells.js";
+import { named, prices, stock, stockNotes } from "./cells.js";
 import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
@@ -85,7 +85,7 @@ export function show({ promotions, next, readings, asked }, place) {
     cells: [
       named(promotion),
       badge(promotion.state),
-      stock(promotion),
+      [stock(promotion), stockNotes(promotion)],
       count(promotion.held),
       ...revenueCells(promotion),
       count(promotion.attempts),

@@ -11,6 +11,7 @@ import { loadPicture, picture } from "../picture/picture.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { limit, saleTime, stock } from "./cells.js";
+import { fairFacts, fairTiles } from "./fair.js";
 import { startOf } from "./find.js";
 import { revenueTiles } from "./revenue.js";
 
@@ -38,6 +39,7 @@ export const show = ({ promotion, timeline }, place) => [
   paragraph("lead", badge(promotion.state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
   tiles([
     [t("counter.remaining"), stock(promotion)],
+    ...fairTiles(promotion),
     [t("counter.held"), count(promotion.held), t("counter.held_means")],
     [t("counter.confirmed"), count(promotion.confirmed), t("counter.confirmed_means")],
     ...revenueTiles([promotion]),
@@ -60,6 +62,7 @@ function terms(promotion) {
     [t("terms.per_order"), limit(limits.per_order)],
     [t("terms.per_ip"), limit(limits.per_ip)],
     [t("terms.unpaid_per_pin"), limit(limits.unpaid_per_pin)],
+    ...fairFacts(promotion),
     [t("counter.original"), count(promotion.original)],
     [t("counter.added"), count(promotion.added)],
     [t("counter.granted"), count(promotion.granted)],
