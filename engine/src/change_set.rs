@@ -7,7 +7,8 @@
 //! to a state that never existed.
 //!
 //! The records of each shard are stored together, so a reader of one shard can skip the others.
-//! The order details for the change feed have sections of their own, which replicas skip.
+//! The order details for the change feed have sections of their own, which replicas skip. So do
+//! the audit marks, which replicas append to the audit trail.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -15,9 +16,10 @@ use std::ops::AddAssign;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::{AuditMark, AuditedChange, marks_in};
 use crate::codec::{self, DecodeError};
 use crate::details::OrderDetails;
-use crate::ids::ShardIndex;
+use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES};
 use crate::record::FlowRecord;
 
@@ -57,6 +59,8 @@ pub(crate) struct EncodedRecords {
     bytes: Vec<u8>,
     /// Order details, each after the position of its record.
     details: Vec<u8>,
+    /// Audit marks.
+    audit: Vec<u8>,
 }
 
 impl EncodedRecords {
@@ -77,9 +81,29 @@ impl EncodedRecords {
         codec::put(&(self.count - records, details), &mut self.details);
     }
 
+    /// Adds the audit mark of a decision whose records on this shard are the last `records` ones.
+    /// Returns its size in bytes.
+    pub(crate) fn push_audit(
+        &mut self,
+        records: usize,
+        at: UnixMs,
+        by: Option<String>,
+        change: Option<AuditedChange>,
+    ) -> usize {
+        let mark = AuditMark {
+            records: self.count - records..self.count,
+            at,
+            by,
+            change,
+        };
+        let start = self.audit.len();
+        codec::put(&mark, &mut self.audit);
+        self.audit.len() - start
+    }
+
     pub(crate) fn clear(&mut self) {
         self.count = 0;
-        for buffer in [&mut self.bytes, &mut self.details] {
+        for buffer in [&mut self.bytes, &mut self.details, &mut self.audit] {
             buffer.clear();
             buffer.shrink_to(Self::KEPT_BYTES_MAX);
         }
@@ -126,11 +150,15 @@ const COUNT_BYTES_MAX: usize = 5;
 /// shard index, its length and its records.
 const VERSION: u8 = 2;
 
-/// Like [`VERSION`], but a shard's section may be followed by a section with its order details.
+/// Like [`VERSION`], but a shard's section may be followed by a section with its order details, and
+/// by one with its audit marks.
 const VERSION_DETAILS: u8 = 3;
 
 /// The bit in a section's shard index that marks a section with order details.
 const DETAILS_BIT: u8 = 0x80;
+
+/// The bit in a section's shard index that marks a section with audit marks.
+const AUDIT_BIT: u8 = 0x40;
 
 /// The legacy encoding of a log with one shard: a version byte, both change set ids, then the
 /// records.
@@ -145,12 +173,28 @@ const SECTION_HEADER_BYTES: usize = 1 + 4;
 impl ChangeSet {
     /// Encodes the change set.
     pub fn encode(&self) -> Bytes {
+        self.encode_with(&[])
+    }
+
+    /// Encodes a change set that has the first records of each shard in the encoded change set
+    /// `whole`, together with the audit marks of those records.
+    pub fn encode_as_part_of(&self, whole: &[u8]) -> Result<Bytes, DecodeError> {
+        Self::peek(whole)?;
+        Ok(self.encode_with(&marks_in(whole)?))
+    }
+
+    fn encode_with(&self, marks: &[(ShardIndex, AuditMark)]) -> Bytes {
         let encode = |section: &ShardRecords| {
             let mut encoded = EncodedRecords::default();
             section
                 .records
                 .iter()
                 .for_each(|record| encoded.push(record));
+            for (shard, mark) in marks {
+                if *shard == section.shard_index && mark.records.start < encoded.count {
+                    codec::put(mark, &mut encoded.audit);
+                }
+            }
             encoded
         };
         let encoded: Vec<EncodedRecords> = self.sections.iter().map(encode).collect();
@@ -190,7 +234,8 @@ impl ChangeSet {
     ) -> Bytes {
         let sections = sections.filter(|(_, records)| !records.is_empty());
         let section_bytes = |(_, records): (_, &EncodedRecords)| {
-            2 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + records.details.len()
+            let beside = records.details.len() + records.audit.len();
+            3 * SECTION_HEADER_BYTES + COUNT_BYTES_MAX + records.bytes.len() + beside
         };
         let mut out =
             Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
@@ -209,11 +254,11 @@ impl ChangeSet {
                 codec::put(&records.count, out);
                 out.extend_from_slice(&records.bytes);
             });
-            if !records.details.is_empty() {
-                out[0] = VERSION_DETAILS;
-                put_section(shard.0 | DETAILS_BIT, &mut out, |out| {
-                    out.extend_from_slice(&records.details);
-                });
+            for (bit, bytes) in [(DETAILS_BIT, &records.details), (AUDIT_BIT, &records.audit)] {
+                if !bytes.is_empty() {
+                    out[0] = VERSION_DETAILS;
+                    put_section(shard.0 | bit, &mut out, |out| out.extend_from_slice(bytes));
+                }
             }
         }
         out.into()
@@ -319,7 +364,8 @@ pub(crate) fn sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
     let has_details = bytes[0] == VERSION_DETAILS;
-    let is_details = move |shard: ShardIndex| has_details && shard.0 & DETAILS_BIT != 0;
+    let is_details =
+        move |shard: ShardIndex| has_details && shard.0 & (DETAILS_BIT | AUDIT_BIT) != 0;
     all_sections_in(bytes)
         .filter(move |section| !matches!(section, Ok((shard, _)) if is_details(*shard)))
 }
@@ -340,7 +386,18 @@ pub(crate) fn details_of(
     Ok(details)
 }
 
-/// The sections of a change set, whether they hold records or details.
+/// The encoded audit marks of each shard that has any. The change set's header must be intact.
+pub(crate) fn audit_sections_in(
+    bytes: &[u8],
+) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
+    let sections = (bytes[0] == VERSION_DETAILS).then(|| all_sections_in(bytes));
+    let sections = sections.into_iter().flatten();
+    sections
+        .filter(|section| !matches!(section, Ok((shard, _)) if shard.0 & AUDIT_BIT == 0))
+        .map(|section| section.map(|(shard, bytes)| (ShardIndex(shard.0 & !AUDIT_BIT), bytes)))
+}
+
+/// The sections of a change set, whether they hold records, details or audit marks.
 fn all_sections_in(bytes: &[u8]) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
     let of_one_shard = bytes[0] == VERSION_ONE_SHARD;
     let mut rest = &bytes[HEADER_BYTES..];

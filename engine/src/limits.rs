@@ -196,6 +196,14 @@ const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 /// Bytes of a record's order details without their items: a pin and numbers.
 const DETAILS_BYTES_MAX: usize = ID_BYTES_MAX + 16;
 
+/// This many bytes of audit marks count as one item towards [`BATCH_ITEMS_MAX`]. It is the space
+/// that [`ENTRY_BYTES_MAX`] reserves for each item.
+pub const AUDIT_BYTES_PER_ITEM: usize = 3 * ITEM_BYTES_MAX;
+
+/// The most bytes of audit marks in one chunk, which may overfill a batch.
+const AUDIT_BYTES_MAX: usize = TERMS_BYTES_MAX
+    + CHUNK_COMMANDS_MAX * (COMMAND_ITEMS_MAX / 3 + 1 + COMMAND_RECORDS_MAX) * AUDIT_BYTES_PER_ITEM;
+
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
 /// shard's list, in the first shard's list of the whole order, and in the original grant. The last
 /// order may have a sub-order on every shard.
@@ -208,6 +216,7 @@ pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
     + 3 * ((CHUNK_COMMANDS_MAX + 1) * COMMAND_ITEMS_MAX + WAITING_BUDGET) * ITEM_BYTES_MAX
     + ENTRY_RECORDS_MAX * DETAILS_BYTES_MAX
+    + AUDIT_BYTES_MAX
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 

@@ -16,7 +16,8 @@ use qiang_storage::new_node_id;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::desired_state::Cluster;
+use crate::cluster::audit::{AuditedMetaCommand, Requester};
+use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
@@ -107,6 +108,45 @@ fn the_commands_and_the_state_of_the_cluster_keep_their_bytes() {
         golden(name, &state.encode());
         assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
     }
+}
+
+#[test]
+fn audited_commands_and_their_trail_keep_their_bytes() {
+    let at = UnixMs(1_781_740_800_000);
+    let audited = |request, command| {
+        let by = Some("ops".to_owned());
+        MetaCommand::Audited(Box::new(AuditedMetaCommand {
+            requester: Requester { by },
+            at,
+            request,
+            command,
+        }))
+    };
+    let next = ConfigVersion {
+        version: 0,
+        at,
+        document: r#"{"degraded":true}"#.to_owned(),
+    };
+    let put_config = audited(None, MetaCommand::PutConfig { expected: 0, next });
+    let (node_id, drain) = (1, true);
+    let request = ClusterChange::Drain { node_id, drain };
+    let next = document().decide(&request, &BTreeSet::new()).unwrap();
+    let put_cluster = audited(Some(request), MetaCommand::PutCluster { next });
+    golden_value("audited_put_config", &put_config);
+    golden_value("audited_put_cluster", &put_cluster);
+
+    let mut state = MetaState {
+        cluster: document().into(),
+        protocol: 14,
+        ..MetaState::default()
+    };
+    // The repeated commands lose the compare-and-set, so they are not recorded.
+    for command in [&put_config, &put_cluster, &put_config, &put_cluster] {
+        state.execute(command.clone());
+    }
+    assert_eq!(state.audit.last_seq(), 2);
+    golden("state_with_audit", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
 }
 
 #[test]

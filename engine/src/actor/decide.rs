@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use smallvec::SmallVec;
 
+use super::audit::mark_records;
 use super::{Actors, RunQueue, ShardActor};
+use crate::audit;
 use crate::command::{Command, CommandChunk, CommandResult, Refusal};
 use crate::details::{self, OrderDetails};
 use crate::executor::{Executor, Job, Step};
@@ -183,10 +185,20 @@ impl DecideJob {
             owner.describe(records, &details);
             owner.accepted.size.items += details.item_count();
         }
+        if let Command::Audited(audited) = self.submitted(task)
+            && context.protocol_version >= audit::PROTOCOL
+        {
+            mark_records(actors, audited, records, &answer);
+        }
         Ok(Ok(answer))
     }
 
     fn command(&self, task: Task) -> &Command {
+        self.submitted(task).inner()
+    }
+
+    /// The command with its audit wrapper, if it has one.
+    fn submitted(&self, task: Task) -> &Command {
         &self.chunks[task.chunk as usize].commands()[usize::from(task.command)]
     }
 

@@ -14,6 +14,7 @@ use std::ops::Range;
 use smallvec::{SmallVec, smallvec};
 
 use super::erasure_event::step_of;
+use crate::audit::marks_in;
 use crate::change_set::{ChangeSet, decode_records, details_of, sections_in};
 use crate::codec::DecodeError;
 use crate::details::OrderDetails;
@@ -26,6 +27,8 @@ pub(super) struct StoredRecord {
     pub(super) shard: ShardIndex,
     pub(super) record: FlowRecord,
     pub(super) details: Option<OrderDetails>,
+    /// The name of the token that requested it, if its command was audited.
+    pub(super) by: Option<Box<str>>,
     /// The position of its shard's section in the change set.
     section: usize,
 }
@@ -70,6 +73,7 @@ pub(super) fn decisions_in(
 fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), DecodeError> {
     ChangeSet::peek(change_set)?;
     let (mut records, mut sections) = (Vec::new(), Vec::new());
+    let marks = marks_in(change_set)?;
     for section in sections_in(change_set) {
         let (shard, bytes) = section?;
         let start = records.len();
@@ -77,12 +81,19 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
             shard,
             record,
             details: None,
+            by: None,
             section: sections.len(),
         };
         records.extend(decode_records(bytes)?.into_iter().map(stored));
         for (position, details) in details_of(shard, change_set)? {
             if let Some(stored) = records[start..].get_mut(position) {
                 stored.details = Some(details);
+            }
+        }
+        for (_, mark) in marks.iter().filter(|(marked, _)| *marked == shard) {
+            let marked = records[start..].get_mut(mark.records.clone());
+            for stored in marked.unwrap_or_default() {
+                stored.by = mark.by.as_deref().map(Box::from);
             }
         }
         sections.push(start..records.len());

@@ -140,9 +140,20 @@ impl ChangeEvent {
 
 /// The events of an encoded change set, in order.
 pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
+    let events = attributed_events_in(change_set)?.into_iter();
+    Ok(events.map(|(event, _)| event).collect())
+}
+
+/// An event, and the name of the token that requested it if its command was audited.
+pub type AttributedEvent = (ChangeEvent, Option<Box<str>>);
+
+/// Like [`events_in`], with the name of each event's token.
+pub fn attributed_events_in(change_set: &[u8]) -> Result<Vec<AttributedEvent>, DecodeError> {
     let mut events = Vec::new();
     decisions_in(change_set, |decision| {
-        events.extend(ChangeEvent::of(decision));
+        if let Some(event) = ChangeEvent::of(decision) {
+            events.push((event, decision[0].by.clone()));
+        }
     })?;
     Ok(events)
 }

@@ -13,8 +13,8 @@ use super::{Answer, Command, Refusal};
 use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
-    CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX, ERASURE_ITEMS_MAX, ITEMS_MAX,
-    POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
+    AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX,
+    ERASURE_ITEMS_MAX, ITEMS_MAX, POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
@@ -57,7 +57,7 @@ impl CommandChunk {
             let commands = (*all).as_ref();
             for command in commands[first..].iter().take(CHUNK_COMMANDS_MAX) {
                 // An erasure is as large as several other commands, so it gets its own chunk.
-                let is_erasure = matches!(command, Command::ErasePin { .. });
+                let is_erasure = matches!(command.inner(), Command::ErasePin { .. });
                 if next > first && (is_erasure || !may_share(&commands[next - 1], command)) {
                     break;
                 }
@@ -111,6 +111,16 @@ impl fmt::Debug for CommandChunk {
 /// The most that a command can add to a log entry.
 fn size_max_of(command: &Command) -> ChangeSetSize {
     let (records, items, terms_bytes) = match command {
+        // Each record may have an audit mark. One mark repeats the items or the terms.
+        Command::Audited(audited) => {
+            let size = size_max_of(&audited.command);
+            let repeated = size.items.div_ceil(3) + size.terms_bytes / AUDIT_BYTES_PER_ITEM;
+            (
+                size.records,
+                size.items + size.records + repeated,
+                size.terms_bytes,
+            )
+        }
         // Each item may have pools. Their links and the keys count as further items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));

@@ -2,6 +2,7 @@
 //! search are in `search`.
 
 mod answer;
+mod audited;
 mod chunk;
 mod search;
 
@@ -18,6 +19,7 @@ use crate::protocol;
 use crate::waiting_list::WaitingList;
 
 pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection, Waiting};
+pub use audited::AuditedCommand;
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
 
@@ -279,12 +281,14 @@ pub enum Command {
         /// Whether an earlier step has already checked that the account has no open orders.
         is_resumed: bool,
     },
+    /// Another command, whose change is recorded in the audit trail. Since protocol 14.
+    Audited(Box<AuditedCommand>),
 }
 
 impl Command {
     /// The order that the command is about, if any.
     pub fn order_id(&self) -> Option<&OrderId> {
-        match self {
+        match self.inner() {
             Command::Grab(grab) => Some(&grab.order_id),
             Command::Confirm { order_id, .. }
             | Command::Cancel { order_id, .. }
@@ -296,7 +300,7 @@ impl Command {
 
     /// The promotion by which the command identifies its order, if it names one.
     pub(crate) fn promotion_hint(&self) -> Option<&PromotionId> {
-        match self {
+        match self.inner() {
             Command::Confirm { promotion_hint, .. }
             | Command::Cancel { promotion_hint, .. }
             | Command::GetOrder { promotion_hint, .. } => promotion_hint.as_ref(),
@@ -307,7 +311,7 @@ impl Command {
 
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
-        let has_extras = match self {
+        let has_extras = match self.inner() {
             Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => change.exchange.0.is_some(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
@@ -330,7 +334,7 @@ impl Command {
     /// Whether the command is read-only.
     pub fn is_read(&self) -> bool {
         matches!(
-            self,
+            self.inner(),
             Command::GetOrder { .. }
                 | Command::GetPromotion { .. }
                 | Command::ListPromotions { .. }
@@ -343,7 +347,7 @@ impl Command {
     /// under overload, because delaying them ties up stock or keeps buyers waiting.
     pub fn is_urgent(&self) -> bool {
         matches!(
-            self,
+            self.inner(),
             Command::Confirm { .. }
                 | Command::Cancel { .. }
                 | Command::ChangeOrder(_)
@@ -361,7 +365,7 @@ impl Command {
     /// - A retried change of an order would undo a later change of its owner.
     pub fn is_idempotent(&self) -> bool {
         !matches!(
-            self,
+            self.inner(),
             Command::ChangePromotion { .. }
                 | Command::StopPromotion { .. }
                 | Command::EndPromotion { .. }

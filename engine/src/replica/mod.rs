@@ -13,6 +13,7 @@ use bytes::Bytes;
 pub use snapshot::{Head, LoadError};
 
 use crate::actor::{Actors, ShardActor, for_each};
+use crate::audit::AuditTrail;
 use crate::change_set::{ChangeSet, ChangeSetId, decode_records, sections_in};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
@@ -33,6 +34,8 @@ pub struct Replica {
     pub last_change_set: ChangeSetId,
     /// The log indexes of skipped change sets, in ascending order. They have no flows.
     pub skipped_entries: Vec<u64>,
+    /// The audit trail of all shards, up to the last committed change set.
+    pub audit: AuditTrail,
 }
 
 /// The result of applying a change set.
@@ -94,6 +97,7 @@ impl Replica {
             shard_range: None,
             last_change_set: ChangeSetId::default(),
             skipped_entries: Vec::new(),
+            audit: AuditTrail::default(),
         }
     }
 
@@ -168,6 +172,7 @@ impl Replica {
             if self.advance(index, change_set_id, previous) == Applied::Skipped {
                 continue;
             }
+            self.audit.append(bytes).map_err(undecodable)?;
             for section in sections_in(bytes) {
                 let (shard, section) = section.map_err(undecodable)?;
                 let actor = self.actor_for(shard);
@@ -204,7 +209,7 @@ impl Replica {
     }
 
     /// Applies one committed change set on the calling thread. This is for tools that have decoded
-    /// the change set because they also inspect its records.
+    /// the change set because they also inspect its records. The audit trail is not updated.
     pub fn apply_change_set(
         &mut self,
         index: u64,
@@ -323,6 +328,7 @@ impl Clone for Replica {
             shard_range: self.shard_range.clone(),
             last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
+            audit: self.audit.clone(),
         }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Replica;
 use crate::actor::{ShardActor, for_each};
+use crate::audit::AuditTrail;
 use crate::change_set::ChangeSetId;
 use crate::codec::{self, DecodeError};
 use crate::executor::Executor;
@@ -19,8 +20,12 @@ use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, SHARDS};
 pub use crate::shard::LoadError;
 use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block};
 
-/// The header version that this binary writes.
+/// The version of a header without an audit trail.
 const HEAD_VERSION: u8 = 2;
+
+/// Like [`HEAD_VERSION`], followed by the audit trail. The trail has no entries before protocol 14,
+/// so older nodes never get this version.
+const HEAD_VERSION_AUDIT: u8 = 3;
 
 /// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
 /// takes several waves. Unit tests use a size that their small shards exceed.
@@ -38,6 +43,8 @@ pub struct Head {
     pub last_change_set: ChangeSetId,
     /// The log indexes of skipped change sets, in ascending order.
     pub skipped_entries: Vec<u64>,
+    /// The audit trail.
+    pub audit: AuditTrail,
 }
 
 /// The progress of saving one shard.
@@ -62,6 +69,7 @@ impl Replica {
             shards,
             last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
+            audit: self.audit.clone(),
         }
     }
 
@@ -128,6 +136,7 @@ impl Replica {
         let mut replica = Replica::new(shards.end, hash_seed).shard_range(shards.clone());
         (replica.last_change_set, replica.skipped_entries) =
             (head.last_change_set, head.skipped_entries.clone());
+        replica.audit = head.audit.clone();
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -189,6 +198,10 @@ impl Head {
             &(self.shards, self.last_change_set, &self.skipped_entries),
             &mut head,
         );
+        if self.audit.last_seq() > 0 {
+            head[0] = HEAD_VERSION_AUDIT;
+            codec::put(&self.audit, &mut head);
+        }
         write_block(out, &head)
     }
 
@@ -203,16 +216,22 @@ impl Head {
     }
 
     fn decode(head: &[u8]) -> Result<Self, DecodeError> {
-        let Some((&HEAD_VERSION, mut rest)) = head.split_first() else {
+        let Some((&version @ (HEAD_VERSION | HEAD_VERSION_AUDIT), mut rest)) = head.split_first()
+        else {
             // Version 1 is from the data format in which every shard had its own log.
             let (last_change_set, skipped_entries) = codec::decode(head)?;
             return Ok(Head {
                 shards: 1,
                 last_change_set,
                 skipped_entries,
+                audit: AuditTrail::default(),
             });
         };
         let (shards, last_change_set, skipped_entries) = codec::take(&mut rest)?;
+        let audit = match version {
+            HEAD_VERSION_AUDIT => codec::take(&mut rest)?,
+            _ => AuditTrail::default(),
+        };
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }
@@ -220,6 +239,7 @@ impl Head {
             shards,
             last_change_set,
             skipped_entries,
+            audit,
         })
     }
 }

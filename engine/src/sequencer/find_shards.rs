@@ -80,7 +80,7 @@ impl FindShardsJob {
         let mut routed = Vec::with_capacity(WORK_UNIT_COMMANDS);
         for (position, chunk) in chunks.clone().zip(&self.chunks[chunks]) {
             for (offset, command) in (0..).zip(chunk.commands()) {
-                let (first_shard, required) = shards.named_shards(chunk.shard(), command);
+                let (first_shard, required) = shards.named_shards(chunk.shard(), command.inner());
                 let task = Task {
                     chunk: u32::try_from(position).expect("a batch is bounded"),
                     command: offset,

@@ -29,6 +29,8 @@ impl<R> Sequencer<R> {
             let (change_set_id, previous) =
                 change_set_ids.map_err(|source| Fatal::Decode { index, source })?;
             if change_set_id == oldest.change_set_id {
+                let appended = self.replica.audit.append(bytes);
+                appended.map_err(|source| Fatal::Decode { index, source })?;
                 self.commit_oldest(previous);
             } else if previous == self.replica.last_change_set {
                 // Another node's change set took effect, so the pending change sets never will.

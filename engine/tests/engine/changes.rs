@@ -29,16 +29,16 @@ use crate::support::{SingleStep, grab, order_id, pin, promotion_id};
 const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
 
 /// The last protocol without order details.
-const BEFORE_DETAILS: u16 = 13;
+pub const BEFORE_DETAILS: u16 = 13;
 
-fn shard_index_of(promotion: &PromotionId) -> ShardIndex {
+pub fn shard_index_of(promotion: &PromotionId) -> ShardIndex {
     ShardIndex(u8::try_from(shard_of(promotion).0).unwrap())
 }
 
 pub struct Leader {
     pub sequencer: Sequencer<()>,
     pub index: u64,
-    context: DecisionContext,
+    pub context: DecisionContext,
 }
 
 impl Leader {
@@ -74,9 +74,10 @@ impl Leader {
     pub fn decide(&mut self, commands: &[Command]) -> Option<Bytes> {
         self.sequencer.begin_batch(self.context);
         for command in commands {
-            let shard = match command {
+            let shard = match command.inner() {
                 Command::Grab(grab) => shard_index_of(&grab.items[0].promotion_id),
-                Command::CreatePromotion { promotion_id, .. } => shard_index_of(promotion_id),
+                Command::CreatePromotion { promotion_id, .. }
+                | Command::ChangePromotion { promotion_id, .. } => shard_index_of(promotion_id),
                 _ => ShardIndex(0),
             };
             self.sequencer.handle_command(shard, command, ()).unwrap();
@@ -96,7 +97,7 @@ impl Leader {
     }
 }
 
-fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
+pub fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
     Command::Grab(grab(order, "alice", "1.2.3.4", items))
 }
 

@@ -7,6 +7,7 @@
 )]
 
 mod against_model;
+mod audit;
 mod changes;
 mod channels;
 mod draws;

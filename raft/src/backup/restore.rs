@@ -317,6 +317,7 @@ fn single_node_state(state: &MetaState, node_id: u64, info: &NodeInfo) -> MetaSt
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
         protocol: state.protocol,
+        audit: state.audit.clone(),
     }
 }
 

@@ -272,7 +272,7 @@ fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, Deco
     let [low, high, ..] = last.to_le_bytes();
     let wanted = u16::from_le_bytes([low, high]);
     let position = u16::try_from(highest).map_or(wanted, |highest| wanted.min(highest));
-    let part = change_set_until(change_set, position)?.encode();
+    let part = change_set_until(change_set, position)?.encode_as_part_of(change_set)?;
     Ok(Some((part, last - u64::from(wanted - position))))
 }
 

@@ -53,6 +53,18 @@ pub enum Duty {
     Spare,
 }
 
+impl Duty {
+    /// The duty's name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Duty::Serves => "serves",
+            Duty::NoLeading => "drained",
+            Duty::Leaving => "leaving",
+            Duty::Spare => "learner",
+        }
+    }
+}
+
 /// A node that belongs to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

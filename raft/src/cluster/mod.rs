@@ -1,6 +1,7 @@
 //! The cluster's desired state and configuration: plain values, and pure functions that change
 //! them.
 
+pub mod audit;
 pub mod desired_state;
 pub mod member;
 pub mod number_reservations;

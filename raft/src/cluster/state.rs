@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use qiang_engine::UnixMs;
+use qiang_engine::audit::EntryList;
 use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::audit::{AuditedMetaCommand, MetaChange};
 use crate::cluster::desired_state::Cluster;
 
 /// Versions of the configuration that are kept for `history` and `rollback`.
@@ -53,6 +55,8 @@ pub enum MetaCommand {
     /// Activates a protocol that every node supports. From now on its messages may be sent and its
     /// formats written.
     SetProtocol { protocol: u16 },
+    /// Another command, whose change is recorded in the audit trail. Since protocol 14.
+    Audited(Box<AuditedMetaCommand>),
 }
 
 impl MetaCommand {
@@ -92,6 +96,8 @@ pub struct MetaState {
     pub cluster: Arc<Cluster>,
     /// The newest protocol that all nodes are known to support. 0 until one is agreed on.
     pub protocol: u16,
+    /// The newest changes that clients requested. Empty before protocol 14.
+    pub audit: EntryList<MetaChange>,
 }
 
 impl Default for MetaState {
@@ -105,17 +111,22 @@ impl Default for MetaState {
             versions: Arc::new(vec![before_the_first]),
             cluster: Arc::default(),
             protocol: 0,
+            audit: EntryList::default(),
         }
     }
 }
 
 impl MetaState {
-    /// Encodes the state. Older binaries do not know the protocol field, so it comes last and is
-    /// written only once all nodes support it.
+    /// Encodes the state. Older binaries know neither the protocol nor the audit trail, so these
+    /// come last and are written only once all nodes support them.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&(&self.versions, &self.cluster));
-        if self.protocol > 0 {
+        let has_audit = self.audit.last_seq() > 0;
+        if self.protocol > 0 || has_audit {
             codec::put(&self.protocol, &mut bytes);
+        }
+        if has_audit {
+            codec::put(&self.audit, &mut bytes);
         }
         bytes
     }
@@ -128,10 +139,16 @@ impl MetaState {
         } else {
             codec::take(&mut rest)?
         };
+        let audit = if rest.is_empty() {
+            EntryList::default()
+        } else {
+            codec::take(&mut rest)?
+        };
         let state = MetaState {
             versions,
             cluster,
             protocol,
+            audit,
         };
         match rest.len() {
             0 => Ok(state),
@@ -153,6 +170,7 @@ impl MetaState {
     /// Applies a command, unless it conflicts with an earlier one.
     pub fn execute(&mut self, command: MetaCommand) -> EntryOutcome {
         match command {
+            MetaCommand::Audited(audited) => self.execute_audited(*audited),
             MetaCommand::PutConfig { expected, mut next } => {
                 let current = self.config_version();
                 if current != expected {

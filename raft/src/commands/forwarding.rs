@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use qiang_engine::command::Code;
-use qiang_engine::{Command, Refusal, ShardId, codec, protocol};
+use qiang_engine::{Command, Refusal, ShardId, audit, codec, protocol};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
@@ -112,11 +112,7 @@ impl Router {
         if active < protocol::NEWEST && commands.iter().any(is_too_new) {
             return AttemptResult::NotLeader { leader: None };
         }
-        let forwarded = Forwarded {
-            shard: shard.0 | flag,
-            commands,
-        };
-        let payload = codec::encode(&forwarded);
+        let payload = encode_request(shard.0 | flag, commands, active);
         let call = self.groups.peers.call(
             node,
             TrafficClass::Forward,
@@ -170,4 +166,14 @@ impl Router {
             was_replaced = is_replaced;
         }
     }
+}
+
+/// Encodes the request for a cluster that uses the protocol `active`.
+fn encode_request(shard: u16, commands: &[Command], active: u16) -> Vec<u8> {
+    if active >= audit::PROTOCOL {
+        return codec::encode(&Forwarded { shard, commands });
+    }
+    // An older node cannot read the name of a token.
+    let commands: Vec<&Command> = commands.iter().map(Command::inner).collect();
+    codec::encode(&Forwarded { shard, commands })
 }

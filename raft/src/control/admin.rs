@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::{ClusterChange, ClusterRefusal};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::placement::Move;
@@ -295,7 +296,7 @@ impl Node {
     /// Like [`Node::call_meta_leader`], but gives up when the cluster leaves `incarnation`.
     async fn call_meta_leader_in(&self, incarnation: u64, request: MetaRequest) -> MetaResponse {
         let until = Instant::now() + META_TIMEOUT;
-        let mut hint = None;
+        let (request, mut hint) = (self.with_requester(request), None);
         loop {
             if self.incarnation() != incarnation {
                 return MetaResponse::NotLeader { leader: None };
@@ -371,9 +372,25 @@ impl Node {
     /// Handles a meta request on this node, which must be the meta leader.
     pub(crate) async fn handle_meta(&self, request: MetaRequest) -> MetaResponse {
         match request {
+            MetaRequest::Audited(requester, request) => {
+                self.handle_meta_for(Some(&requester), *request).await
+            }
+            request => self.handle_meta_for(None, request).await,
+        }
+    }
+
+    async fn handle_meta_for(
+        &self,
+        requester: Option<&Requester>,
+        request: MetaRequest,
+    ) -> MetaResponse {
+        match request {
+            MetaRequest::Audited(..) => {
+                MetaResponse::Refused("the request names two requesters".to_owned())
+            }
             MetaRequest::PutConfig { expected, next } => {
-                self.propose_meta(&MetaCommand::PutConfig { expected, next })
-                    .await
+                let put = MetaCommand::PutConfig { expected, next };
+                self.propose_meta(&self.audited(put, requester, None)).await
             }
             MetaRequest::Number(address) => self
                 .meta_redirect()
@@ -416,7 +433,9 @@ impl Node {
                     if self.incarnation() != incarnation {
                         return MetaResponse::NotLeader { leader: None };
                     }
-                    match self.propose_meta(&MetaCommand::PutCluster { next }).await {
+                    let put = MetaCommand::PutCluster { next };
+                    let put = self.audited(put, requester, Some(&change));
+                    match self.propose_meta(&put).await {
                         // A concurrent change won. Validate again against the new revision.
                         MetaResponse::Conflict(_) => sleep(RETRY_INTERVAL).await,
                         answer => return answer,

@@ -2,6 +2,7 @@
 //! desired state.
 
 pub mod admin;
+pub mod audit;
 mod first_revision;
 pub mod heartbeats;
 pub mod leader_transfer;

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use qiang_engine::ChangeSet;
-use qiang_engine::change::{ChangeEvent, events_in};
+use qiang_engine::change::{AttributedEvent, attributed_events_in};
 use qiang_engine::codec::DecodeError;
 use qiang_engine::erasure::ErasedPins;
 use qiang_engine::routing::LogLayout;
@@ -44,12 +44,15 @@ impl FeedEntry {
     /// The entry's change events, each with its cursor. The last one has the cursor
     /// [`FeedEntry::end`]. Several legacy logs together may have more events than there are
     /// positions. The excess then shares that cursor.
-    pub fn events(&self) -> Result<impl Iterator<Item = (u64, ChangeEvent)> + use<>, FlowError> {
+    pub fn events(
+        &self,
+    ) -> Result<impl Iterator<Item = (u64, AttributedEvent)> + use<>, FlowError> {
         let mut events = Vec::new();
         for (_, change_set) in &self.change_sets {
-            events.append(&mut events_in(change_set).map_err(|error| self.damaged(&error))?);
+            let found = attributed_events_in(change_set);
+            events.append(&mut found.map_err(|error| self.damaged(&error))?);
         }
-        for event in &mut events {
+        for (event, _) in &mut events {
             self.erased_pins.redact_event(self.index, event);
         }
         let (first, end) = cursors_of(self.index).into_inner();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard};
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchSender;
+use qiang_engine::audit::AuditTrail;
 use qiang_engine::erasure::{ERASED_PINS_SHARD, ErasedPins};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::routing::SHARDS;
@@ -67,6 +68,8 @@ pub struct ShardGroup {
     erased_pins: RwLock<ErasedPins>,
     /// The last entry that was known to be committed when the group started on this node.
     pub replay_end: AtomicU64,
+    /// The audit trail up to the applied index.
+    audit_trail: RwLock<Arc<AuditTrail>>,
     /// Why the group was stopped, if it was.
     stopped: RwLock<Option<String>>,
     pub deciding: AtomicBool,
@@ -126,6 +129,7 @@ impl ShardGroup {
             skipped_entries: RwLock::default(),
             erased_pins: RwLock::default(),
             replay_end: AtomicU64::new(0),
+            audit_trail: RwLock::default(),
             stopped: RwLock::default(),
             deciding: AtomicBool::new(false),
             write_session_ended_at: Mutex::default(),
@@ -269,6 +273,7 @@ impl ShardGroup {
             );
         }
         self.publish_erased_pins(sequencer.replica().shard(ERASED_PINS_SHARD).erased_pins());
+        self.publish_audit_trail(&sequencer.replica().audit);
         publish_applied();
         self.notifier.notify();
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
@@ -312,6 +317,20 @@ impl ShardGroup {
         let ended_at = self.write_session_ended_at.lock();
         let ended_at = *ended_at.unwrap_or_else(PoisonError::into_inner);
         ended_at.map(|at| at.elapsed())
+    }
+
+    fn publish_audit_trail(&self, trail: &AuditTrail) {
+        let published = self.audit_trail.read();
+        if published.is_ok_and(|published| published.last_seq() != trail.last_seq()) {
+            let published = self.audit_trail.write();
+            *published.unwrap_or_else(PoisonError::into_inner) = Arc::new(trail.clone());
+        }
+    }
+
+    /// The audit trail of promotions and orders, at least up to the applied index.
+    pub fn audit_trail(&self) -> Arc<AuditTrail> {
+        let published = self.audit_trail.read();
+        published.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read

@@ -5,6 +5,7 @@ use std::ops::Range;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
@@ -27,6 +28,8 @@ pub enum MetaRequest {
     Change(ClusterChange),
     /// Assign a number to the node at this peer address. Since protocol 13.
     Number(String),
+    /// Another request, whose change is recorded in the audit trail. Since protocol 14.
+    Audited(Requester, Box<MetaRequest>),
 }
 
 /// The response to a meta request.

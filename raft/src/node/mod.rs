@@ -15,6 +15,7 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
+use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::number_reservations::NumberReservations;
 use crate::cluster::state::MetaState;
@@ -34,6 +35,8 @@ use crate::runtime::watch;
 #[derive(Clone)]
 pub struct Node {
     pub(crate) inner: Arc<NodeState>,
+    /// The client that this handle [acts for](Node::acting_for), if any.
+    pub(crate) requester: Option<Arc<Requester>>,
 }
 
 /// Handles another node's timeline request. It may block.

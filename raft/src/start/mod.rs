@@ -155,6 +155,7 @@ impl Node {
             tasks: Mutex::new(tasks),
         };
         let node = Node {
+            requester: None,
             inner: Arc::new(inner),
         };
         node.spawn_tasks();

@@ -27,7 +27,7 @@ async fn shown(node: &Node) -> Result<[String; 2], String> {
         .iter()
         .flat_map(|entry| entry.events().expect("intact"));
     let events: Vec<_> = events
-        .filter(|event| event.1.concerns_order(&order_id))
+        .filter(|(_, (event, _))| event.concerns_order(&order_id))
         .collect();
     let flows = flows.map_err(|error| error.to_string())?;
     Ok([format!("{flows:?}"), format!("{events:?}")])

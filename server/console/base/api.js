@@ -42,6 +42,8 @@ export const api = {
   deletePromotion: (name) => ask("DELETE", `/v1/promotions/${id(name)}`),
   /** @type {(query: Query, signal: AbortSignal) => Promise<Timeline>} */
   timeline: (query, signal) => ask("GET", `/v1/timeline`, { query, signal }),
+  /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["AuditEntries"]>} */
+  audit: (query, signal) => ask("GET", `/v1/audit`, { query, signal }),
 
   /** @type {(query: Query, file: Blob, signal: AbortSignal) => Promise<Preview>} */
   previewSheet: (query, body, signal) => ask("POST", `/v1/sheets/preview`, { query, body, signal, ...FILE }),

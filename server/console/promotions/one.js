@@ -1,4 +1,4 @@
-// One promotion: how it stands, how it sold, and all its terms.
+// One promotion: how it stands, how it sold, all its terms, and who changed it.
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
@@ -10,6 +10,7 @@ import { rateText } from "../parts/rate.js";
 import { loadPicture, picture } from "../picture/picture.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
+import { auditTrail, loadAudit } from "./audit.js";
 import { limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
 import { startOf } from "./find.js";
@@ -30,11 +31,12 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  return { promotion, timeline };
+  const audit = may("read_audit") && (await loadAudit(promotion, place, signal));
+  return { promotion, timeline, audit };
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ promotion, timeline }, place) => [
+export const show = ({ promotion, timeline, audit }, place) => [
   heading(promotion.title.trim() || promotion.promotion_id, actions(promotion)),
   paragraph("lead", badge(promotion.state), promotion.title.trim() && element("code", {}, promotion.promotion_id)),
   tiles([
@@ -48,6 +50,7 @@ export const show = ({ promotion, timeline }, place) => [
   timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
   subheading(t("terms.terms")),
   terms(promotion),
+  audit && auditTrail(audit, promotion, place),
 ];
 
 /** @param {Promotion} promotion */

@@ -39,6 +39,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Timeline => Permission::ReadTimeline,
         Route::Changes | Route::ChangesSnapshot | Route::Flows => Permission::ReadFeed,
         Route::Metrics => Permission::ReadMetrics,
+        Route::Audit => Permission::ReadAudit,
         Route::Token => Permission::ReadToken,
         Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log) => Permission::Backup,
         Route::Config

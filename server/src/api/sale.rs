@@ -20,6 +20,7 @@ use super::request::order_body::{parse_cancel, parse_order_target};
 use super::request::query::{Query, path_id};
 use super::{Problem, Route, ServerContext};
 use crate::auth::ClientIdentity;
+use crate::service::audit_if_refund;
 
 /// Whether an HTTP request is a sale request.
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
@@ -84,7 +85,7 @@ pub(crate) fn parse(
             let (order_id, promotion_id) = parse_order_target(id, query)?;
             let cancel = parse_cancel(order_id, promotion_id, body)?;
             authorize_refund(identity, cancel.refund)?;
-            cancel.into_command()
+            audit_if_refund(cancel.into_command(), identity.name())
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;

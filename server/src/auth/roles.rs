@@ -119,12 +119,13 @@ pub(crate) enum Permission {
     /// Read the name and the roles of one's own token.
     ReadToken,
     Backup,
+    ReadAudit,
     /// Everything else.
     Administer,
 }
 
 impl Permission {
-    pub(crate) const ALL: [Permission; 17] = [
+    pub(crate) const ALL: [Permission; 18] = [
         Permission::Grab,
         Permission::ConfirmOrders,
         Permission::CancelOrders,
@@ -141,6 +142,7 @@ impl Permission {
         Permission::ReadMetrics,
         Permission::ReadToken,
         Permission::Backup,
+        Permission::ReadAudit,
         Permission::Administer,
     ];
 
@@ -162,7 +164,8 @@ impl Permission {
             Self::ReadFeed => &[Feed, Client],
             Self::ReadCluster => &[Monitor, Feed, Client],
             Self::ReadMetrics => &[Monitor, Client],
-            Self::Backup => &[Feed],
+            // A backup contains the audit trail.
+            Self::Backup | Self::ReadAudit => &[Feed],
             Self::Administer => &[],
         }
     }

@@ -174,6 +174,7 @@ fn summary(change: &Value) -> String {
         "reason",
         "paid",
         "pay_by",
+        "by",
     ];
     for field in fields {
         let value = &change[field];

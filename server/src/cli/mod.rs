@@ -5,6 +5,7 @@
 //! same exit code in every command.
 
 mod archive;
+mod audit;
 mod changes;
 mod config;
 mod erase;
@@ -133,6 +134,8 @@ enum TopLevelCommand {
     Config(config::ConfigCommand),
     /// Print or follow the change feed: one event for each decision, in commit order
     Changes(changes::ChangesArgs),
+    /// Print the audit trail: which token changed a promotion, an order or the cluster
+    Audit(audit::AuditArgs),
     /// Flows (each shard's records): follow, export, verify, rebuild
     #[command(subcommand)]
     Flows(flows::FlowsCommand),
@@ -219,6 +222,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
             block_on(config::run(command, prompt, &client()?, &mut out))
         }
         TopLevelCommand::Changes(args) => block_on(changes::run(args, &client()?, &mut out)),
+        TopLevelCommand::Audit(args) => block_on(audit::run(args, &client()?, &mut out)),
         TopLevelCommand::Flows(command) => block_on(flows::run(command, &client()?, &mut out)),
         TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),

@@ -21,6 +21,7 @@ use crate::api::request_trace::RequestTrace;
 use crate::api::sale::{success_label, success_status, write_answer};
 use crate::api::{Problem, Route, ServerContext};
 use crate::auth::ClientIdentity;
+use crate::service::audit_if_refund;
 
 /// The sale commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,11 +144,11 @@ fn parse_as(
         SaleName::Confirm => json(orders::parse_confirm(args)),
         SaleName::Cancel => json(orders::parse_cancel(args).and_then(|cancel| {
             authorize_refund(identity, cancel.refund)?;
-            Ok(cancel.into_command())
+            Ok(audit_if_refund(cancel.into_command(), identity.name()))
         })),
         SaleName::Take => json(orders::parse_take(args).and_then(|change| {
             authorize_order_change(identity, &change)?;
-            Ok(Command::ChangeOrder(Box::new(change)))
+            Ok(Command::ChangeOrder(Box::new(change)).audited(identity.name()))
         })),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);

@@ -20,7 +20,7 @@ use qiang_engine::{Command, OrderId, PromotionId, Refusal};
 use qiang_raft::CommandResult;
 use tokio::time::{Instant, timeout_at};
 
-use super::{BATCH_GRABS_MAX, CancelOrder, Service};
+use super::{BATCH_GRABS_MAX, CancelOrder, Service, audit_if_refund};
 
 /// Maximum number of confirms and cancels that the batches of a node execute at a time. It bounds
 /// the memory of their results, each of which is a whole order.
@@ -68,15 +68,22 @@ impl BatchRequest {
 
 impl Service {
     /// Executes the requests in order, and returns one result for each. All share one deadline.
-    pub(crate) async fn execute_batch(&self, requests: &[BatchRequest]) -> Vec<CommandResult> {
+    /// `by` is the token's name, which the audit trail records for refunds.
+    pub(crate) async fn execute_batch(
+        &self,
+        requests: &[BatchRequest],
+        by: Option<&str>,
+    ) -> Vec<CommandResult> {
         let deadline = self.deadline();
         let send = |commands: Vec<Command>| async move {
             // Commands that were sent after the deadline would have an unknown outcome.
             if Instant::now() >= deadline {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
+            let commands = commands.into_iter();
+            let commands = commands.map(|command| audit_if_refund(command, by));
             self.node
-                .execute_in_order(commands, deadline)
+                .execute_in_order(commands.collect(), deadline)
                 .await
                 .into_vec()
         };

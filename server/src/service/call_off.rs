@@ -8,7 +8,7 @@ use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, ShardId};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
 use qiang_raft::CommandList;
 use tokio::time::{Instant, timeout_at};
 
@@ -32,11 +32,12 @@ pub struct CalledOff {
 impl Service {
     /// Ends a promotion and releases its units from held orders. With `refund`, also releases them
     /// from paid orders. Stops after half of the request timeout; the client repeats the request to
-    /// release the remaining orders.
+    /// release the remaining orders. `by` is the token's name for the audit trail.
     pub async fn call_off(
         &self,
         promotion_id: &PromotionId,
         refund: bool,
+        by: Option<&str>,
     ) -> Result<CalledOff, Refusal> {
         let now = Instant::now();
         let deadline = self.deadline();
@@ -44,9 +45,9 @@ impl Service {
         let end = Command::EndPromotion {
             promotion_id: promotion_id.clone(),
         };
-        self.promotion(promotion_id, end).await?;
+        self.promotion(promotion_id, end.audited(by)).await?;
         // The promotion has ended, so a later failure must not be reported as "nothing was done".
-        match timeout_at(deadline, self.release(promotion_id, refund, until)).await {
+        match timeout_at(deadline, self.release(promotion_id, refund, by, until)).await {
             Ok(Ok(called_off)) => Ok(called_off),
             _ => Err(Refusal::OutcomeUnknown),
         }
@@ -57,11 +58,14 @@ impl Service {
         &self,
         promotion_id: &PromotionId,
         refund: bool,
+        by: Option<&str>,
         until: Instant,
     ) -> Result<CalledOff, Refusal> {
         let mut empty_scans = 0;
         loop {
-            let was_empty = self.scan_and_release(promotion_id, refund, until).await?;
+            let was_empty = self
+                .scan_and_release(promotion_id, refund, by, until)
+                .await?;
             empty_scans = if was_empty { empty_scans + 1 } else { 0 };
             let found_none = empty_scans >= EMPTY_SCANS_NEEDED;
             let get = Command::GetPromotion {
@@ -84,6 +88,7 @@ impl Service {
         &self,
         promotion_id: &PromotionId,
         refund: bool,
+        by: Option<&str>,
         until: Instant,
     ) -> Result<bool, Refusal> {
         let shard = shard_of(promotion_id);
@@ -101,7 +106,7 @@ impl Service {
             is_empty &= order_ids.is_empty();
             let own = |order_id| remove_items_command(order_id, [promotion_id], refund);
             let orders = self
-                .change_orders(shard, order_ids.into_iter().map(own).collect())
+                .change_orders(promotion_id, order_ids.into_iter().map(own).collect(), by)
                 .await?;
             // An order keeps its units of a pool as long as it has units of the pool's members.
             let of_members = |order: &Order| {
@@ -115,8 +120,12 @@ impl Service {
                     refund,
                 ))
             };
-            self.change_orders(shard, orders.iter().filter_map(of_members).collect())
-                .await?;
+            self.change_orders(
+                promotion_id,
+                orders.iter().filter_map(of_members).collect(),
+                by,
+            )
+            .await?;
             match next {
                 Some(next) if Instant::now() < until => from = next,
                 _ => return Ok(is_empty && next.is_none()),
@@ -124,17 +133,20 @@ impl Service {
         }
     }
 
-    /// Executes changes of orders, and returns the orders of those that succeeded.
+    /// Changes orders for the call-off of a promotion. Returns the orders that were changed.
     async fn change_orders(
         &self,
-        shard: ShardId,
+        promotion_id: &PromotionId,
         changes: Vec<Command>,
+        by: Option<&str>,
     ) -> Result<Vec<Order>, Refusal> {
         let mut orders = Vec::new();
         if changes.is_empty() {
             return Ok(orders);
         }
-        let list = CommandList::new(changes);
+        let audited = |change: Command| change.audited_as_call_off(promotion_id, by);
+        let list = CommandList::new(changes.into_iter().map(audited).collect::<Vec<_>>());
+        let shard = shard_of(promotion_id);
         for outcome in self.node.execute_list(shard, &list, self.deadline()).await {
             match outcome {
                 Ok(Answer::Order(order)) => orders.push(*order),

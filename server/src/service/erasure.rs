@@ -20,8 +20,8 @@ pub struct Erasure {
 
 impl Service {
     /// Removes an account from its orders, and then from older flows and changes. Starts no step
-    /// after half of the request timeout.
-    pub async fn erase_pin(&self, pin: &Pin) -> Result<Erasure, Refusal> {
+    /// after half of the request timeout. `by` is the token's name for the audit trail.
+    pub async fn erase_pin(&self, pin: &Pin, by: Option<&str>) -> Result<Erasure, Refusal> {
         // An older leader could not decode the command.
         if self.node.protocol_version() < erasure::PROTOCOL {
             return Err(Refusal::Unavailable);
@@ -35,7 +35,7 @@ impl Service {
                 is_resumed: orders > 0,
             };
             // A step covers all shards, so any shard can receive it.
-            match self.execute(ShardId(0), step, deadline).await {
+            match self.execute(ShardId(0), step.audited(by), deadline).await {
                 Ok(Answer::Erased(ErasureStep::Orders(count))) => orders += u64::from(count),
                 Ok(Answer::Erased(ErasureStep::Complete { through })) => {
                     let hash = PinHash::of(pin.as_str());

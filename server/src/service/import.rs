@@ -76,11 +76,11 @@ struct ImportStep {
 }
 
 impl ImportStep {
-    fn create(offer: &Offer) -> Self {
+    fn create(offer: &Offer, by: Option<&str>) -> Self {
         ImportStep {
             shard: shard_of(&offer.promotion_id),
             bytes: offer.terms.bytes(),
-            command: offer.create(),
+            command: offer.create().audited(by),
         }
     }
 
@@ -107,12 +107,19 @@ pub enum Imported {
 
 impl Service {
     /// Creates promotions and returns one result for each. Those that miss the deadline are
-    /// `unavailable`. It is safe to retry the whole import.
-    pub async fn import(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
+    /// `unavailable`. It is safe to retry the whole import. `by` is the token's name for the audit
+    /// trail.
+    pub async fn import(
+        &self,
+        offers: &[Offer],
+        by: Option<&str>,
+    ) -> Vec<Result<Imported, Refusal>> {
         let deadline = self.deadline();
         let mut outcomes = vec![Err(Refusal::Unavailable); offers.len()];
         for positions in creation_rounds(offers) {
-            let creates = positions.iter().map(|at| ImportStep::create(&offers[*at]));
+            let creates = positions
+                .iter()
+                .map(|at| ImportStep::create(&offers[*at], by));
             let results = self.execute_each(creates.collect(), deadline).await;
             for (position, result) in positions.into_iter().zip(results) {
                 outcomes[position] = result;

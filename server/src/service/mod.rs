@@ -2,6 +2,7 @@
 //! every call ends by its deadline.
 
 mod admission;
+pub(crate) mod audit;
 mod batch;
 mod call_off;
 mod erasure;
@@ -38,6 +39,7 @@ pub(crate) use batch::BatchRequest;
 pub use call_off::CalledOff;
 pub use erasure::Erasure;
 pub use orders::CancelOrder;
+pub(crate) use orders::audit_if_refund;
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use redis_nodes::{RedisNode, RedisTopology};
@@ -247,11 +249,12 @@ impl Service {
     }
 
     /// Replaces the configuration if its version is `expected_version`. Fields stored by a newer
-    /// qiang version are preserved.
+    /// qiang version are preserved. `by` is the token's name for the audit trail.
     pub async fn put_config(
         &self,
         expected_version: u64,
         document: ClusterConfig,
+        by: Option<&str>,
     ) -> Result<DecodedConfig, ConfigRefusal> {
         let mut state = self.node.meta_state();
         let synced =
@@ -263,7 +266,7 @@ impl Service {
             return Err(ConfigRefusal::Conflict { current });
         }
         let later = known.later.clone();
-        self.put_config_with_unknown_fields(expected_version, document, later)
+        self.put_config_with_unknown_fields(expected_version, document, later, by)
             .await
     }
 
@@ -273,6 +276,7 @@ impl Service {
         expected_version: u64,
         document: ClusterConfig,
         later: UnknownFields,
+        by: Option<&str>,
     ) -> Result<DecodedConfig, ConfigRefusal> {
         #[derive(Serialize)]
         struct Stored<'a> {
@@ -286,7 +290,8 @@ impl Service {
             later: &later,
         };
         let text = serde_json::to_string(&stored).map_err(|_| ConfigRefusal::Unavailable)?;
-        let put = self.node.put_config(expected_version, text);
+        let node = self.node.acting_for(by);
+        let put = node.put_config(expected_version, text);
         let put = timeout(self.shared.request_timeout, put)
             .await
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;

@@ -34,6 +34,15 @@ impl CancelOrder {
     }
 }
 
+/// Marks a cancel for the audit trail if it may refund a paid order. Other sale requests are not
+/// audited. `by` is the name of the client's token.
+pub(crate) fn audit_if_refund(command: Command, by: Option<&str>) -> Command {
+    match command {
+        Command::Cancel { refund: true, .. } => command.audited(by),
+        _ => command,
+    }
+}
+
 impl Service {
     /// Reads an order. In data from older versions, several orders can have the same id;
     /// `promotion_id` then selects one.
@@ -69,10 +78,14 @@ impl Service {
         self.execute_order_command(cancel.into_command()).await
     }
 
-    /// Changes an order.
-    pub async fn change_order(&self, change: OrderChange) -> Result<Order, Refusal> {
-        self.execute_order_command(Command::ChangeOrder(Box::new(change)))
-            .await
+    /// Changes an order. `by` is the token's name for the audit trail.
+    pub async fn change_order(
+        &self,
+        change: OrderChange,
+        by: Option<&str>,
+    ) -> Result<Order, Refusal> {
+        let command = Command::ChangeOrder(Box::new(change));
+        self.execute_order_command(command.audited(by)).await
     }
 
     async fn execute_order_command(&self, command: Command) -> Result<Order, Refusal> {

@@ -142,6 +142,7 @@ impl Shard {
             }
             Command::Grab(_)
             | Command::ListPromotions { .. }
+            | Command::Audited(_)
             | Command::ChangeOrder(_)
             | Command::Confirm { .. }
             | Command::Cancel { .. }

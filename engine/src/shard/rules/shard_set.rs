@@ -86,6 +86,7 @@ impl<'a> ShardSet<'a> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         match command {
+            Command::Audited(audited) => self.decide(shard_index, &audited.command, context),
             Command::Grab(grab) => self.decide_grab(shard_index, grab, context),
             Command::Confirm {
                 order_id,

@@ -134,6 +134,7 @@ impl Model {
                 ..
             } => self.cancel(order_id, *reason, *refund, promotion_ids, now),
             Command::ChangeOrder(change) => self.change_order(change, now),
+            Command::Audited(_) => unreachable!("no scenario audits its commands"),
             Command::FindOrders(search) => Ok(self.find_orders(&search.filter)),
             Command::ErasePin { pin, .. } => self.erase(pin, context),
             Command::GetOrder { order_id, .. } => {

@@ -24,6 +24,9 @@ struct ChangeEventJson<'a> {
     #[serde(rename = "type")]
     kind: &'static str,
     at: Time,
+    /// The name of the token, if the change is audited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<&'a str>,
     #[serde(flatten)]
     body: ChangeBodyJson<'a>,
 }
@@ -116,7 +119,7 @@ impl Serialize for EventItemsJson<'_> {
 }
 
 /// Appends one event.
-pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, out: &mut Vec<u8>) {
+pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mut Vec<u8>) {
     let body = match event {
         ChangeEvent::Order(order) => ChangeBodyJson::Order {
             order_id: &order.order_id,
@@ -144,6 +147,7 @@ pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, out: &mut Vec<u8>) 
         cursor: FlowCursor(cursor),
         kind: event.type_name(),
         at: Time(event.at()),
+        by,
         body,
     };
     serde_json::to_writer(out, &change)

@@ -1,5 +1,6 @@
 //! Responses, error documents and JSON views.
 
+pub(crate) mod audit_json;
 pub(crate) mod change_json;
 pub(crate) mod flow_lines;
 pub(crate) mod hex;

@@ -63,7 +63,8 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     }
     let _permit = admit_grabs(context, &mut elements);
     let batch = ParsedBatch::of(elements.into_iter().map(|element| element.request));
-    let results = context.service.execute_batch(&batch.valid).await;
+    let by = request.identity.name();
+    let results = context.service.execute_batch(&batch.valid, by).await;
     let results = merge(batch.len(), batch.invalid, results.into_iter());
     Ok(reply(context, request, results, |at| is_grab[at]))
 }

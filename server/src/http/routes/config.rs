@@ -64,7 +64,12 @@ pub(crate) fn get(context: &ServerContext, query: Option<&str>) -> ApiResult {
 }
 
 /// Replaces the configuration, if the given version is still current.
-pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+pub(crate) async fn put(
+    context: &ServerContext,
+    query: Option<&str>,
+    body: &[u8],
+    by: Option<&str>,
+) -> ApiResult {
     Query::parse(query)?.finish()?;
     let body = strip_unknown_fields(body, &context.service.config().later);
     let (expected, document) = parse_put(&body)?;
@@ -72,7 +77,7 @@ pub(crate) async fn put(context: &ServerContext, query: Option<&str>, body: &[u8
     if !document.channels.is_empty() {
         context.require_protocol(protocol::FAIR_SALES)?;
     }
-    let put = context.service.put_config(expected, document).await;
+    let put = context.service.put_config(expected, document, by).await;
     put_reply(expected, put)
 }
 
@@ -98,6 +103,7 @@ pub(crate) async fn rollback(
     context: &ServerContext,
     query: Option<&str>,
     body: &[u8],
+    by: Option<&str>,
 ) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<RollbackBody>>(body)?;
@@ -112,7 +118,7 @@ pub(crate) async fn rollback(
     let (document, later) = (past.document.clone(), past.later.clone());
     let put = context
         .service
-        .put_config_with_unknown_fields(expected, document, later);
+        .put_config_with_unknown_fields(expected, document, later, by);
     put_reply(expected, put.await)
 }
 

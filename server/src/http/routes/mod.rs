@@ -1,5 +1,6 @@
 //! The route handlers, one module per group of routes.
 
+pub(crate) mod audit;
 pub(crate) mod availability;
 pub(crate) mod batches;
 pub(crate) mod changes;

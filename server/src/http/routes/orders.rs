@@ -98,7 +98,8 @@ pub(crate) async fn change(
     let change = parse_order_change(order_id, promotion_id, request.body)?;
     authorize_order_change(request.identity, &change)?;
     context.check_fair_sales(change.exchange.0.is_some())?;
-    let order = context.service.change_order(change).await?;
+    let by = request.identity.name();
+    let order = context.service.change_order(change, by).await?;
     Ok(Reply::json(200, &order_json(&order)?))
 }
 

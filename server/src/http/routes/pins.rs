@@ -28,7 +28,8 @@ pub(crate) async fn erase(
     Query::parse(request.query)?.finish()?;
     check_no_body(request.body)?;
     context.require_protocol(PROTOCOL)?;
-    let erasure = context.service.erase_pin(&pin).await?;
+    let by = request.identity.name();
+    let erasure = context.service.erase_pin(&pin, by).await?;
     let body = ErasureJson {
         erased_orders: erasure.orders,
         done: erasure.is_done,

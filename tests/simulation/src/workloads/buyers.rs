@@ -528,7 +528,7 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
         exchange: Since(None),
     };
     let response = call_any_node(sim, move |service| async move {
-        service.change_order(change).await
+        service.change_order(change, Some("support")).await
     })
     .await;
     let trace = &sim.trace;

@@ -108,7 +108,11 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
 
 /// Erases the order's buyer. Returns whether the same node then shows the buyer nowhere.
 async fn erase_and_read(service: Service, order: OrderId) -> Result<bool, Refusal> {
-    if !service.erase_pin(&pin_of(&order)).await?.is_done {
+    if !service
+        .erase_pin(&pin_of(&order), Some("support"))
+        .await?
+        .is_done
+    {
         return Err(Refusal::OutcomeUnknown);
     }
     let buyer = service.get_order(&order, None).await?.buyer;

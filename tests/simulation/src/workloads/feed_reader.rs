@@ -58,5 +58,5 @@ pub async fn follow(sim: Arc<Sim>) {
 
 fn check(entry: &FeedEntry, checker: &mut FairnessChecker) -> Result<(), String> {
     let events = entry.events().map_err(|error| error.to_string())?;
-    checker.check_entry(&events.map(|(_, event)| event).collect::<Vec<_>>())
+    checker.check_entry(&events.map(|(_, (event, _))| event).collect::<Vec<_>>())
 }

@@ -160,7 +160,7 @@ async fn configure(sim: &Arc<Sim>, number: u32) {
     };
     let put = move |service: Service| async move {
         let known = service.config().version;
-        service.put_config(known, document).await
+        service.put_config(known, document, Some("admin")).await
     };
     let response = call_any_node(sim, put).await;
     let observed = match &response {

@@ -222,7 +222,7 @@ impl TicketSale {
             let pending = self.retry((action, change), |service, (action, change)| async move {
                 match action {
                     OrderAction::Pay => service.confirm_order(&change.order_id, None).await,
-                    _ => service.change_order(change).await,
+                    _ => service.change_order(change, Some("support")).await,
                 }
             });
             let order = self.expect_ok(pending.await?)?;
@@ -279,7 +279,7 @@ impl TicketSale {
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
             let called_off = self.retry(self.tickets.clone(), |service, id| async move {
-                service.call_off(&id, true).await
+                service.call_off(&id, true, Some("admin")).await
             });
             match called_off.await? {
                 Ok(called_off) if called_off.view.promotion.counters.remaining < UNITS => {}

@@ -4,6 +4,7 @@
 //! Invariant: afterwards every acknowledged grab exists exactly once, nothing is oversold, and
 //! rejected requests have changed nothing. The tests print their timings but do not assert them.
 
+mod audit;
 mod batches;
 mod changes;
 mod clocks;

@@ -119,6 +119,7 @@ fn the_api_examples_work_as_printed() {
         "reference/spreadsheets.md",
         "reference/changes.md",
         "reference/timeline.md",
+        "reference/audit.md",
         "guides/checkout.md",
         "guides/idempotency-and-retries.md",
     ] {

@@ -1,5 +1,6 @@
 //! The web console: its files, its translations, and user workflows in a browser.
 
+mod audit;
 mod fair;
 mod figures;
 mod files;

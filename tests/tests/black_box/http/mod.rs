@@ -1,6 +1,7 @@
 //! The HTTP interface: access control, malformed requests, slow clients, and monitoring endpoints.
 
 mod access_log;
+pub(crate) mod audit;
 mod authorisation;
 mod availability;
 mod bad_input;

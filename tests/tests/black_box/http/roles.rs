@@ -79,6 +79,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/recover", ""),
     ("POST /v1/cluster/snapshot", "feed"),
     ("GET /v1/cluster/log", "feed"),
+    ("GET /v1/audit", "feed"),
     ("GET /v1/token", EVERY_ROLE),
     ("GET /metrics", "monitor client"),
     ("GET /livez", PUBLIC),

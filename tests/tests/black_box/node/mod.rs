@@ -1,6 +1,6 @@
 //! A single node's disk and settings: kills, restarts, full disks and backups.
 
-mod backup;
+pub(crate) mod backup;
 mod config;
 mod data_directory;
 mod durability;

@@ -40,6 +40,7 @@ pub(crate) enum Route<'a> {
     Config,
     ConfigHistory,
     ConfigRollback,
+    Audit,
     Token,
     Cluster(ClusterRoute<'a>),
     Console(ConsoleRoute),
@@ -71,6 +72,7 @@ impl<'a> Route<'a> {
             "/v1/config" => Route::Config,
             "/v1/config/history" => Route::ConfigHistory,
             "/v1/config/rollback" => Route::ConfigRollback,
+            "/v1/audit" => Route::Audit,
             "/v1/token" => Route::Token,
             "/v1/cluster" => Route::Cluster(ClusterRoute::Status),
             "/livez" => Route::Livez,
@@ -139,6 +141,7 @@ impl<'a> Route<'a> {
             Route::Config => "config",
             Route::ConfigHistory => "config_history",
             Route::ConfigRollback => "config_rollback",
+            Route::Audit => "audit",
             Route::Token => "token",
             Route::Cluster(cluster) => cluster.name(),
             Route::Console(_) => "console",
@@ -180,6 +183,7 @@ impl<'a> Route<'a> {
             | Route::Events
             | Route::Timeline
             | Route::ConfigHistory
+            | Route::Audit
             | Route::Token
             | Route::Console(_)
             | Route::Livez

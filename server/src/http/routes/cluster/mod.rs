@@ -17,7 +17,7 @@ mod view;
 mod view_tests;
 
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{ClusterChange, MetaResponse, Move, RecoverError};
+use qiang_raft::{ClusterChange, MetaResponse, Move, Node, RecoverError};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -68,16 +68,17 @@ pub(crate) async fn dispatch(
     request: ApiRequest<'_>,
 ) -> ApiResult {
     let ApiRequest { query, body, .. } = request;
+    let node = &context.service.node().acting_for(request.identity.name());
     match route {
         ClusterRoute::Status => show(context, query).await,
-        ClusterRoute::Nodes => add_node(context, query, body).await,
-        ClusterRoute::Node(id) => remove_node(context, id, query, body).await,
-        ClusterRoute::NodeDrain(id) => drain_node(context, id, query, body).await,
-        ClusterRoute::PreferredDc => prefer_dc(context, query, body).await,
-        ClusterRoute::ShardLeader(shard) => lead_shard(context, shard, query, body).await,
+        ClusterRoute::Nodes => add_node(node, query, body).await,
+        ClusterRoute::Node(id) => remove_node(node, id, query, body).await,
+        ClusterRoute::NodeDrain(id) => drain_node(node, id, query, body).await,
+        ClusterRoute::PreferredDc => prefer_dc(node, query, body).await,
+        ClusterRoute::ShardLeader(shard) => lead_shard(node, shard, query, body).await,
         ClusterRoute::Moves => moves(context, query).await,
-        ClusterRoute::Rebalance => rebalance(context, query, body).await,
-        ClusterRoute::Recover => recover(context, query, body).await,
+        ClusterRoute::Rebalance => rebalance(node, query, body).await,
+        ClusterRoute::Recover => recover(node, query, body).await,
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
@@ -109,58 +110,42 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Ok(Reply::json(200, &known.to_json()))
 }
 
-async fn add_node(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn add_node(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<AddBody>>(body)?;
     check_address(&body.address)?;
     check_dc(&body.dc)?;
     let learner = body.learner.unwrap_or(false);
-    let node = context.service.node();
     let added = node
         .add_node(body.node_id.0, &body.address, &body.dc, learner)
         .await;
     changed(added)
 }
 
-async fn remove_node(
-    context: &ServerContext,
-    id: &str,
-    query: Option<&str>,
-    body: &[u8],
-) -> ApiResult {
+async fn remove_node(node: &Node, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     let mut query = Query::parse(query)?;
     let force = query.take_flag("force")?;
     query.finish()?;
     check_no_body(body)?;
-    of_node(context, node_id, ClusterChange::Remove { node_id, force }).await
+    of_node(node, node_id, ClusterChange::Remove { node_id, force }).await
 }
 
-async fn drain_node(
-    context: &ServerContext,
-    id: &str,
-    query: Option<&str>,
-    body: &[u8],
-) -> ApiResult {
+async fn drain_node(node: &Node, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     Query::parse(query)?.finish()?;
     let Object(DrainBody { drain }) = parse(body)?;
-    of_node(context, node_id, ClusterChange::Drain { node_id, drain }).await
+    of_node(node, node_id, ClusterChange::Drain { node_id, drain }).await
 }
 
-async fn prefer_dc(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn prefer_dc(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(DcBody { dc }) = parse(body)?;
     check_dc(&dc)?;
-    change(context, ClusterChange::PreferDc { dc }).await
+    change(node, ClusterChange::PreferDc { dc }).await
 }
 
-async fn lead_shard(
-    context: &ServerContext,
-    shard: &str,
-    query: Option<&str>,
-    body: &[u8],
-) -> ApiResult {
+async fn lead_shard(node: &Node, shard: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let shard = parse_number("shard", shard, 0, u64::from(u16::MAX))?;
     let shard = u16::try_from(shard).expect("the bound fits 16 bits");
     Query::parse(query)?.finish()?;
@@ -174,7 +159,7 @@ async fn lead_shard(
             format!("there is no shard {shard}"),
         ));
     }
-    of_node(context, node_id, ClusterChange::Lead { node_id }).await
+    of_node(node, node_id, ClusterChange::Lead { node_id }).await
 }
 
 async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
@@ -206,13 +191,13 @@ fn by_group(planned: &Move) -> Vec<MoveJson> {
     shards.chain(changes_meta.then_some(meta)).collect()
 }
 
-async fn rebalance(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn rebalance(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    change(context, ClusterChange::Rebalance).await
+    change(node, ClusterChange::Rebalance).await
 }
 
-async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(RecoverBody {
         dc,
@@ -222,7 +207,7 @@ async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> A
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
     // Run in a separate task, so that a client disconnect cannot interrupt the recovery.
-    let node = context.service.node().clone();
+    let node = node.clone();
     let force = force.unwrap_or(false);
     let recovery = tokio::spawn(async move { node.recover(&dc, &lost, force).await });
     let recovered = recovery
@@ -246,10 +231,10 @@ async fn recover(context: &ServerContext, query: Option<&str>, body: &[u8]) -> A
 }
 
 /// Applies a change to one node. Returns 404 if the cluster has no node with this number.
-async fn of_node(context: &ServerContext, node_id: u64, wanted: ClusterChange) -> ApiResult {
-    let outcome = change(context, wanted).await;
+async fn of_node(node: &Node, node_id: u64, wanted: ClusterChange) -> ApiResult {
+    let outcome = change(node, wanted).await;
     let is_known = || {
-        let cluster = context.service.node().cluster();
+        let cluster = node.cluster();
         cluster.find(node_id).is_ok()
     };
     outcome.map_err(|problem| {
@@ -266,8 +251,8 @@ async fn of_node(context: &ServerContext, node_id: u64, wanted: ClusterChange) -
     })
 }
 
-async fn change(context: &ServerContext, change: ClusterChange) -> ApiResult {
-    changed(context.service.node().change_cluster(change).await)
+async fn change(node: &Node, change: ClusterChange) -> ApiResult {
+    changed(node.change_cluster(change).await)
 }
 
 /// The error code for a change that violates a cluster rule.

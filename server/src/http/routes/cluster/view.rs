@@ -222,11 +222,7 @@ impl ClusterReport {
             name: &info.name,
             dc: &info.dc,
             state: self.state(id, response, groups()),
-            duty: self
-                .cluster
-                .nodes
-                .get(&id)
-                .map(|field| duty_name(field.duty)),
+            duty: self.cluster.nodes.get(&id).map(|field| field.duty.as_str()),
             voter: groups().any(|group| group.voters.contains(&id)),
             leads: shards
                 .iter()
@@ -279,14 +275,5 @@ impl ClusterReport {
             _ if lacks_a_vote() => "joining",
             _ => "ready",
         }
-    }
-}
-
-fn duty_name(duty: Duty) -> &'static str {
-    match duty {
-        Duty::Serves => "serves",
-        Duty::NoLeading => "drained",
-        Duty::Leaving => "leaving",
-        Duty::Spare => "learner",
     }
 }

@@ -27,7 +27,12 @@ pub(crate) use crate::api::request::body::BODY_BYTES_MAX as BYTES_MAX;
 const RESULT_BYTES: usize = 96;
 
 /// Creates the promotions. With `dry_run=true`, it only predicts the results.
-pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+pub(crate) async fn import(
+    context: &ServerContext,
+    query: Option<&str>,
+    body: &[u8],
+    by: Option<&str>,
+) -> ApiResult {
     let ImportQuery {
         dry_run,
         first_line,
@@ -42,7 +47,7 @@ pub(crate) async fn import(context: &ServerContext, query: Option<&str>, body: &
     let outcomes = if dry_run {
         service.import_dry_run(&lines.offers).await
     } else {
-        service.import(&lines.offers).await
+        service.import(&lines.offers, by).await
     };
     let mut out = Vec::with_capacity(RESULT_BYTES * lines.parsed.len());
     let mut outcomes = lines.offers.iter().zip(outcomes);

@@ -29,6 +29,7 @@ pub(super) async fn change(
     context: &ServerContext,
     promotion_id: &PromotionId,
     body: &[u8],
+    by: Option<&str>,
 ) -> Result<PromotionView, Problem> {
     let patch = parse_patch(body)?;
     // If the client sent its own expected version, a conflict is not retried.
@@ -49,6 +50,7 @@ pub(super) async fn change(
             change: context.fit_to_protocol(change),
         };
         context.check_protocol(&command)?;
+        let command = command.audited(by);
         match context.service.promotion(promotion_id, command).await {
             Ok((view, _)) => return Ok(view),
             Err(Refusal::Rejected(rejection))

@@ -78,13 +78,18 @@ struct ListQuery {
 }
 
 /// Creates a promotion.
-pub(crate) async fn create(context: &ServerContext, query: Option<&str>, body: &[u8]) -> ApiResult {
+pub(crate) async fn create(
+    context: &ServerContext,
+    query: Option<&str>,
+    body: &[u8],
+    by: Option<&str>,
+) -> ApiResult {
     Query::parse(query)?.finish()?;
     let offer = parse_create(body, &context.service)?;
     context.require_protocol(offer.terms.min_protocol_version())?;
     let (view, created) = context
         .service
-        .promotion(&offer.promotion_id, offer.create())
+        .promotion(&offer.promotion_id, offer.create().audited(by))
         .await?;
     Ok(show(context, if created { 201 } else { 200 }, &view))
 }
@@ -122,11 +127,12 @@ pub(crate) async fn change(
     request: ApiRequest<'_>,
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
+    let by = request.identity.name();
     let media = request.headers.get(CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or("");
     let media = media.split(';').next().unwrap_or("").trim();
     if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
-        let view = merge_patch::change(context, &promotion_id, request.body).await?;
+        let view = merge_patch::change(context, &promotion_id, request.body, by).await?;
         return Ok(show(context, 200, &view));
     }
     let command = Command::ChangePromotion {
@@ -134,7 +140,7 @@ pub(crate) async fn change(
         change: context.fit_to_protocol(parse_change(request.body, &context.service)?),
     };
     context.check_protocol(&command)?;
-    run(context, &promotion_id, command).await
+    run(context, &promotion_id, command.audited(by)).await
 }
 
 /// Stops a promotion, or resumes it.
@@ -144,6 +150,7 @@ pub(crate) async fn stop(
     stopped: bool,
     query: Option<&str>,
     body: &[u8],
+    by: Option<&str>,
 ) -> ApiResult {
     let promotion_id = parse_target(id, query)?;
     check_no_body(body)?;
@@ -153,7 +160,8 @@ pub(crate) async fn stop(
         Command::StopPromotion {
             promotion_id,
             stopped,
-        },
+        }
+        .audited(by),
     )
     .await
 }
@@ -172,10 +180,11 @@ pub(crate) async fn call_off(
     id: &str,
     query: Option<&str>,
     body: &[u8],
+    by: Option<&str>,
 ) -> ApiResult {
     let promotion_id = parse_target(id, query)?;
     let refund = !body.is_empty() && parse::<Object<CallOffBody>>(body)?.0.refund;
-    let called_off = context.service.call_off(&promotion_id, refund).await?;
+    let called_off = context.service.call_off(&promotion_id, refund, by).await?;
     let body = CalledOffJson {
         promotion: PromotionJson::new(&called_off.view, context.service.now()),
         done: called_off.is_done,
@@ -198,13 +207,14 @@ pub(crate) async fn delete(
     id: &str,
     query: Option<&str>,
     body: &[u8],
+    by: Option<&str>,
 ) -> ApiResult {
     let promotion_id = parse_target(id, query)?;
     check_no_body(body)?;
     run(
         context,
         &promotion_id.clone(),
-        Command::DeletePromotion { promotion_id },
+        Command::DeletePromotion { promotion_id }.audited(by),
     )
     .await
 }

@@ -1,0 +1,36 @@
+//! Audit marks: the part of a log entry that names the token behind some of its records.
+//!
+//! Invariant: every record of an audited command is covered by a mark, and exactly one of the
+//! command's marks describes the change.
+
+use serde::{Deserialize, Serialize};
+
+use super::AuditedChange;
+use crate::change_set::audit_sections_in;
+use crate::codec::{self, DecodeError};
+use crate::ids::{ShardIndex, UnixMs};
+
+/// The records that one audited command wrote on one shard.
+///
+/// The order of the fields is the stored format (see [`crate::codec`]).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AuditMark {
+    /// The positions of the records in the shard's section.
+    pub(crate) records: std::ops::Range<usize>,
+    pub(crate) at: UnixMs,
+    pub(crate) by: Option<String>,
+    /// Set on the shard of the command's first record.
+    pub(crate) change: Option<AuditedChange>,
+}
+
+/// The marks of an encoded change set, shard by shard. The change set's header must be intact.
+pub(crate) fn marks_in(change_set: &[u8]) -> Result<Vec<(ShardIndex, AuditMark)>, DecodeError> {
+    let mut marks = Vec::new();
+    for section in audit_sections_in(change_set) {
+        let (shard, mut bytes) = section?;
+        while !bytes.is_empty() {
+            marks.push((shard, codec::take(&mut bytes)?));
+        }
+    }
+    Ok(marks)
+}

@@ -1,0 +1,116 @@
+//! The audit trail: which token changed a promotion or an order, with the old and the new values.
+//!
+//! The leader describes each accepted [audited command](crate::command::AuditedCommand) (`change`)
+//! and stores the description in the same log entry, beside the records (`mark`). Every replica
+//! appends it to its trail when the entry is committed. The trail is saved in snapshots, so it
+//! outlives the log's retention, and a query never reads the log.
+//!
+//! Invariants: the trail is a function of the committed log, and no decision depends on it. It
+//! never holds a buyer's pin or IP address.
+
+mod change;
+mod list;
+mod mark;
+mod order;
+
+use serde::{Deserialize, Serialize};
+
+pub use change::{
+    AuditedChange, AuditedPromotion, CallOffProgress, PromotionAction, PromotionValues,
+};
+pub use list::{AuditEntry, Direction, EntryList, EntryResult, merge};
+pub(crate) use mark::{AuditMark, marks_in};
+pub use order::{AuditedItem, AuditedOrder};
+
+use crate::codec::DecodeError;
+use crate::ids::UnixMs;
+
+/// The protocol that a cluster must use before an audited command may be sent or recorded.
+pub const PROTOCOL: u16 = 14;
+
+/// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
+/// entries, so that many routine changes of orders cannot push out a refund or a price change.
+/// Together they must fit into the header of a snapshot.
+const PROMOTIONS_BYTES_MAX: usize = 16 << 20;
+const REFUNDS_BYTES_MAX: usize = 16 << 20;
+const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
+
+/// The newest audited changes of promotions and orders. A clone shares nearly all its memory.
+///
+/// The order of the fields is the stored format (see [`crate::codec`]).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditTrail {
+    last_seq: u64,
+    promotions: EntryList<AuditedChange>,
+    /// Refunds, hand-overs and erasures.
+    refunds: EntryList<AuditedChange>,
+    other_orders: EntryList<AuditedChange>,
+}
+
+impl AuditTrail {
+    /// The sequence number of the newest entry, or 0 if there is none.
+    pub fn last_seq(&self) -> u64 {
+        self.last_seq
+    }
+
+    /// The entries on one side of the position after the entry `seq`, nearest first.
+    pub fn entries(
+        &self,
+        seq: u64,
+        direction: Direction,
+    ) -> impl Iterator<Item = EntryResult<AuditedChange>> {
+        let is_first = move |a: &AuditEntry<_>, b: &AuditEntry<_>| {
+            (a.seq < b.seq) == (direction == Direction::OldestFirst)
+        };
+        let [promotions, refunds, other_orders] =
+            [&self.promotions, &self.refunds, &self.other_orders]
+                .map(|list| list.entries(seq, direction));
+        merge(promotions, merge(refunds, other_orders, is_first), is_first)
+    }
+
+    /// Appends the audited changes of a committed change set, whose header must be intact.
+    pub(crate) fn append(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
+        let mut call_offs: Vec<(UnixMs, Option<String>, CallOffProgress)> = Vec::new();
+        for (_, mark) in marks_in(change_set)? {
+            match mark.change {
+                // A call-off may release millions of orders, so each log entry gets one sum.
+                Some(AuditedChange::CallOff(step)) => {
+                    let same = call_offs.iter_mut().find(|(_, by, sum)| {
+                        *by == mark.by && sum.promotion_id == step.promotion_id
+                    });
+                    match same {
+                        Some((_, _, sum)) => sum.add(&step),
+                        None => call_offs.push((mark.at, mark.by, step)),
+                    }
+                }
+                Some(change) => self.push(mark.at, mark.by, change),
+                None => {}
+            }
+        }
+        for (at, by, sum) in call_offs {
+            self.push(at, by, AuditedChange::CallOff(sum));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, at: UnixMs, by: Option<String>, change: AuditedChange) {
+        let (list, bytes_max) = match &change {
+            AuditedChange::Promotion(_) | AuditedChange::CallOff(_) => {
+                (&mut self.promotions, PROMOTIONS_BYTES_MAX)
+            }
+            AuditedChange::Order(order) if order.is_refund() || order.is_handed_over => {
+                (&mut self.refunds, REFUNDS_BYTES_MAX)
+            }
+            AuditedChange::Erasure { .. } => (&mut self.refunds, REFUNDS_BYTES_MAX),
+            AuditedChange::Order(_) => (&mut self.other_orders, OTHER_ORDERS_BYTES_MAX),
+        };
+        self.last_seq += 1;
+        let entry = AuditEntry {
+            seq: self.last_seq,
+            at,
+            by,
+            change,
+        };
+        list.push(&entry, bytes_max);
+    }
+}

@@ -1,0 +1,187 @@
+//! Describes an audited change of an order. Like a response, it lists the requested items, without
+//! the units that they take from pools.
+//!
+//! The order of the fields is the stored format (see [`crate::codec`]).
+//!
+//! Invariant: a description holds no pin, IP address or key.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Command, OrderStage};
+use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::order::{GrantedItem, Item, Order, OrderState, ReturnReason, UnitPrice};
+use crate::record::{FlowRecord, OrderReplaced, ReturnedFrom};
+
+/// A change of an order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedOrder {
+    /// The order.
+    pub order_id: OrderId,
+    /// Its state before the change.
+    pub stage: OrderStage,
+    /// All its items.
+    pub items: Vec<AuditedItem>,
+    /// The pools of its items.
+    pub pools: Vec<PromotionId>,
+    /// The reason for its return, if it keeps no units.
+    pub returned: Option<ReturnReason>,
+    /// Whether the released units are on sale again.
+    pub restocked: bool,
+    /// The old and the new payment deadline, if it changed.
+    pub pay_by: Option<(UnixMs, UnixMs)>,
+    /// Whether it has another buyer now.
+    pub is_handed_over: bool,
+}
+
+/// One item of an [`AuditedOrder`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedItem {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The units that the order held before the change.
+    pub before: u32,
+    /// The units that it holds now.
+    pub after: u32,
+    /// The unit price at the time of the grant.
+    pub price: Option<UnitPrice>,
+}
+
+/// What the records of one decision did to an order.
+pub(super) struct OrderEffect<'a> {
+    /// The order's state before.
+    pub(super) stage: OrderStage,
+    /// The released units of each line, also of pools. Negative if the order took more.
+    lines: Vec<(&'a PromotionId, i64)>,
+    pay_by: Option<(UnixMs, UnixMs)>,
+    is_handed_over: bool,
+}
+
+impl<'a> OrderEffect<'a> {
+    pub(super) fn of(records: impl Iterator<Item = &'a FlowRecord>, order_id: &OrderId) -> Self {
+        let mut effect = OrderEffect {
+            stage: OrderStage::Held,
+            lines: Vec::new(),
+            pay_by: None,
+            is_handed_over: false,
+        };
+        for record in records.filter(|record| record.concerns_order(order_id)) {
+            match record {
+                FlowRecord::Returned { lines, from, .. } => {
+                    match from {
+                        ReturnedFrom::Confirmed { .. } => effect.stage = OrderStage::Confirmed,
+                        ReturnedFrom::Waiting { .. } => effect.stage = OrderStage::Waiting,
+                        _ => {}
+                    }
+                    effect.add_released(lines);
+                }
+                FlowRecord::OrderChanged(changed) => {
+                    effect.add_state(changed.state);
+                    effect.pay_by = effect.pay_by.or(changed.pay_by);
+                    effect.is_handed_over |= changed.pin.is_some();
+                    effect.add_released(&changed.lines);
+                }
+                FlowRecord::OrderReplaced(replaced) => effect.add_exchange(replaced),
+                _ => {}
+            }
+        }
+        effect
+    }
+
+    /// The net number of units of a promotion that the order released.
+    pub(super) fn released(&self, promotion_id: &PromotionId) -> i64 {
+        let lines = self.lines.iter().filter(|(id, _)| *id == promotion_id);
+        lines.map(|(_, units)| units).sum()
+    }
+
+    fn add_state(&mut self, state: OrderState) {
+        if matches!(state, OrderState::Confirmed { .. }) {
+            self.stage = OrderStage::Confirmed;
+        }
+    }
+
+    fn add_released(&mut self, lines: &'a [Item]) {
+        for line in lines {
+            self.lines.push((&line.promotion_id, line.quantity.into()));
+        }
+    }
+
+    fn add_exchange(&mut self, replaced: &'a OrderReplaced) {
+        for (id, before, after) in replaced.units() {
+            self.lines.push((id, i64::from(before) - i64::from(after)));
+        }
+        let (Some(before), after) = (&replaced.before, &replaced.after) else {
+            return;
+        };
+        self.add_state(before.state);
+        if before.pay_by != after.pay_by {
+            self.pay_by.get_or_insert((before.pay_by, after.pay_by));
+        }
+        if let (Some(old), Some(new)) = (&before.buyer, &after.buyer) {
+            self.is_handed_over |= old.pin != new.pin;
+        }
+    }
+}
+
+impl AuditedOrder {
+    /// The change that `command` made. `order` is the result, as the response shows it.
+    pub(super) fn of(command: &Command, effect: &OrderEffect<'_>, order: &Order) -> Self {
+        let returned = match order.state {
+            OrderState::Returned { reason, .. } => Some(reason),
+            _ => None,
+        };
+        let links = &order.extras().pools;
+        let item = |promotion_id: &PromotionId, after: u32, price| {
+            let members = links.iter().filter(|link| link.pool == *promotion_id);
+            let pooled: i64 = members.map(|link| effect.released(&link.member)).sum();
+            let before = i64::from(after) + effect.released(promotion_id) - pooled;
+            AuditedItem {
+                promotion_id: promotion_id.clone(),
+                before: u32::try_from(before).unwrap_or_default(),
+                after,
+                price,
+            }
+        };
+        let listed = |(position, line): (usize, &GrantedItem)| {
+            // A returned order lists the quantities that it last had.
+            let after = if returned.is_some() { 0 } else { line.quantity };
+            let price = order.prices.get(position).copied().flatten();
+            item(&line.promotion_id, after, price)
+        };
+        let mut items: Vec<_> = order.all_items().iter().enumerate().map(listed).collect();
+        let mut pools: Vec<PromotionId> = links.iter().map(|link| link.pool.clone()).collect();
+        pools.sort_unstable();
+        pools.dedup();
+        // The order no longer lists a pool whose directly requested units were all released.
+        for emptied in pools.iter().map(|pool| item(pool, 0, None)) {
+            let is_same = |item: &AuditedItem| item.promotion_id == emptied.promotion_id;
+            if emptied.before > 0 && !items.iter().any(is_same) {
+                items.push(emptied);
+            }
+        }
+        AuditedOrder {
+            order_id: order.order_id.clone(),
+            stage: effect.stage,
+            items,
+            pools,
+            returned,
+            restocked: !matches!(command, Command::ChangeOrder(change) if !change.restock),
+            pay_by: effect.pay_by,
+            is_handed_over: effect.is_handed_over,
+        }
+    }
+
+    /// Whether the change released any units.
+    pub fn has_released(&self) -> bool {
+        self.items.iter().any(|item| item.after < item.before)
+    }
+
+    /// Whether the change took further units.
+    pub fn has_taken(&self) -> bool {
+        self.items.iter().any(|item| item.after > item.before)
+    }
+
+    /// Whether the change released units that were paid.
+    pub fn is_refund(&self) -> bool {
+        self.stage == OrderStage::Confirmed && self.has_released()
+    }
+}

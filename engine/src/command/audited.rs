@@ -1,0 +1,54 @@
+//! A command together with the name of the token that requested it, for the audit trail.
+//!
+//! Invariant: the wrapper never changes how a command is routed, retried or decided.
+
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use crate::ids::PromotionId;
+
+/// A command whose change is recorded in the [audit trail](crate::audit).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedCommand {
+    /// The token's name. `None` on a node without tokens.
+    pub by: Option<String>,
+    /// The promotion for whose call-off the command releases an order. The trail adds these up.
+    pub called_off: Option<PromotionId>,
+    /// The command, which is not wrapped again.
+    pub command: Command,
+}
+
+impl Command {
+    /// Marks the command for the audit trail. `by` is the name of the client's token.
+    #[must_use]
+    pub fn audited(self, by: Option<&str>) -> Command {
+        self.wrap(by, None)
+    }
+
+    /// Like [`Command::audited`], for a change of an order that is one step of a call-off.
+    #[must_use]
+    pub fn audited_as_call_off(self, promotion_id: &PromotionId, by: Option<&str>) -> Command {
+        self.wrap(by, Some(promotion_id.clone()))
+    }
+
+    /// The command without its audit wrapper, if it has one.
+    #[inline]
+    pub fn inner(&self) -> &Command {
+        match self {
+            Command::Audited(audited) => &audited.command,
+            command => command,
+        }
+    }
+
+    fn wrap(self, by: Option<&str>, called_off: Option<PromotionId>) -> Command {
+        let command = match self {
+            Command::Audited(audited) => audited.command,
+            command => command,
+        };
+        Command::Audited(Box::new(AuditedCommand {
+            by: by.map(str::to_owned),
+            called_off,
+            command,
+        }))
+    }
+}

@@ -1,0 +1,107 @@
+//! The meta group's part of the audit trail: the changes of the configuration and of the cluster
+//! that clients requested. Changes that the nodes make by themselves are not recorded.
+//!
+//! Invariant: an entry is added by the same log entry as its change, and only if that takes effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use qiang_engine::UnixMs;
+use qiang_engine::audit::AuditEntry;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::member::Member;
+use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
+
+/// The size limit of the trail in encoded bytes: some thousand changes. Every snapshot of the meta
+/// group holds all of it.
+const TRAIL_BYTES_MAX: usize = 4 << 20;
+
+/// The client that requested a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    /// The name of its token. `None` on a node without tokens.
+    pub by: Option<String>,
+}
+
+/// A command of the meta group that a client requested.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AuditedMetaCommand {
+    pub requester: Requester,
+    pub at: UnixMs,
+    /// The request, if the command replaces the desired state.
+    pub request: Option<ClusterChange>,
+    pub command: MetaCommand,
+}
+
+/// One audited change of the configuration or the cluster.
+///
+/// The order of the variants and of their fields is the stored format: append, never reorder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MetaChange {
+    /// The configuration was replaced.
+    Config {
+        /// The new version.
+        version: u64,
+        /// The old document. Empty for the default configuration.
+        before: String,
+        /// The new document.
+        after: String,
+    },
+    /// The desired state was changed.
+    Cluster {
+        /// The client's request.
+        request: ClusterChange,
+        /// The old state, without the nodes that did not change.
+        before: Box<Cluster>,
+        /// The new state, without the nodes that did not change.
+        after: Box<Cluster>,
+    },
+}
+
+impl MetaState {
+    /// Executes an audited command, and records it if it takes effect.
+    pub(super) fn execute_audited(&mut self, audited: AuditedMetaCommand) -> EntryOutcome {
+        let (config, cluster) = (self.document(), self.cluster.clone());
+        let outcome = self.execute(audited.command);
+        if !matches!(outcome, EntryOutcome::Done(_)) {
+            return outcome;
+        }
+        let change = match audited.request {
+            Some(request) => MetaChange::Cluster {
+                request,
+                before: without_common_nodes(&cluster, &self.cluster),
+                after: without_common_nodes(&self.cluster, &cluster),
+            },
+            None => MetaChange::Config {
+                version: self.config_version(),
+                before: config,
+                after: self.document(),
+            },
+        };
+        let entry = AuditEntry {
+            seq: self.audit.last_seq() + 1,
+            at: audited.at,
+            by: audited.requester.by,
+            change,
+        };
+        self.audit.push(&entry, TRAIL_BYTES_MAX);
+        outcome
+    }
+
+    fn document(&self) -> String {
+        let current = self.versions.last().map(|last| last.document.clone());
+        current.unwrap_or_default()
+    }
+}
+
+/// `cluster` without its removed ids, and without the nodes that are the same in `other`.
+fn without_common_nodes(cluster: &Cluster, other: &Cluster) -> Box<Cluster> {
+    let mut nodes: BTreeMap<u64, Member> = cluster.nodes.clone();
+    nodes.retain(|id, member| other.nodes.get(id) != Some(member));
+    Box::new(Cluster {
+        nodes,
+        removed: BTreeSet::new(),
+        ..cluster.clone()
+    })
+}

@@ -1,0 +1,126 @@
+// The audit trail of one promotion: which token changed it or its orders, newest first.
+
+import { api, Problem } from "../base/api.js";
+import { element } from "../base/dom.js";
+import { count, toAmount } from "../base/format.js";
+import { span, time } from "../base/time.js";
+import { link, moment, pages, paragraph, stateName, subheading, table } from "../parts/parts.js";
+import { t, textIfKnown } from "../texts/language.js";
+
+const PAGE_ENTRIES = 20;
+
+/** A search can read the whole trail, so an unchanged promotion's page is kept this long. */
+const KEPT_MS = 5000;
+
+/** @type {Partial<Record<string, string>>} The text that names each field. */
+const LABELS = {
+  title: "terms.title",
+  kind: "terms.kind",
+  sku_ids: "terms.skus",
+  stock: "terms.quantity",
+  starts_at: "terms.starts",
+  ends_at: "terms.ends",
+  channels: "terms.channels",
+  payment_timeout_ms: "terms.time_to_pay",
+  "limits.per_pin": "terms.per_pin",
+  "limits.per_order": "terms.per_order",
+  "limits.per_ip": "terms.per_ip",
+  "limits.unpaid_per_pin": "terms.unpaid_per_pin",
+  "limits.ipv6_prefix": "terms.ipv6_prefix",
+  "price.promotion_cents": "terms.sale_price",
+  "price.original_cents": "terms.usual_price",
+  "price.currency": "terms.currency",
+  "rate.attempts": "terms.rate",
+  "rate.window_ms": "audit.rate_window",
+  pay_by: "audit.pay_by",
+  state: "word.state",
+};
+
+/** The action already shows these fields. */
+const IMPLIED = ["stopped", "closed"];
+
+/** @type {{ key: string, at: number, page: Schemas["AuditEntries"] } | undefined} */
+let kept;
+
+/**
+ * One page of the trail. Null if the node is too old to have one.
+ * @type {(promotion: Promotion, place: Place, signal: AbortSignal) => Promise<Schemas["AuditEntries"] | null>}
+ */
+export async function loadAudit({ promotion_id, version }, { after }, signal) {
+  const key = JSON.stringify([promotion_id, version, after]);
+  if (kept?.key === key && performance.now() - kept.at < KEPT_MS) return kept.page;
+  try {
+    const page = await api.audit({ promotion_id, after, order: "desc", limit: PAGE_ENTRIES }, signal);
+    kept = { key, at: performance.now(), page };
+    return page;
+  } catch (thrown) {
+    if (Problem.of(thrown).status === 404) return null;
+    throw thrown;
+  }
+}
+
+/** @type {(page: Schemas["AuditEntries"], promotion: Promotion, place: Place) => Child} */
+export function auditTrail({ entries, next, stale }, promotion, place) {
+  const rows = entries.map((entry) => ({
+    key: entry.cursor,
+    cells: [
+      moment(entry.at),
+      entry.by ?? t("audit.no_token"),
+      [
+        textIfKnown(`audited.${entry.action.replace(".", "_")}`) ?? entry.action,
+        entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
+      ],
+      details(entry, promotion).map((text) => text && element("div", {}, text)),
+    ],
+  }));
+  return [
+    subheading(t("audit.title")),
+    stale && paragraph(null, t("audit.stale")),
+    rows.length > 0
+      ? table(t("audit.title"), [t("audit.at"), t("audit.by"), t("audit.action"), t("audit.changes")], rows)
+      : paragraph(null, t("audit.empty")),
+    pages(place, next),
+  ];
+}
+
+/** @type {(entry: Schemas["AuditEntry"], promotion: Promotion) => Maybe<string | false>[]} */
+function details({ action, changes, released, handed_over, restocked }, promotion) {
+  // An entry names the currency only if it changed, so amounts are shown without one.
+  const currency = promotion.price?.currency ?? "";
+  /** @param {Schemas["AuditChange"]} change */
+  const line = ({ field, old, new: value }) => {
+    const [before, after] = [old, value].map((one) => valueText(field, one, currency));
+    return t("word.named", {
+      name: label(field),
+      text: action === "promotion.created" ? after : `${before} → ${after}`,
+    });
+  };
+  return [
+    ...changes.filter(({ field }) => !IMPLIED.includes(field)).map(line),
+    released && t("audit.released", released),
+    handed_over && action !== "order.handed_over" && t("audited.order_handed_over"),
+    restocked === false && t("audit.not_restocked"),
+  ];
+}
+
+/** @param {string} field A field that only a newer node knows keeps its name. */
+function label(field) {
+  if (field.startsWith("items.")) return t("audit.units_of", { id: field.slice("items.".length) });
+  return textIfKnown(LABELS[field] ?? "") ?? field;
+}
+
+/** @type {(field: string, value: unknown, currency: string) => string} */
+function valueText(field, value, currency) {
+  if (Array.isArray(value)) {
+    const names = value.map((one) => (field === "channels" && textIfKnown(`channel.${one}`)) || one);
+    return names.join(", ") || t("word.none");
+  }
+  if (value === null || value === "") return t("word.none");
+  if (typeof value === "boolean") return t(value ? "word.yes" : "word.no");
+  if (typeof value === "number") {
+    if (field.endsWith("_cents")) return toAmount(value, currency);
+    return field.endsWith("_ms") ? span(value) : count(value);
+  }
+  if (field === "state") return stateName(String(value));
+  return /[._]at$|^pay_by$/.test(field) ? time(String(value)) : String(value);
+}

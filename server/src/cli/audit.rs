@@ -1,0 +1,164 @@
+//! `qiang audit`: prints the audit trail, with one row for each changed value.
+
+use clap::Args;
+use qiang_engine::{OrderId, PromotionId};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::output::Output;
+use crate::client::Client;
+use crate::client::url::with_query;
+use crate::program::Failure;
+use crate::program::terminal::{cell, print_stderr};
+
+/// The largest page, in entries.
+const PAGE_ENTRIES_MAX: u64 = 1000;
+
+/// Arguments of `qiang audit`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  qiang audit --promotion A\n  \
+    qiang audit --by li.lei --action order.refunded\n  \
+    qiang audit --action config,cluster --newest-first --limit 10\n\n\
+    With -o json, each entry is one line. Resuming with --after CURSOR neither skips nor repeats an entry.")]
+pub(crate) struct AuditArgs {
+    /// Only entries of this promotion and of its orders
+    #[arg(long, value_name = "PROMOTION_ID")]
+    promotion: Option<PromotionId>,
+    /// Only entries of this order
+    #[arg(long, value_name = "ORDER_ID")]
+    order: Option<OrderId>,
+    /// Only changes made with a token of this name
+    #[arg(long, value_name = "NAME")]
+    by: Option<String>,
+    /// Only these actions, such as order.refunded, or families of actions, such as cluster
+    #[arg(long, value_name = "ACTION,…", value_delimiter = ',')]
+    action: Vec<String>,
+    /// Only entries after this cursor
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<String>,
+    /// Print at most this many entries
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Start with the newest entry
+    #[arg(long)]
+    newest_first: bool,
+}
+
+/// A response of `GET /v1/audit`. The entries keep the order of their fields.
+#[derive(Deserialize)]
+struct AuditPage<'a> {
+    #[serde(borrow)]
+    entries: Vec<&'a RawValue>,
+    next: Option<String>,
+    stale: bool,
+}
+
+/// Prints the requested entries.
+pub(crate) async fn run(args: AuditArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
+    let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(u64::MAX));
+    let (mut rows, mut is_stale) = (Vec::new(), false);
+    let invalid = |error| Failure::Server(format!("the response is not an audit trail: {error}"));
+    while left > 0 {
+        let response = client.get(&args.path(after, left)).await?;
+        let page: AuditPage<'_> = serde_json::from_str(response.text()?).map_err(invalid)?;
+        for entry in &page.entries {
+            if out.is_json() {
+                out.json_line(entry.get())?;
+            } else {
+                rows.extend(rows_of(
+                    &serde_json::from_str(entry.get()).map_err(invalid)?,
+                ));
+            }
+        }
+        is_stale |= page.stale;
+        left = left.saturating_sub(page.entries.len() as u64);
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    if is_stale {
+        print_stderr(format_args!(
+            "the node could not catch up with the leader, so the newest entries may be missing"
+        ));
+    }
+    if out.is_json() {
+        return Ok(());
+    }
+    out.table(&["AT", "BY", "ACTION", "SUBJECT", "CHANGE"], &rows)
+}
+
+impl AuditArgs {
+    fn path(&self, after: Option<String>, limit: u64) -> String {
+        let mut parameters = vec![
+            (
+                "promotion_id",
+                self.promotion.as_ref().map(ToString::to_string),
+            ),
+            ("order_id", self.order.as_ref().map(ToString::to_string)),
+            ("by", self.by.clone()),
+            ("order", self.newest_first.then(|| "desc".to_owned())),
+            ("after", after),
+            ("limit", Some(limit.min(PAGE_ENTRIES_MAX).to_string())),
+        ];
+        let actions = self.action.iter().cloned();
+        parameters.extend(actions.map(|action| ("action", Some(action))));
+        with_query("/v1/audit", &parameters)
+    }
+}
+
+/// The rows of one entry. Only the first row names the entry.
+fn rows_of(entry: &Value) -> Vec<Vec<String>> {
+    let [at, by, action] = ["at", "by", "action"].map(|field| cell(&entry[field]));
+    let mut head = vec![at, by, action, subject_of(entry)];
+    let mut details = details_of(entry);
+    if details.is_empty() {
+        details.push(String::new());
+    }
+    let row = |detail| {
+        let mut row = std::mem::replace(&mut head, vec![String::new(); 4]);
+        row.push(detail);
+        row
+    };
+    details.into_iter().map(row).collect()
+}
+
+fn subject_of(entry: &Value) -> String {
+    let subjects = [
+        ("promotion_id", ""),
+        ("order_id", ""),
+        ("node_id", "node "),
+        ("dc", "dc "),
+        ("version", "version "),
+    ];
+    let mut subjects = subjects.into_iter();
+    let found = subjects.find(|(field, _)| !entry[field].is_null());
+    found.map_or_else(String::new, |(field, label)| {
+        format!("{label}{}", cell(&entry[field]))
+    })
+}
+
+fn details_of(entry: &Value) -> Vec<String> {
+    let change = |change: &Value| {
+        let [field, old, new] = ["field", "old", "new"].map(|name| cell(&change[name]));
+        format!("{field}: {old} → {new}")
+    };
+    let changes = entry["changes"].as_array().into_iter().flatten();
+    let mut details: Vec<String> = changes.map(change).collect();
+    let released = entry["released"].as_object().into_iter().flatten();
+    details.extend(released.map(|(name, count)| format!("released.{name}: {}", cell(count))));
+    let erased = entry["order_ids"].as_array().into_iter().flatten();
+    details.extend(erased.map(|order_id| format!("order {}", cell(order_id))));
+    for (field, value) in [
+        ("done", true),
+        ("handed_over", true),
+        ("restocked", false),
+        ("force", true),
+    ] {
+        if entry[field] == value {
+            details.push(format!("{field}: {value}"));
+        }
+    }
+    details
+}

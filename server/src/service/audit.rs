@@ -1,0 +1,205 @@
+//! Searches the audit trail. The sales group and the meta group each have a trail of their own.
+//! They are merged by time, and a cursor holds a position in each.
+//!
+//! Invariant: a reader that follows the cursors gets every entry once, on any node.
+
+use std::fmt;
+use std::str::FromStr;
+
+use qiang_engine::audit::{
+    AuditEntry, AuditedChange, AuditedOrder, Direction, EntryResult, PromotionAction, merge,
+};
+use qiang_engine::codec::DecodeError;
+use qiang_engine::{OrderId, PromotionId};
+use qiang_raft::{AuditTrails, ClusterChange, MetaChange};
+
+/// The names of all actions.
+pub(crate) const ACTIONS: [&str; 22] = [
+    "promotion.created",
+    "promotion.changed",
+    "promotion.stopped",
+    "promotion.resumed",
+    "promotion.reopened",
+    "promotion.called_off",
+    "promotion.deleted",
+    "order.refunded",
+    "order.handed_over",
+    "order.cancelled",
+    "order.exchanged",
+    "order.changed",
+    "buyer.erased",
+    "config.changed",
+    "cluster.node_added",
+    "cluster.node_removed",
+    "cluster.node_drained",
+    "cluster.node_undrained",
+    "cluster.dc_preferred",
+    "cluster.leader_moved",
+    "cluster.rebalanced",
+    "cluster.recovered",
+];
+
+/// A change in either trail.
+#[derive(Debug)]
+pub(crate) enum TrailChange {
+    Sales(AuditedChange),
+    Meta(MetaChange),
+}
+
+impl TrailChange {
+    /// The action's name in the API.
+    pub(crate) fn action(&self) -> &'static str {
+        match self {
+            Self::Sales(AuditedChange::Promotion(promotion)) => promotion_action(promotion.action),
+            Self::Sales(AuditedChange::CallOff(_)) => "promotion.called_off",
+            Self::Sales(AuditedChange::Order(order)) => order_action(order),
+            Self::Sales(AuditedChange::Erasure { .. }) => "buyer.erased",
+            Self::Meta(MetaChange::Config { .. }) => "config.changed",
+            Self::Meta(MetaChange::Cluster { request, .. }) => cluster_action(request),
+        }
+    }
+}
+
+fn promotion_action(action: PromotionAction) -> &'static str {
+    match action {
+        PromotionAction::Created => "promotion.created",
+        PromotionAction::Changed => "promotion.changed",
+        PromotionAction::Stopped => "promotion.stopped",
+        PromotionAction::Resumed => "promotion.resumed",
+        PromotionAction::Reopened => "promotion.reopened",
+        PromotionAction::CalledOff => "promotion.called_off",
+        PromotionAction::Deleted => "promotion.deleted",
+    }
+}
+
+fn order_action(order: &AuditedOrder) -> &'static str {
+    if order.is_refund() {
+        "order.refunded"
+    } else if order.is_handed_over {
+        "order.handed_over"
+    } else if order.returned.is_some() {
+        "order.cancelled"
+    } else if order.has_taken() {
+        "order.exchanged"
+    } else {
+        "order.changed"
+    }
+}
+
+fn cluster_action(request: &ClusterChange) -> &'static str {
+    match request {
+        ClusterChange::Found { .. } | ClusterChange::Add { .. } => "cluster.node_added",
+        ClusterChange::Remove { .. } | ClusterChange::Retire { .. } => "cluster.node_removed",
+        ClusterChange::Drain { drain: true, .. } => "cluster.node_drained",
+        ClusterChange::Drain { drain: false, .. } => "cluster.node_undrained",
+        ClusterChange::PreferDc { .. } => "cluster.dc_preferred",
+        ClusterChange::Lead { .. } => "cluster.leader_moved",
+        ClusterChange::Recovered { .. } => "cluster.recovered",
+        // A rebalance, or a change that only the nodes themselves request.
+        _ => "cluster.rebalanced",
+    }
+}
+
+/// A position between two entries: the number of entries before it in each trail.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct AuditCursor {
+    sales: u64,
+    meta: u64,
+}
+
+impl fmt::Display for AuditCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.sales, self.meta)
+    }
+}
+
+impl FromStr for AuditCursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        // As in the change feed, 0 is the start.
+        if text == "0" {
+            return Ok(AuditCursor::default());
+        }
+        let (sales, meta) = text.split_once('-').ok_or(())?;
+        Ok(AuditCursor {
+            sales: sales.parse().map_err(drop)?,
+            meta: meta.parse().map_err(drop)?,
+        })
+    }
+}
+
+/// Which entries to read, and in which order.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct AuditQuery {
+    pub(crate) promotion_id: Option<PromotionId>,
+    pub(crate) order_id: Option<OrderId>,
+    pub(crate) by: Option<String>,
+    /// Any of these actions, or all if there is none.
+    pub(crate) actions: Vec<&'static str>,
+    pub(crate) after: Option<AuditCursor>,
+    pub(crate) direction: Direction,
+}
+
+/// A matching entry, with the cursor from which the same query continues after it.
+pub(crate) type FoundEntry = (AuditCursor, AuditEntry<TrailChange>);
+
+impl AuditQuery {
+    /// The matching entries. Decoding a full trail takes a while, so run it on a blocking thread.
+    pub(crate) fn search<'a>(
+        &'a self,
+        trails: &'a AuditTrails,
+    ) -> impl Iterator<Item = Result<FoundEntry, DecodeError>> + 'a {
+        let is_forward = self.direction == Direction::OldestFirst;
+        let end = AuditCursor {
+            sales: trails.sales.last_seq(),
+            meta: trails.meta.last_seq(),
+        };
+        let start = self.after.or((!is_forward).then_some(end));
+        let mut cursor = start.unwrap_or_default();
+        let sales = trails.sales.entries(cursor.sales, self.direction);
+        let meta = trails.meta.entries(cursor.meta, self.direction);
+        let merged = merge(
+            sales.map(|entry| widen(entry, TrailChange::Sales)),
+            meta.map(|entry| widen(entry, TrailChange::Meta)),
+            move |sales: &AuditEntry<_>, meta: &AuditEntry<_>| (sales.at <= meta.at) == is_forward,
+        );
+        let mut advance = move |entry: AuditEntry<TrailChange>| {
+            let position = match entry.change {
+                TrailChange::Sales(_) => &mut cursor.sales,
+                TrailChange::Meta(_) => &mut cursor.meta,
+            };
+            *position = entry.seq - u64::from(!is_forward);
+            (cursor, entry)
+        };
+        merged
+            .map(move |entry| entry.map(&mut advance))
+            .filter(move |found| match found {
+                Ok((_, entry)) => self.matches(entry),
+                Err(_) => true,
+            })
+    }
+
+    fn matches(&self, entry: &AuditEntry<TrailChange>) -> bool {
+        let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
+        let is_about = match &entry.change {
+            TrailChange::Sales(change) => {
+                promotion.is_none_or(|id| change.concerns_promotion(id))
+                    && order.is_none_or(|id| change.concerns_order(id))
+            }
+            TrailChange::Meta(_) => promotion.is_none() && order.is_none(),
+        };
+        is_about
+            && (self.by.is_none() || self.by == entry.by)
+            && (self.actions.is_empty() || self.actions.contains(&entry.change.action()))
+    }
+}
+
+fn widen<C>(entry: EntryResult<C>, wrap: fn(C) -> TrailChange) -> EntryResult<TrailChange> {
+    entry.map(|entry| AuditEntry {
+        seq: entry.seq,
+        at: entry.at,
+        by: entry.by,
+        change: wrap(entry.change),
+    })
+}
