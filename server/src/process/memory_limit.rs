@@ -15,6 +15,10 @@ const STACK_BYTES: u64 = 4 << 20;
 /// free part of a step, and neither can a large buffer once that part is fragmented.
 const ALLOCATOR_SLACK_BYTES: u64 = 128 << 20;
 
+/// The share of the remaining address space that counts. A buffer that grows by doubling takes more
+/// address space than memory.
+const ADDRESS_SPACE_PERCENT: u64 = 75;
+
 /// The limits that apply to this process. They can change while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct MemoryLimits {
@@ -40,7 +44,9 @@ impl MemoryLimits {
     pub(crate) fn budget_bytes(self, memory: ProcessMemory) -> Option<u64> {
         let reserved = memory.threads * STACK_BYTES + ALLOCATOR_SLACK_BYTES;
         let unwritable = memory.virtual_bytes.saturating_sub(memory.data_bytes);
-        let less = |limit: Option<u64>, taken| limit.map(|limit| limit.saturating_sub(taken));
+        let less = |limit: Option<u64>, taken| {
+            limit.map(|limit| limit.saturating_sub(taken) / 100 * ADDRESS_SPACE_PERCENT)
+        };
         let limits = [
             self.physical_bytes,
             less(self.virtual_bytes, reserved + unwritable),
@@ -138,9 +144,9 @@ mod tests {
         let mut limits = MemoryLimits::default();
         assert_eq!(limits.budget_bytes(memory), None);
         limits.data_bytes = Some(500 << 20);
-        assert_eq!(limits.budget_bytes(memory), Some(332 << 20));
+        assert_eq!(limits.budget_bytes(memory), Some((332 << 20) / 100 * 75));
         limits.virtual_bytes = Some(500 << 20);
-        assert_eq!(limits.budget_bytes(memory), Some(232 << 20));
+        assert_eq!(limits.budget_bytes(memory), Some((232 << 20) / 100 * 75));
         limits.physical_bytes = Some(1 << 20);
         assert_eq!(limits.budget_bytes(memory), Some(1 << 20));
     }
