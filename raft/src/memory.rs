@@ -93,9 +93,9 @@ impl Drop for CopyPermit {
 }
 
 impl BudgetState {
-    /// The peak memory of one copy. The encoded shards are about half as large as the shards.
+    /// The peak memory of one copy. With long ids, the encoded shards are nearly as large again.
     fn copy_bytes(&self) -> u64 {
-        self.shards_bytes + ENCODING_BYTES_MAX.min(self.shards_bytes / 2)
+        self.shards_bytes + ENCODING_BYTES_MAX.min(self.shards_bytes)
     }
 
     fn has_room_for_copy(&self) -> bool {
@@ -242,21 +242,21 @@ mod tests {
     #[test]
     fn the_memory_is_full_while_a_snapshot_still_fits_and_resumes_lower() {
         let budget = MemoryBudget::default();
-        assert_eq!(read(&budget, 298, 0), (895, false));
-        assert_eq!(read(&budget, 300, 0), (900, true));
-        assert_eq!(read(&budget, 280, 0), (850, true));
-        assert_eq!(read(&budget, 278, 0), (845, false));
+        assert_eq!(read(&budget, 249, 0), (897, false));
+        assert_eq!(read(&budget, 250, 0), (900, true));
+        assert_eq!(read(&budget, 234, 0), (852, true));
+        assert_eq!(read(&budget, 233, 0), (849, false));
     }
 
     #[test]
     fn a_copy_does_not_count_twice_but_orders_granted_meanwhile_count() {
         let budget = Arc::new(MemoryBudget::default());
-        read(&budget, 280, 0);
+        read(&budget, 230, 0);
         let copy = budget.begin_copy();
         for _ in 0..2 * OVERHEAD_READINGS {
-            assert_eq!(read(&budget, 280, 420), (850, false));
+            assert_eq!(read(&budget, 230, 460), (840, false));
         }
-        assert_eq!(read(&budget, 300, 420), (900, true));
+        assert_eq!(read(&budget, 250, 460), (900, true));
         drop(copy);
     }
 
@@ -265,10 +265,10 @@ mod tests {
         let budget = MemoryBudget::default();
         read(&budget, 200, 0);
         for _ in 1..OVERHEAD_READINGS {
-            assert_eq!(read(&budget, 200, 300), (650, false));
+            assert_eq!(read(&budget, 200, 300), (750, false));
         }
-        assert_eq!(read(&budget, 200, 300), (950, true));
-        assert_eq!(read(&budget, 200, 0), (650, false));
+        assert_eq!(read(&budget, 200, 300), (1_050, true));
+        assert_eq!(read(&budget, 200, 0), (750, false));
         assert_eq!(read(&budget, 200, 600), (900, true));
     }
 
