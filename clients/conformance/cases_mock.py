@@ -207,9 +207,9 @@ async def test_retry_after_is_honoured(t: Fixture) -> None:
 async def test_a_full_memory_is_retried_on_the_same_node_and_cancels_nothing(t: Fixture) -> None:
     mock, other = await t.mock(), await t.mock()
     c = await t.client(mock, other)
-    grab = c.grab("o", timeout_ms=1900)
-    for _ in range(2):
-        (await mock.next()).results(problem(429, "memory_full"))
+    grab = c.grab("o")
+    (await mock.next()).results(problem(429, "memory_full"))
+    (await mock.next()).reject(429, "memory_full", retry_after="3600")
     await grab.fails("unavailable")
     await assert_next_is_not_a_cancel(c, mock)
     assert not other.requests
