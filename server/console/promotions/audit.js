@@ -32,6 +32,14 @@ const LABELS = {
   "price.currency": "terms.currency",
   "rate.attempts": "terms.rate",
   "rate.window_ms": "audit.rate_window",
+  "rate.per_pin": "field.rate_per_pin",
+  "rate.per_ip": "field.rate_per_ip",
+  "limits.period_ms": "field.limit_period",
+  "limits.unpaid_counts_cancels": "field.unpaid_counts_cancels",
+  "waiting_list.max": "field.waiting_list",
+  "draw.at": "field.draw_at",
+  "draw.commitment": "draw.commitment",
+  pools: "field.pools",
   pay_by: "audit.pay_by",
   state: "word.state",
 };
@@ -106,6 +114,7 @@ function details({ action, changes, released, handed_over, restocked }, promotio
 /** @param {string} field A field that only a newer node knows keeps its name. */
 function label(field) {
   if (field.startsWith("items.")) return t("audit.units_of", { id: field.slice("items.".length) });
+  if (field.startsWith("limits.per_key.")) return `${t("field.per_key")} (${field.slice("limits.per_key.".length)})`;
   return textIfKnown(LABELS[field] ?? "") ?? field;
 }
 
