@@ -48,6 +48,8 @@ struct Grants {
     /// Each entry that would have fitted when an order got its units without waiting, and that
     /// order.
     overtaken: Vec<(OrderId, OrderId)>,
+    /// Each list that had an older entry for the units of a served one, and the description.
+    passed_over: Vec<(PromotionId, String)>,
 }
 
 impl FairnessChecker {
@@ -59,6 +61,12 @@ impl FairnessChecker {
                 ChangeEvent::Order(order) => self.apply_order(order, &mut grants)?,
                 _ => self.apply_promotion(event),
             }
+        }
+        // Lists are served last. But the event that stopped or closed a list may come after those
+        // of other shards, so only the final state shows which lists could be served.
+        let mut passed_over = grants.passed_over.iter();
+        if let Some((_, why)) = passed_over.find(|(list, _)| self.is_selling(list)) {
+            return Err(why.clone());
         }
         if let Some(event) = events.first() {
             self.check_nothing_is_due(event.at())?;
@@ -112,7 +120,7 @@ impl FairnessChecker {
         let is_grant = matches!(event.kind, OrderEventKind::Granted { .. });
         if let Some(position) = waited {
             if is_grant {
-                self.check_is_next(position)?;
+                self.check_is_next(position, grants)?;
                 grants.served.push(self.entries[position].list.clone());
             }
             self.entries.remove(position);
@@ -161,9 +169,9 @@ impl FairnessChecker {
         Ok(())
     }
 
-    /// Checks that the entry at `position` may be served, and that no older entry of the same or a
-    /// smaller size could have its units.
-    fn check_is_next(&self, position: usize) -> Result<(), String> {
+    /// Checks that the entry at `position` may be served. Notes the older entries of the same or a
+    /// smaller size that could have had its units.
+    fn check_is_next(&self, position: usize, grants: &mut Grants) -> Result<(), String> {
         let served = &self.entries[position];
         if self.sources(&served.list).is_some() && !self.is_selling(&served.list) {
             return Err(format!("{served:?} was served while it was not on sale"));
@@ -183,7 +191,8 @@ impl FairnessChecker {
                 other.list == served.list || shares_pool && !other.is_in_draw && !served.is_in_draw;
             let is_older = place(other, arrival) < place(served, position);
             if competes && is_older && other.size <= served.size && self.fits(other) {
-                return Err(format!("{other:?} was passed over by {served:?}"));
+                let why = format!("{other:?} was passed over by {served:?}");
+                grants.passed_over.push((other.list.clone(), why));
             }
         }
         Ok(())
