@@ -22,6 +22,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has a split brain: both sides were recovered and are selling the same stock"
 
+      - alert: QiangNodeDiverged
+        expr: qiang_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has committed entries that the leader lacks: acknowledged writes are lost"
+
       - alert: QiangStorageFaulted
         expr: qiang_storage_faulted == 1
         labels: {severity: critical}

@@ -77,6 +77,19 @@ tests:
           - exp_labels: {severity: critical, job: qiang, instance: n1}
             exp_annotations: {summary: "n1 has a storage fault and rejects all writes"}
 
+  - name: only the diverged node is named, at once
+    interval: 5s
+    input_series:
+      - {series: 'qiang_diverged{job="qiang", instance="n1"}', values: 0 1}
+      - {series: 'qiang_diverged{job="qiang", instance="n3"}', values: 0 0}
+    alert_rule_test:
+      - {eval_time: 0s, alertname: QiangNodeDiverged}
+      - eval_time: 5s
+        alertname: QiangNodeDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has committed entries that the leader lacks: acknowledged writes are lost"}
+
   - name: buyers who are turned away by a node count, those who come too late do not
     interval: 5s
     input_series:

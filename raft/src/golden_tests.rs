@@ -18,12 +18,14 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::audit::{AuditedMetaCommand, Requester};
 use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::history::HistoryChange;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::discovery::{AcceptorState, Ballot, Founding};
 use crate::lease::liveness::NodeHeartbeat;
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
+use crate::node::messages::NodeReport;
 use crate::testing::log_id;
 
 /// Asserts that `bytes` equal the golden file.
@@ -83,6 +85,7 @@ fn document() -> Cluster {
             voters: vec![1, made()],
             leader: Some(1),
         },
+        history: codec::Since(None),
     }
 }
 
@@ -147,6 +150,34 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
     assert_eq!(state.audit.last_seq(), 2);
     golden("state_with_audit", &state.encode());
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+}
+
+#[test]
+fn the_fields_of_protocol_14_keep_their_bytes() {
+    let mut next = document();
+    next.history.0 = Some(HistoryChange {
+        id: "93f7".to_owned(),
+        replaces: vec!["0123456789abcdef".to_owned()],
+        entry: (3, made(), 70_000),
+    });
+    golden_value(
+        "put_cluster_with_history",
+        &MetaCommand::PutCluster { next },
+    );
+    let report = NodeReport {
+        node_id: made(),
+        info: info(2),
+        cluster_id: "0123456789abcdef".to_owned(),
+        incarnation: 1,
+        version: "0.1.0".to_owned(),
+        started_at: 1_781_740_800_000,
+        draining: false,
+        fault: None,
+        fenced: None,
+        groups: Vec::new(),
+        catching_up: codec::Since(Some("it is behind".to_owned())),
+    };
+    golden_value("report_catching_up", &report);
 }
 
 #[test]

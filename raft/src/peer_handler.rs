@@ -96,7 +96,7 @@ impl Handler for PeerHandler {
         let from = from.from;
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
-            MessageKind::Report => to.respond(&reply(&Ok(node.report()))),
+            MessageKind::Report => to.respond(&reply(&Ok(node.report_in(node.protocol_version())))),
             MessageKind::Introduce => to.respond(&reply::<Introduction>(&Ok(node.introduction()))),
             MessageKind::Number => {
                 to.respond_with(async move { reply(&number(&node, &payload).await) });
@@ -219,6 +219,9 @@ async fn receive_chunk(
     payload: &[u8],
 ) -> Result<(), String> {
     let GroupMessage { group, what } = decode::<GroupMessage<SnapshotChunk>>(payload)?;
+    if what.offset == 0 {
+        node.check_snapshot_sender(GroupId(group), from).await?;
+    }
     let store = node.groups().store.clone();
     let take = move || {
         // A snapshot must not use the disk space that is reserved for the log.
@@ -379,6 +382,9 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
     match request {
         ShardRequest::Members { group } => reply(&node.members(GroupId(group))),
         ShardRequest::RedisAddress => reply(&Ok(node.inner.redis_address.get())),
+        ShardRequest::LastCommitted { group, index_max } => {
+            reply(&Ok(node.last_committed(GroupId(group), index_max)))
+        }
         ShardRequest::Flows { query } => reply(&Ok(node.local_flows(query).await)),
         ShardRequest::LogRanges { group } => reply(&node.log_ranges(GroupId(group)).await),
         ShardRequest::Entries { group, range } => {

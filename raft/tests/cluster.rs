@@ -2,6 +2,7 @@
 //! changes, crashes and restarts.
 
 mod clock;
+mod divergence;
 mod erasure;
 mod quiet;
 

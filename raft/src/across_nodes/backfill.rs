@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::Duty;
 use crate::legacy::old_logs::{flow_groups, gaps_of};
-use crate::log::group_id::{META_GROUP, name};
+use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::TrafficClass;
@@ -163,6 +163,10 @@ impl Node {
         group: GroupId,
         range: Range<u64>,
     ) -> Result<Option<EntryPage>, String> {
+        // Backfill would copy entries that the cluster's log does not have.
+        if self.groups().divergence(SALES_GROUP).is_diverged() {
+            return Err("this node's log has diverged".to_owned());
+        }
         let log = self.store().log(group).map_err(error_text)?;
         let shards = self.groups().shard_group(group);
         let committed = match shards {

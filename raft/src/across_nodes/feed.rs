@@ -66,8 +66,7 @@ impl Node {
     /// The cursor at the end of the change feed, as far as this node has applied the log.
     pub fn feed_end(&self) -> Result<u64, FlowError> {
         let groups = self.groups();
-        // An excluded node's log may be long out of date, but would look complete to the reader.
-        if groups.peers.credentials().exclusion().is_some() || !groups.shards.is_alive() {
+        if !self.is_log_readable() || !groups.shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
         match *groups.shards.applied.borrow() {

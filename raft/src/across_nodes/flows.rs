@@ -46,8 +46,7 @@ impl Node {
         query: FlowQuery,
         stop: impl Fn() -> bool,
     ) -> Result<Vec<Flow>, FlowError> {
-        // An excluded node's log may be long out of date, but would look complete to the reader.
-        if self.groups().peers.credentials().exclusion().is_some() {
+        if !self.is_log_readable() {
             return Err(FlowError::Unavailable);
         }
         if query.after > 0 {
@@ -121,7 +120,7 @@ impl Node {
     /// Serves a peer that lacks the next entry, if the local log has that entry.
     pub(crate) async fn local_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
         let reader = self.flow_reader(query.shard)?;
-        let hosted = self.groups().shards.is_alive();
+        let hosted = self.groups().shards.is_alive() && self.is_log_readable();
         if hosted && reader.has_entry_after(query.after)? {
             return self.flows_after(query, || self.is_draining()).await;
         }

@@ -6,4 +6,5 @@ pub mod feed;
 pub mod flows;
 pub mod promotion_states;
 mod redis_addresses;
+pub mod stale_reads;
 pub mod timeline;

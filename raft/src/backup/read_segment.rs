@@ -42,8 +42,7 @@ impl Node {
         after: LogPosition,
     ) -> Result<Segment, FlowError> {
         let shards = &self.groups().shards;
-        let is_excluded = self.groups().peers.credentials().exclusion().is_some();
-        if is_excluded || !shards.is_alive() {
+        if !self.is_log_readable() || !shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
         let now = self.now();

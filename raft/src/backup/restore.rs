@@ -307,6 +307,7 @@ fn single_node_state(state: &MetaState, node_id: u64, info: &NodeInfo) -> MetaSt
     };
     let mut cluster = Cluster {
         revision: before.revision + 1,
+        history: codec::Since(None),
         nodes: BTreeMap::from([(node_id, member)]),
         removed,
         preferred_dc: info.dc.clone(),

@@ -6,9 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use qiang_engine::codec::Since;
 use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::history::HistoryChange;
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Move, Placement, plan};
 
@@ -28,6 +30,8 @@ pub struct Cluster {
     pub preferred_dc: String,
     /// Which nodes vote, and which should lead.
     pub placement: Placement,
+    /// The latest history (change feed id) that was started because committed entries were lost.
+    pub history: Since<14, HistoryChange>,
 }
 
 /// A change requested by an operator or by a node. Operators identify nodes by number.
@@ -97,6 +101,8 @@ pub enum ClusterChange {
         /// The data centre.
         dc: String,
     },
+    /// Starts a new history. Since protocol 14.
+    NewHistory(HistoryChange),
 }
 
 /// Why a change was rejected. Nothing was changed.
@@ -303,6 +309,10 @@ impl Cluster {
                 if self.placement.leader != Some(*node_id) {
                     return Ok(next);
                 }
+            }
+            ClusterChange::NewHistory(change) => {
+                next.history = Since(Some(change.after(self.history.0.as_ref())?));
+                return Ok(next);
             }
             ClusterChange::Rebalance => {}
             ClusterChange::Recovered { dc } => {

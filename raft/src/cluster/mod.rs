@@ -3,6 +3,7 @@
 
 pub mod audit;
 pub mod desired_state;
+pub mod history;
 pub mod member;
 pub mod number_reservations;
 pub mod placement;

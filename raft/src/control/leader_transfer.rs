@@ -21,6 +21,10 @@ use crate::runtime::spawn;
 /// target with a slower disk would make all clients wait.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// Time for the target to apply the entries that this node has applied, and how often it is asked.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Time for all proposed entries to commit and reach the target.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -39,10 +43,10 @@ impl Node {
         let node = self.clone();
         spawn(async move {
             for to in planned {
-                let handed = if node.can_take_over(to).await {
+                let handed = if node.can_take_over(group, to).await {
                     node.transfer_leadership(group, to).await
                 } else {
-                    Err("the target is shutting down or cannot commit".to_owned())
+                    Err("the target is shutting down, cannot commit or is behind".to_owned())
                 };
                 let Err(error) = handed else {
                     break;
@@ -53,10 +57,26 @@ impl Node {
         });
     }
 
-    /// Whether a node is healthy and not draining. A draining node would transfer leadership again.
-    async fn can_take_over(&self, node: u64) -> bool {
-        let report = self.fetch_report(node).await;
-        report.is_some_and(|report| !report.draining && report.can_commit())
+    /// Whether a node is healthy, is not draining, and applies the log promptly. A draining node
+    /// would transfer leadership again. A new leader decides nothing until it has applied its log.
+    async fn can_take_over(&self, group: GroupId, node: u64) -> bool {
+        let shards = self.groups().shard_group(group);
+        let applied = shards.map_or(0, |shards| *shards.applied.borrow());
+        let until = Instant::now() + APPLY_TIMEOUT;
+        while let Some(report) = self.fetch_report(node).await {
+            if report.draining || !report.can_commit() {
+                break;
+            }
+            // All shards share one log, so the first shard stands for all.
+            if report.groups.first().map(|sales| sales.applied_index) >= Some(applied) {
+                return true;
+            }
+            if Instant::now() >= until {
+                break;
+            }
+            sleep(APPLY_POLL_INTERVAL).await;
+        }
+        false
     }
 
     /// Transfers the leadership of a group to `to`. It pauses the sequencer, waits until pending
@@ -161,7 +181,7 @@ impl Node {
             let own_dc = &self.groups().info.dc;
             let mut candidates: Vec<u64> = voters
                 .into_iter()
-                .filter(|id| *id != self.node_id() && can_lead(id) && self.is_healthy(&raft, *id))
+                .filter(|id| *id != self.node_id() && can_lead(id) && self.is_healthy(group, *id))
                 .collect();
             candidates.sort_by_key(|id| (cluster.nodes[id].info.dc != *own_dc, *id));
             Some((group, candidates))

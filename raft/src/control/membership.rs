@@ -15,9 +15,6 @@ use crate::log::group_id::{META_GROUP, name};
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 
-/// Maximum lag, in entries, at which a learner may become a voter.
-const CAUGHT_UP_ENTRIES: u64 = 512;
-
 /// One change of a group's membership.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MembershipStep {
@@ -47,7 +44,7 @@ impl Node {
             }
             // Without a healthy majority of the new voters, the change would never complete.
             MembershipStep::SetVoters(wanted) => {
-                let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(raft, **id);
+                let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(group, **id);
                 let there = wanted.iter().filter(is_there).count();
                 // Never promote an unhealthy node: one more failure would stop the sale.
                 let votes = |metrics: &RaftMetrics<TypeConfig>| {
@@ -61,20 +58,11 @@ impl Node {
         }
     }
 
-    /// Whether a node is alive and has caught up.
-    pub(crate) fn is_healthy(&self, raft: &GroupRaft, node: u64) -> bool {
-        self.groups().liveness.is_alive(node)
-            && raft.with_metrics(|metrics| caught_up(metrics, node))
+    /// On the leader of `group`: whether a node is alive and has caught up.
+    pub(crate) fn is_healthy(&self, group: GroupId, node: u64) -> bool {
+        let groups = self.groups();
+        groups.liveness.is_alive(node) && groups.is_follower_current(group, node)
     }
-}
-
-fn caught_up(metrics: &RaftMetrics<TypeConfig>, node: u64) -> bool {
-    let matched = metrics
-        .replication
-        .as_ref()
-        .and_then(|progress| *progress.get(&node)?);
-    let last = metrics.last_log_index.unwrap_or(0);
-    matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
 }
 
 /// The next step towards the desired membership. The leader, `own`, remains a voter until it has
@@ -115,9 +103,7 @@ fn next_step(
         let voters: BTreeSet<u64> = config.voter_ids().collect();
         let is_joint = config.membership().get_joint_config().len() > 1;
         if voters != wanted || is_joint {
-            let new_voters = wanted.difference(&voters);
-            let ready = new_voters.into_iter().all(|id| caught_up(metrics, *id));
-            return ready.then_some(MembershipStep::SetVoters(wanted));
+            return Some(MembershipStep::SetVoters(wanted));
         }
         let moved: BTreeMap<u64, NodeInfo> = present
             .iter()

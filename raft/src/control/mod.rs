@@ -1,12 +1,18 @@
 //! The control plane: administrative operations, and the tasks that move the cluster towards its
 //! desired state.
 
-pub mod admin;
+pub mod acknowledged;
+mod add_node;
+mod admin;
 pub mod audit;
+pub mod divergence_monitor;
 mod first_revision;
 pub mod heartbeats;
 pub mod leader_transfer;
+mod log_comparison;
 mod membership;
+mod meta_leader;
+mod new_history;
 mod node_numbers;
 mod node_replacement;
 mod quorum_loss;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_storage::node_number;
 
-use super::admin::REPORT_TIMEOUT;
 use crate::lease::liveness::LivenessReport;
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
+use crate::node::survey::REPORT_TIMEOUT;
 use crate::peer::rpc::MessageKind;
 
 /// How long a node must be unreachable from all others before it can be replaced.

@@ -201,7 +201,11 @@ impl Node {
         }
     }
 
-    async fn fetch_members(&self, node: u64, group: GroupId) -> Option<Members> {
+    /// The members of a group as `node` knows them, which may be this node.
+    pub(super) async fn fetch_members(&self, node: u64, group: GroupId) -> Option<Members> {
+        if node == self.node_id() {
+            return self.members(group).ok();
+        }
         let request = ShardRequest::Members { group: group.0 };
         let response = self.call_node(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT);
         response.await.ok()
@@ -218,11 +222,7 @@ impl Node {
             for group in GROUPS {
                 let mut leader_responded = false;
                 for other in cluster.voters() {
-                    let members = if *other == self.node_id() {
-                        self.members(group).ok()
-                    } else {
-                        self.fetch_members(*other, group).await
-                    };
+                    let members = self.fetch_members(*other, group).await;
                     if let Some(members) = members.filter(|members| members.leads) {
                         leader_responded = true;
                         gone &= !members.voters.contains(leaving);
@@ -326,7 +326,7 @@ impl Node {
         };
         let can = |id: &u64| {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
-            *id != own && !is_witness && votes(*id) && self.is_healthy(raft, *id)
+            *id != own && !is_witness && votes(*id) && self.is_healthy(group, *id)
         };
         // A node that must not lead accepts any eligible leader, not just the planned one. A node
         // that leaves the group accepts any voter.

@@ -9,15 +9,13 @@
 //! truncated.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use openraft::RaftMetrics;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::alias::VoteOf;
-use qiang_storage::{FIRST_INCARNATION, GroupId, node_number};
+use qiang_storage::{GroupId, node_number};
 
 use crate::group::groups::Groups;
 use crate::log::group_id::name;
@@ -26,15 +24,15 @@ use crate::log::types::{LogId, TypeConfig};
 
 impl Groups {
     /// Rejects an append unless the leader's log continues the locally committed entries. An append
-    /// from a deposed leader passes, so that Raft can answer with the higher vote.
+    /// with uncommitted entries of a deposed leader passes, so that Raft can answer with the higher
+    /// vote.
     pub fn check_append(
         &self,
         group: GroupId,
         append: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), String> {
-        let ends = [append.leader_commit, append.prev_log_id];
         let entries = append.entries.iter().map(RaftEntry::log_id);
-        let theirs = ends.into_iter().flatten().chain(entries);
+        let theirs = append.prev_log_id.into_iter().chain(entries);
         self.check_leader(group, &append.vote, append.leader_commit, theirs)
     }
 
@@ -45,7 +43,7 @@ impl Groups {
         leader: &VoteOf<TypeConfig>,
         last: Option<LogId>,
     ) -> Result<(), String> {
-        self.check_leader(group, leader, last, last.into_iter())
+        self.check_leader(group, leader, last, std::iter::empty())
     }
 
     /// Rejects a candidate that cannot have all locally committed entries.
@@ -73,15 +71,19 @@ impl Groups {
         let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
+        let candidate = request.vote.leader_id.node_id;
         let has_all =
             |last: LogId| last.index >= committed.index && can_share_log(&last, &committed);
-        if request.last_log_id.is_some_and(has_all) {
+        // The last entry of a diverged log may look newer. Its node must not be elected again.
+        let rejected = self.divergence(group).rejected_leader();
+        let is_rejected = rejected.is_some_and(|leader| leader.node_id == candidate);
+        if request.last_log_id.is_some_and(has_all) && !is_rejected {
             return Ok(());
         }
         // A candidate that merely lags has no entries of later terms.
         let is_later = |last: LogId| last.leader_id.term > committed.leader_id.term;
         if request.last_log_id.is_some_and(is_later) {
-            self.log_divergence(&name(group), request.vote.leader_id.node_id);
+            self.log_rejection(group, candidate);
         }
         Err("the candidate lacks entries that are committed".to_owned())
     }
@@ -94,38 +96,92 @@ impl Groups {
         mut theirs: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
         let log = self.log_store(group)?;
-        let (name, node) = (name(group), leader.leader_id.node_id);
+        let node = leader.leader_id.node_id;
         if self.is_sole_voter(group)
             && log.is_missing_entries(leader, commit).map_err(error_text)?
         {
-            return Err(self.stop_permanently(&name, node));
+            return Err(self.stop_permanently(&name(group), node));
         }
         let Some(committed) = log.committed().map_err(error_text)? else {
             return Ok(());
         };
-        let agrees = theirs.all(|it| log.is_compatible(&it, &committed));
+        let agrees = |it: LogId| log.is_compatible(&it, &committed);
         let vote = log.vote().map_err(error_text)?;
-        if agrees || vote.is_some_and(|vote| *leader < vote) {
-            return Ok(());
+        let is_deposed = vote.is_some_and(|vote| *leader < vote);
+        let state = self.divergence(group);
+        if commit.is_none_or(agrees) && (is_deposed || theirs.all(agrees)) {
+            // A heartbeat may show no contradiction. It must not give this leader a quorum, nor
+            // make this node look like its follower.
+            if state.rejected_leader() != Some(leader.leader_id) {
+                return Ok(());
+            }
+        } else {
+            let has_committed = commit.is_some_and(|it| it.leader_id == leader.leader_id);
+            state.record(leader.leader_id, has_committed);
         }
-        self.log_divergence(&name, node);
-        Err(format!(
-            "node {}'s log of group {name} contradicts the entries committed on this node",
-            node_number(node)
-        ))
+        Err(self.log_rejection(group, node))
     }
 
-    /// Logs a diverged leader or candidate once, with advice for the operator.
-    fn log_divergence(&self, group: &str, node: u64) {
-        if self.diverged_peers.is_new(group, node) {
-            let is_recovered = self.store.identity().incarnation > FIRST_INCARNATION;
-            let advice = advice(node_number(node), node_number(self.node_id), is_recovered);
+    /// Records that the sender of a snapshot has a contradicting log. Returns the error for it.
+    pub fn reject_snapshot_sender(&self, group: GroupId, sender: u64) -> String {
+        let known =
+            |metrics: &RaftMetrics<TypeConfig>| (metrics.vote.leader_id, metrics.cluster_committed);
+        if let Some((leader, commit)) = self.raft(group).map(|raft| raft.with_metrics(known))
+            && leader.node_id == sender
+        {
+            let has_committed = commit.is_some_and(|it| it.leader_id == leader);
+            self.divergence(group).record(leader, has_committed);
+        }
+        self.log_rejection(group, sender)
+    }
+
+    /// Logs the rejection of a leader or candidate once, and returns the error for it. It gives no
+    /// advice, because one message does not show which of the two logs has a quorum.
+    fn log_rejection(&self, group: GroupId, node: u64) -> String {
+        let (name, number) = (name(group), node_number(node));
+        if self.divergence(group).should_log(node) {
             tracing::error!(
-                group,
-                leader = node_number(node),
-                "rejecting a leader whose log contradicts the entries committed on this node: {advice}"
+                group = name,
+                leader = number,
+                "rejecting a leader whose log contradicts the entries committed on this node: run `qiang raft status`"
             );
         }
+        format!(
+            "node {number}'s log of group {name} contradicts the entries committed on this node"
+        )
+    }
+
+    /// The id of the last committed entry up to `index_max`, if the local log has it.
+    pub fn last_committed(&self, group: GroupId, index_max: u64) -> Option<LogId> {
+        let (log, committed) = self.committed_log(group)?;
+        let last = if committed.index <= index_max {
+            committed
+        } else {
+            log.id_at(index_max).ok()??
+        };
+        // Up to the merge of the legacy logs, an index may have several ids.
+        let merged_at = self.store.log(group).ok()?.joined_up_to();
+        (Some(last.index) > merged_at).then_some(last)
+    }
+
+    /// Whether an entry that another node has committed cannot be in this node's log.
+    pub fn contradicts(&self, group: GroupId, theirs: &LogId) -> bool {
+        let own = self.committed_log(group);
+        own.is_some_and(|(log, committed)| !log.is_compatible(theirs, &committed))
+    }
+
+    /// Whether this node has committed `entry`.
+    pub fn has_committed(&self, group: GroupId, entry: &LogId) -> bool {
+        self.committed_log(group).is_some_and(|(log, committed)| {
+            entry.index <= committed.index && log.is_compatible(entry, &committed)
+        })
+    }
+
+    /// A group's log and its last committed entry, if it has one and can be read.
+    fn committed_log(&self, group: GroupId) -> Option<(LogStore, LogId)> {
+        let log = self.log_store(group).ok()?;
+        let committed = log.committed().ok()??;
+        Some((log, committed))
     }
 
     /// Whether this node is the group's only voter, according to the local log.
@@ -186,35 +242,6 @@ impl LogStore {
     }
 }
 
-/// The diverged peers that have already been logged.
-#[derive(Default)]
-pub struct DivergedPeers(Mutex<BTreeSet<(String, u64)>>);
-
-impl DivergedPeers {
-    fn is_new(&self, group: &str, leader: u64) -> bool {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.insert((group.to_owned(), leader))
-    }
-}
-
-/// Returns advice for the operator on which node to replace, when a leader's log contradicts what
-/// node `own` has committed.
-///
-/// This can also happen after a forced recovery, which continues from the longest surviving log.
-/// That log may lack entries that the lost nodes, or an interrupted earlier recovery, had
-/// committed.
-fn advice(leader: u64, own: u64, is_recovered: bool) -> String {
-    let leaders =
-        format!("node {leader} has lost its log, or runs on an old copy; replace node {leader}");
-    if is_recovered {
-        format!(
-            "if the cluster was recovered with --force, the recovery discarded entries that are committed here; replace this node, {own}. If not, {leaders}"
-        )
-    } else {
-        leaders
-    }
-}
-
 fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
@@ -237,13 +264,6 @@ mod tests {
     fn id(term: u64, index: u64) -> LogId {
         let leader_id = LeaderId { term, node_id: 1 };
         LogId { leader_id, index }
-    }
-
-    #[test]
-    fn after_a_forced_recovery_the_advice_is_to_replace_the_rejecting_node() {
-        assert!(advice(3, 4, false).ends_with("replace node 3"));
-        let recovered = advice(3, 4, true);
-        assert!(recovered.contains("replace this node, 4."), "{recovered}");
     }
 
     #[test]

@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 use crate::cluster::member::{NodeInfo, WITNESS_DC};
 use crate::cluster::state::MetaState;
-use crate::group::divergence::DivergedPeers;
+use crate::group::catch_up::ReplicationLags;
+use crate::group::divergence_state::DivergenceState;
 use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
@@ -46,8 +47,9 @@ pub struct Groups {
     pub liveness: Liveness,
     /// Held while a backup is taken.
     pub backups: Arc<Semaphore>,
-    /// Leaders whose logs contradict this node's.
-    pub diverged_peers: DivergedPeers,
+    pub(super) lags: ReplicationLags,
+    sales_divergence: DivergenceState,
+    meta_divergence: DivergenceState,
     config: Arc<Config>,
     timing: Timing,
     times: BTreeMap<GroupId, Mutex<ContactTimes>>,
@@ -129,7 +131,9 @@ impl Groups {
             meta_state: watch::Sender::new(MetaState::default()),
             liveness: Liveness::new(lease),
             backups: Arc::new(Semaphore::new(1)),
-            diverged_peers: DivergedPeers::default(),
+            lags: ReplicationLags::default(),
+            sales_divergence: DivergenceState::default(),
+            meta_divergence: DivergenceState::default(),
             config,
             timing,
             times: times.collect(),
@@ -146,6 +150,14 @@ impl Groups {
     /// The shard group, if `group` is the sales group.
     pub fn shard_group(&self, group: GroupId) -> Option<&Arc<ShardGroup>> {
         (group == SALES_GROUP).then_some(&self.shards)
+    }
+
+    /// What this node knows about leaders whose logs contradict its log of `group`.
+    pub fn divergence(&self, group: GroupId) -> &DivergenceState {
+        match group {
+            META_GROUP => &self.meta_divergence,
+            _ => &self.sales_divergence,
+        }
     }
 
     /// Records a message from the group's leader.

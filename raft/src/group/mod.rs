@@ -1,14 +1,17 @@
 //! The Raft groups on this node: their Raft instances, state machines and network adapter, and the
 //! state that the sales group publishes for readers.
 
+pub mod catch_up;
 pub mod deleted_flows;
 pub mod divergence;
+pub mod divergence_state;
 pub mod flow_notifier;
 pub mod groups;
 pub mod messages;
 pub mod meta_machine;
 pub mod network;
 pub mod raft;
+mod replication_lag;
 pub mod shard_group;
 pub mod state_machine;
 pub mod status;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use qiang_engine::codec::Since;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,7 @@ use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
 use crate::flows::reader::FlowQuery;
+use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::peer::Exclusion;
@@ -97,6 +99,23 @@ pub enum ShardRequest {
     },
     /// The address at which this node serves Redis clients, if any. Since protocol 14.
     RedisAddress,
+    /// The last committed entry of a group up to an index. The response is a [`LastCommitted`].
+    /// Since protocol 14.
+    LastCommitted {
+        /// The group.
+        group: u16,
+        /// The highest index to return.
+        index_max: u64,
+    },
+}
+
+/// An entry that a node has committed.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LastCommitted {
+    /// Its id. `None` if the node no longer has the entry, or has committed nothing.
+    pub log_id: Option<LogId>,
+    /// The node's history id.
+    pub history: String,
 }
 
 /// The members of a group, as a replica knows them.
@@ -148,6 +167,8 @@ pub struct NodeReport {
     pub fenced: Option<String>,
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
+    /// Why a quorum cannot rely on it yet, if it is behind or still has to become a voter.
+    pub catching_up: Since<14, String>,
 }
 
 impl NodeReport {
@@ -156,6 +177,12 @@ impl NodeReport {
     pub fn can_commit(&self) -> bool {
         let runs = self.groups.iter().all(|group| group.stopped.is_none());
         self.fault.is_none() && self.fenced.is_none() && runs
+    }
+
+    /// What happened and what to do, if the node has committed entries that the leader lacks.
+    pub fn divergence(&self) -> Option<&str> {
+        let mut groups = self.groups.iter();
+        groups.find_map(|group| divergence_in(group.stopped.as_deref()?))
     }
 }
 

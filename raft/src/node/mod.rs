@@ -3,6 +3,7 @@
 
 pub mod messages;
 mod report;
+pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

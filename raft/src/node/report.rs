@@ -3,15 +3,20 @@
 use std::time::Duration;
 
 use qiang_engine::ShardId;
+use qiang_engine::codec::Since;
 use qiang_engine::routing::SHARDS;
 use qiang_storage::GroupId;
 
 use super::Node;
+use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, members, raft_status};
 use crate::lease::leadership::Leadership;
 use crate::legacy::old_logs::gaps_of;
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::node::messages::{Introduction, Members, NodeReport};
+
+/// The first protocol in which a report has the field `catching_up`.
+const CATCHING_UP_PROTOCOL: u16 = 14;
 
 impl Node {
     /// The status of every shard on this node, in order, then of `meta`.
@@ -59,6 +64,8 @@ impl Node {
                 .since_leader_contact(group)
                 .is_some_and(|elapsed| elapsed < timeout);
             status.has_quorum &= status.leads || follows;
+            let diverged = groups.divergence(group).stopped_reason();
+            status.stopped = diverged.or(status.stopped.take());
         }
         statuses
     }
@@ -86,7 +93,45 @@ impl Node {
             fault: store.fault(),
             fenced: self.inner.groups.peers.credentials().fenced(),
             groups: self.group_statuses(),
+            catching_up: Since(self.catching_up()),
         }
+    }
+
+    /// This node's status report, without the fields that `protocol` lacks.
+    pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
+        let mut report = self.report();
+        if protocol < CATCHING_UP_PROTOCOL {
+            report.catching_up = Since(None);
+        }
+        report
+    }
+
+    /// Why this node cannot yet stand in for another voter, if it cannot.
+    fn catching_up(&self) -> Option<String> {
+        let (groups, own) = (self.groups(), self.node_id());
+        if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
+            let group = name(behind);
+            return Some(format!("it lacks committed entries of group {group}"));
+        }
+        let should_vote = groups.meta_state.borrow().cluster.voters().contains(&own);
+        // During a joint consensus, the vote of a new voter does not count for the old voters.
+        let votes = |raft: GroupRaft| {
+            raft.with_metrics(|metrics| {
+                let sets = metrics.membership_config.membership().get_joint_config();
+                sets.iter().all(|voters| voters.contains(&own))
+            })
+        };
+        let lacks_vote = |id: &GroupId| should_vote && !groups.raft(*id).is_some_and(votes);
+        let group = name(GROUPS.into_iter().find(lacks_vote)?);
+        Some(format!("it is not a voter of group {group} yet"))
+    }
+
+    /// Whether readers may use this node's sales log. The log of an excluded or diverged node would
+    /// look complete to them.
+    pub(crate) fn is_log_readable(&self) -> bool {
+        let groups = self.groups();
+        let is_excluded = groups.peers.credentials().exclusion().is_some();
+        !is_excluded && !groups.divergence(SALES_GROUP).is_diverged()
     }
 
     /// This node's description, for nodes that do not know it yet.

@@ -33,12 +33,15 @@ use crate::commands::router::Router;
 use crate::commands::sequencer_task::{
     SequencerContext, SequencerTask, run_sequencer_task, run_ticker,
 };
+use crate::control::acknowledged::run_acknowledgement_recorder;
+use crate::control::divergence_monitor::run_divergence_monitor;
 use crate::control::heartbeats::{CLOCKS_PROTOCOL, run_heartbeats};
 use crate::control::reconcile::run_reconciler;
 use crate::control::recover::split_brain::run_split_brain_detector;
 use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
+use crate::group::catch_up::run_lag_sampler;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
@@ -170,6 +173,9 @@ impl Node {
         self.apply_meta_state(&self.meta_state().borrow());
         self.add_task(spawn(run_reconciler(self.clone())));
         self.add_task(spawn(run_heartbeats(self.clone())));
+        self.add_task(spawn(run_lag_sampler(self.groups().clone())));
+        self.add_task(spawn(run_divergence_monitor(self.clone())));
+        self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
         self.add_task(spawn(run_backfill(self.clone())));
         self.add_task(spawn(run_split_brain_detector(self.clone())));
         self.add_task(spawn(run_address_finder(self.clone())));

@@ -11,7 +11,7 @@ import { t } from "../texts/language.js";
 export const WITNESS_DC = "witness";
 
 /** States of nodes that take no part. */
-const AWAY = ["unreachable", "faulted", "fenced", "removed"];
+const AWAY = ["unreachable", "faulted", "fenced", "diverged", "removed"];
 
 /** @param {ClusterNode} node */
 export const isAway = ({ state }) => AWAY.includes(state);
@@ -40,8 +40,8 @@ export function health(cluster, unready) {
   const { nodes, second_life } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
-  const alike = Map.groupBy(unwell, ({ state, fault, fenced }) =>
-    [stateName(state), fault, fenced].filter(Boolean).join(": "),
+  const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged }) =>
+    [stateName(state), fault, fenced, diverged].filter(Boolean).join(": "),
   );
   const wrong = [
     second_life && t("health.second_life", second_life),
@@ -76,7 +76,8 @@ function wrongClock({ id, clock_offset_ms: ms }) {
  */
 function hasNoneToSpare({ nodes }) {
   const voters = nodes.filter(({ voter }) => voter);
-  return voters.length > 1 && (voters.filter((node) => !isAway(node)).length - 1) * 2 <= voters.length;
+  const current = voters.filter((node) => !isAway(node) && node.state !== "catching_up");
+  return voters.length > 1 && (current.length - 1) * 2 <= voters.length;
 }
 
 /** @param {ClusterNode[]} nodes */

@@ -67,6 +67,8 @@ export const en = {
   "state.draining": "draining",
   "state.joining": "joining",
   "state.faulted": "faulted",
+  "state.catching_up": "catching up",
+  "state.diverged": "diverged",
   "state.fenced": "fenced",
   "state.unreachable": "unreachable",
   "state.removed": "removed",

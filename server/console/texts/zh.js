@@ -68,6 +68,8 @@ export const zh = {
   "state.draining": "摘流中",
   "state.joining": "加入中",
   "state.faulted": "故障",
+  "state.catching_up": "追赶中",
+  "state.diverged": "日志已分叉",
   "state.fenced": "已隔离",
   "state.unreachable": "失联",
   "state.removed": "已移除",

@@ -2,11 +2,15 @@
 //!
 //! Invariant: unknown fields are ignored, so that responses of newer nodes still parse.
 
+use std::collections::BTreeSet;
+
+use qiang_raft::divergence_in;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::Client;
 use crate::program::Failure;
+use crate::program::terminal::printable;
 
 /// The whole cluster.
 #[derive(Debug, Clone, Deserialize)]
@@ -71,6 +75,7 @@ pub(crate) struct ReplicaView {
     pub(crate) applied_index: u64,
     #[serde(default)]
     pub(crate) lacking_entries: u64,
+    stopped: Option<String>,
 }
 
 impl ClusterView {
@@ -140,6 +145,19 @@ impl ClusterView {
         ))
     }
 
+    /// Fails if a node has committed entries that the leader lacks. It reads the replicas, because
+    /// a responding node of an older version has no `diverged` field.
+    pub(crate) fn check_not_diverged(&self) -> Result<(), Failure> {
+        let replicas = self.groups().flat_map(|group| &group.replicas);
+        let found = replicas.filter_map(|replica| divergence_in(replica.stopped.as_deref()?));
+        let found: BTreeSet<String> = found.map(printable).collect();
+        if found.is_empty() {
+            return Ok(());
+        }
+        let lines = Vec::from_iter(found).join("\n");
+        Err(Failure::Check(format!("the logs have diverged:\n{lines}")))
+    }
+
     /// A notice if node `id` is unavailable and therefore cannot take over the leadership.
     pub(crate) fn absence_of_leader(&self, id: u64) -> Option<String> {
         let node = self.node(id).filter(|node| node.is_absent())?;
@@ -166,7 +184,7 @@ impl NodeView {
     pub(crate) fn is_absent(&self) -> bool {
         matches!(
             self.state.as_str(),
-            "unreachable" | "faulted" | "fenced" | "removed"
+            "unreachable" | "faulted" | "fenced" | "diverged" | "removed"
         )
     }
 }

@@ -161,6 +161,18 @@ impl NodeCollector {
         }
         gauge(
             encoder,
+            "diverged",
+            "1 if this node has committed entries that the leader lacks: acknowledged writes are lost",
+            status.divergence().is_some().into(),
+        )?;
+        gauge(
+            encoder,
+            "catching_up",
+            "1 until this node has caught up with the leader, and votes if it should",
+            status.catching_up.0.is_some().into(),
+        )?;
+        gauge(
+            encoder,
             "storage_faulted",
             "1 if a storage fault has stopped all writes",
             status.fault.is_some().into(),

@@ -38,8 +38,12 @@ const PAGE: usize = 500;
 /// is never rejected for that reason, because it means "the oldest available flow".
 const BEGINNING: u64 = 1;
 
-/// Compares all shards.
+/// Compares all shards. Fails if a node has diverged: the counters then match the remaining flows,
+/// although acknowledged grabs are lost.
 pub(crate) async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
+    ClusterView::fetch(client, false)
+        .await?
+        .check_not_diverged()?;
     let mut reports = Vec::new();
     for shard in 0..SHARDS {
         reports.push(verify_shard(client, shard, SETTLE_TIMEOUT).await?);

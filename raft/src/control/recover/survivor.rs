@@ -6,7 +6,7 @@
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
-use qiang_engine::codec;
+use qiang_engine::{codec, protocol};
 use qiang_storage::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
@@ -37,7 +37,8 @@ impl Node {
         let identity = self.groups().store.identity();
         let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
         Ok(SurvivorState {
-            report: self.report(),
+            // A node that a recovery abandoned may request this with an older binary.
+            report: self.report_in(protocol::OLDEST),
             history: identity.history().to_owned(),
             cluster,
             ends,

@@ -39,7 +39,8 @@ pub(crate) enum FlowsCommand {
         With --salvage, damaged data does not abort the export. Intact flows are written, missing ones are reported,\n\
         and the exit code is 5.")]
     Export(ExportArgs),
-    /// Compare every promotion's counters with its flows; exit code 6 if they differ
+    /// Compare every promotion's counters with its flows; exit code 6 if they differ or a node has
+    /// diverged
     #[command(
         after_help = "Example:\n  qiang flows verify\n  qiang flows verify --data-dir qiang-data\n\n\
         Queries a running node, which may be serving grabs. With --data-dir it reads the data of a stopped node."

@@ -30,7 +30,7 @@ use crate::program::Failure;
     qiang raft move-leaders --dc b"
 )]
 pub(crate) enum RaftCommand {
-    /// Show nodes and Raft groups; exit code 6 if a group has no quorum or there is a split brain
+    /// Show nodes and Raft groups; exit code 6 on a lost quorum, a split brain or a diverged node
     #[command(
         after_help = "Example:\n  qiang raft status\n  qiang raft status --stale --server 127.0.0.1:7402\n  \
         qiang raft status -o json\n\n\

@@ -64,6 +64,7 @@ pub(super) async fn run(
     // Check for split brain before the quorum. Nodes that fenced themselves after a split brain
     // also have no quorum, and that error would hide the cause.
     check_split_brain(&view)?;
+    view.check_not_diverged()?;
     check_quorum(&view)
 }
 

@@ -1,6 +1,7 @@
 //! Monitoring endpoints: `/livez`, `/readyz` and `/metrics`.
 //!
-//! Invariant: a node reports ready only if it could serve a grab for any of its shards.
+//! Invariant: a node reports ready only if it could serve a grab for any of its shards, and a
+//! quorum could rely on it at once. So when all nodes are ready, one of them may be restarted.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +28,7 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     let cluster = context.service.node().cluster();
     check_not_removed(&cluster.removed, status.node_id)?;
     readiness(&status)?;
+    check_caught_up(&status)?;
     Ok(Reply::new(200, Media::Text, &b"ready\n"[..]))
 }
 
@@ -49,6 +51,12 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
     if let Some(fenced) = &status.fenced {
         return Err(Problem::not_ready(
             format!("this node is out of the cluster: {fenced}"),
+            Vec::new(),
+        ));
+    }
+    if let Some(divergence) = status.divergence() {
+        return Err(Problem::not_ready(
+            format!("this node's log has diverged: {divergence}"),
             Vec::new(),
         ));
     }
@@ -97,6 +105,15 @@ fn by_group(problems: &[ShardProblem]) -> String {
         groups.len(),
         groups.join("; ")
     )
+}
+
+/// While a node is catching up, the sale would stop if another node were restarted.
+fn check_caught_up(status: &NodeReport) -> Result<(), Problem> {
+    let Some(reason) = &status.catching_up.0 else {
+        return Ok(());
+    };
+    let detail = format!("this node is catching up: {reason}");
+    Err(Problem::not_ready(detail, Vec::new()))
 }
 
 /// A removed node keeps running but receives no more updates, so it must not get traffic.
@@ -170,6 +187,7 @@ mod tests {
             draining: false,
             fault: None,
             groups: vec![group("0"), group("1"), group(META)],
+            catching_up: qiang_engine::codec::Since(None),
         }
     }
 

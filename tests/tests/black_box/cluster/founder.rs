@@ -11,7 +11,8 @@ use std::time::Duration;
 /// for it to corrupt the cluster if nothing prevented that.
 const SALES_WITH_STALE_FOUNDER: usize = 1_000;
 
-fn copy(from: &Path, to: &Path) {
+/// Copies a directory with all its contents.
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("a readable entry");

@@ -9,6 +9,7 @@ mod batches;
 mod changes;
 mod clocks;
 mod discovery;
+mod divergence;
 mod erasure;
 mod failover;
 mod fair_sales;

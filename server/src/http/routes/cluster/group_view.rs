@@ -5,7 +5,7 @@
 //! follower's information may be out of date.
 
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{Cluster, GroupStatus, NodeReport};
+use qiang_raft::{Cluster, GroupStatus, NodeReport, divergence_in};
 use serde::Serialize;
 
 /// Which nodes the figures come from.
@@ -73,7 +73,11 @@ impl<'a> GroupJson<'a> {
         scope: Scope,
     ) -> Self {
         let replicas = replicas(name, reports);
-        let leading = replicas.iter().filter(|(_, status)| status.leads);
+        // The term of a diverged replica belongs to another log, and may be the highest.
+        let leads = |(_, status): &&(u64, &GroupStatus)| {
+            status.leads && status.stopped.as_deref().and_then(divergence_in).is_none()
+        };
+        let leading = replicas.iter().filter(leads);
         // After a partition, a deposed leader may still believe that it leads.
         let leading = leading.max_by_key(|(_, status)| status.term);
         let told_by = leading.or_else(|| {

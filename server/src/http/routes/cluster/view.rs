@@ -103,6 +103,7 @@ struct NodeJson<'a> {
     lag: Option<u64>,
     fault: Option<&'a str>,
     fenced: Option<&'a str>,
+    diverged: Option<&'a str>,
     clock_offset_ms: Option<i64>,
 }
 
@@ -237,6 +238,7 @@ impl ClusterReport {
             lag: report.map(|_| held.iter().map(|held| held.lag).sum()),
             fault: report.and_then(|report| report.fault.as_deref()),
             fenced: report.and_then(|report| report.fenced.as_deref()),
+            diverged: report.and_then(NodeReport::divergence),
             clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
         }
     }
@@ -268,11 +270,13 @@ impl ClusterReport {
         match report {
             _ if report.fenced.is_some() => "fenced",
             _ if report.fault.is_some() => "faulted",
+            _ if report.divergence().is_some() => "diverged",
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
             _ if !hears(META) => "joining",
             _ if lacks_quorum || readiness(report).is_err() => "degraded",
             _ if lacks_a_vote() => "joining",
+            _ if report.catching_up.0.is_some() => "catching_up",
             _ => "ready",
         }
     }

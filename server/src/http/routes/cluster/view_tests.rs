@@ -79,6 +79,7 @@ fn report(id: u64) -> NodeReport {
         fault: None,
         fenced: None,
         groups,
+        catching_up: qiang_engine::codec::Since(None),
     }
 }
 
@@ -217,6 +218,23 @@ fn the_node_state_shows_the_most_important_condition() {
     let [one, two] = listening;
     let view = view(&cluster, [one, two, fenced, report(4)]);
     assert_eq!(states(&view), ["ready", "joining", "fenced", "removed"]);
+}
+
+#[test]
+fn a_node_that_has_diverged_or_is_catching_up_is_not_shown_as_ready() {
+    let mut diverged = report(3);
+    // It still believes that it leads, in a higher term than the cluster's.
+    (diverged.groups[0].leads, diverged.groups[0].term) = (true, 99);
+    diverged.groups[0].stopped = Some("diverged: replace node 3".to_owned());
+    let mut behind = report(4);
+    behind.catching_up.0 = Some("it lacks committed entries".to_owned());
+    let shown = view(&document(), [report(1), report(2), diverged, behind]);
+    assert_eq!(
+        states(&shown),
+        ["ready", "ready", "diverged", "catching_up"]
+    );
+    assert_eq!(shown["nodes"][2]["diverged"], "replace node 3");
+    assert_eq!(shown["shards"][0]["leader"], 1);
 }
 
 #[test]

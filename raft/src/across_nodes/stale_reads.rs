@@ -1,0 +1,100 @@
+//! Reads a promotion from a replica, which may lag behind the leader.
+//!
+//! Invariant: a replica that has diverged from the leader's log serves no reads.
+
+use std::sync::atomic::Ordering;
+
+use qiang_engine::PromotionId;
+use qiang_engine::codec::Since;
+use qiang_engine::promotion::{Promotion, PromotionView};
+use serde::{Deserialize, Serialize};
+
+use crate::log::group_id::SALES_GROUP;
+use crate::node::Node;
+use crate::node::messages::ShardRequest;
+use crate::node::survey::REPORT_TIMEOUT;
+use crate::peer::rpc::MessageKind;
+
+/// A promotion read from a replica, and how far that replica may lag.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StaleRead {
+    /// The promotion as of the last applied entry. `None` if the replica does not know it.
+    pub promotion: Option<Promotion>,
+    /// Index of the last applied entry.
+    pub applied_index: u64,
+    /// Entries that the replica knows to be committed but has not applied.
+    pub lag_entries: u64,
+    /// Milliseconds since the replica's last contact with its leader. `None` if there was no
+    /// contact, or if it is the leader.
+    pub leader_heard_ms: Option<u64>,
+    /// As in [`PromotionView`].
+    pub waiting: Since<14, u32>,
+    /// As in [`PromotionView`].
+    pub pool_remaining: Since<14, u64>,
+}
+
+impl Node {
+    /// Reads a promotion from the local replica, or from another node if there is no local replica.
+    pub async fn stale_promotion(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
+        if self.has_usable_replica() {
+            return self.local_stale_read(promotion_id);
+        }
+        let voters = self.cluster().voters().to_vec();
+        for node in voters {
+            let request = ShardRequest::StaleRead {
+                promotion_id: promotion_id.clone(),
+            };
+            if let Ok(Some(stale)) = self
+                .call_node(node, MessageKind::Shard, &request, REPORT_TIMEOUT)
+                .await
+            {
+                return Some(stale);
+            }
+        }
+        None
+    }
+
+    /// Reads a promotion from the local read view, and never contacts another node. Also returns a
+    /// log index: the promotion includes at least the changes up to it.
+    pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(PromotionView, u64)> {
+        let group = &self.groups().shards;
+        let before = group.read_view_index.load(Ordering::Acquire);
+        let promotion = self.read_view().view(promotion_id)?;
+        // The index decreases if the group is reset during the read.
+        let after = group.read_view_index.load(Ordering::Acquire);
+        self.has_usable_replica()
+            .then_some((promotion, before.min(after)))
+    }
+
+    /// Reads a promotion from the local replica. `None` if there is no local replica.
+    pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
+        let group = &self.groups().shards;
+        let raft = group.raft().filter(|_| self.has_usable_replica())?;
+        let applied_index = *group.applied.borrow();
+        let committed = raft.with_metrics(|metrics| {
+            metrics
+                .local_committed
+                .map_or(0, |committed| committed.index)
+        });
+        let since_contact = self
+            .groups()
+            .since_leader_contact(SALES_GROUP)
+            .filter(|_| !raft.is_leader());
+        let since_contact = since_contact
+            .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
+        let view = self.read_view().view(promotion_id);
+        Some(StaleRead {
+            waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
+            pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
+            promotion: view.map(|view| view.promotion),
+            applied_index,
+            lag_entries: committed.saturating_sub(applied_index),
+            leader_heard_ms: since_contact,
+        })
+    }
+
+    fn has_usable_replica(&self) -> bool {
+        let groups = self.groups();
+        groups.shards.is_alive() && !groups.divergence(SALES_GROUP).is_diverged()
+    }
+}

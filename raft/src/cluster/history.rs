@@ -1,0 +1,60 @@
+//! The record of a new history (change feed id), which the cluster starts when it finds that it has
+//! lost committed entries. The cursors of those entries now name other flows.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::desired_state::ClusterRefusal;
+
+/// How many earlier ids are kept, for nodes that were down during several changes.
+const REPLACED_MAX: usize = 16;
+
+/// A history id, and the nodes to which it applies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryChange {
+    /// The new id.
+    pub(crate) id: String,
+    /// The ids that it replaces, oldest first.
+    pub(crate) replaces: Vec<String>,
+    /// The term, leader and index of an entry that only the surviving log has. A node takes the new
+    /// id once it has committed this entry, so a node with the lost entries never does.
+    pub(crate) entry: (u64, u64, u64),
+}
+
+impl HistoryChange {
+    /// The record that follows `current` when this change is made.
+    pub(super) fn after(&self, current: Option<&Self>) -> Result<Self, ClusterRefusal> {
+        let mut replaces = current.map_or_else(Vec::new, |it| it.replaces.clone());
+        if self.replaces.iter().any(|id| replaces.contains(id)) {
+            let why = "the history has been replaced already";
+            return Err(ClusterRefusal::Nothing(why.to_owned()));
+        }
+        replaces.extend_from_slice(&self.replaces);
+        replaces.drain(..replaces.len().saturating_sub(REPLACED_MAX));
+        Ok(HistoryChange {
+            replaces,
+            ..self.clone()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(old: &str, new: &str) -> HistoryChange {
+        HistoryChange {
+            id: new.to_owned(),
+            replaces: vec![old.to_owned()],
+            entry: (3, 1, 70),
+        }
+    }
+
+    #[test]
+    fn a_history_is_replaced_once_and_later_changes_still_replace_it() {
+        let first = change("a", "b").after(None).unwrap();
+        assert!(change("a", "c").after(Some(&first)).is_err());
+        let second = change("b", "c").after(Some(&first)).unwrap();
+        assert_eq!(second.id, "c");
+        assert_eq!(second.replaces, ["a", "b"]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Records how far each voter has acknowledged the committed log. If entries are lost later, this
+//! identifies the node that was started on an old copy of its data.
+//!
+//! The sales leader writes the file while some voter lags. Only then can the loss of one node's
+//! data lose committed entries.
+//!
+//! Invariant: a node has acknowledged at least the recorded index. The file is only evidence for a
+//! message, so it is not synced, and a lost or damaged file names no node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use openraft::RaftMetrics;
+use tokio::time::Instant;
+
+use crate::control::log_comparison::LOG_COMPARISON_PROTOCOL;
+use crate::log::types::TypeConfig;
+use crate::node::Node;
+use crate::runtime::{blocking, sleep_to_tick};
+
+/// The file in the data directory. It has one line of space-separated fields: the format,
+/// `ID:INDEX` for each voter, and a checksum of the preceding text.
+const FILE: &str = "acknowledged";
+const FORMAT: &str = "1";
+
+/// How often the leader checks for lagging voters.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The minimum time between two writes while the same voters lag.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For each voter, the last committed entry of the sales log that it has acknowledged.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Acknowledged(pub BTreeMap<u64, u64>);
+
+impl Acknowledged {
+    /// Reads the file. Blocks on the disk.
+    pub fn load(dir: &Path) -> Self {
+        let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();
+        Self::parse(&text).unwrap_or_default()
+    }
+
+    fn save(&self, dir: &Path) -> io::Result<()> {
+        let next = dir.join(format!("{FILE}.next"));
+        fs::write(&next, self.text())?;
+        fs::rename(next, dir.join(FILE))
+    }
+
+    /// The voters' progress and the commit index, if this node is a leader that has committed.
+    fn of(metrics: &RaftMetrics<TypeConfig>) -> Option<(Self, u64)> {
+        let progress = metrics.replication.as_ref()?;
+        let committed = metrics.cluster_committed?.index;
+        let voters = metrics.membership_config.voter_ids();
+        let indexes = voters.filter(|id| *id != metrics.id).map(|id| {
+            let matched = progress.get(&id).copied().flatten();
+            (id, matched.map_or(0, |it| it.index.min(committed)))
+        });
+        Some((Acknowledged(indexes.collect()), committed))
+    }
+
+    fn text(&self) -> String {
+        let fields = self.0.iter().map(|(id, index)| format!("{id}:{index}"));
+        let words = format!("{FORMAT} {}", fields.collect::<Vec<_>>().join(" "));
+        format!("{words} {:08x}\n", crc32c::crc32c(words.as_bytes()))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let fields = text.split(' ').filter_map(|field| field.split_once(':'));
+        let indexes = fields.map(|(id, index)| id.parse::<u64>().ok().zip(index.parse().ok()));
+        let known = Acknowledged(indexes.collect::<Option<_>>()?);
+        // Encoding it again verifies the format and the checksum.
+        (known.text() == text).then_some(known)
+    }
+}
+
+/// Keeps the file up to date until the task is dropped.
+pub async fn run_acknowledgement_recorder(node: Node) {
+    let (mut saved, mut saved_lagging) = (Acknowledged::default(), BTreeSet::new());
+    let (mut saved_at, mut committed_before) = (Instant::now(), 0);
+    loop {
+        sleep_to_tick(CHECK_INTERVAL).await;
+        let groups = node.groups();
+        let Some((current, committed)) = groups.shards.with_metrics(Acknowledged::of).flatten()
+        else {
+            continue;
+        };
+        // A live voter gets one interval to acknowledge an entry.
+        let lags = |id: &u64| {
+            let is_alive = groups.liveness.is_alive(*id);
+            current.0[id]
+                < if is_alive {
+                    committed_before
+                } else {
+                    committed
+                }
+        };
+        let lagging: BTreeSet<u64> = current.0.keys().copied().filter(lags).collect();
+        committed_before = committed;
+        let is_due = !lagging.is_subset(&saved_lagging) || saved_at.elapsed() >= WRITE_INTERVAL;
+        let is_allowed = node.protocol_version() >= LOG_COMPARISON_PROTOCOL;
+        if lagging.is_empty() || current == saved || !is_due || !is_allowed {
+            continue;
+        }
+        (saved, saved_lagging, saved_at) = (current.clone(), lagging, Instant::now());
+        let dir = node.store().dir().to_owned();
+        if let Ok(Err(error)) = blocking(move || current.save(&dir)).await {
+            tracing::debug!(%error, "cannot write the file `acknowledged`");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOLDEN: &str = include_str!("acknowledged_v1.golden");
+
+    #[test]
+    fn the_file_round_trips_and_a_damaged_one_is_rejected() {
+        let known = Acknowledged(BTreeMap::from([(2, 417), (5, 900)]));
+        assert_eq!(known.text(), GOLDEN);
+        assert_eq!(Acknowledged::parse(GOLDEN), Some(known));
+        assert_eq!(Acknowledged::parse(&GOLDEN.replace("417", "418")), None);
+        assert_eq!(Acknowledged::parse(&GOLDEN[..9]), None);
+    }
+}

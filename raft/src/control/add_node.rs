@@ -1,0 +1,143 @@
+//! `add-node`: verifies the identity of a joining node, then adds it to the desired state.
+//!
+//! Invariant: a node is added only in the incarnation (cluster epoch) that it has joined. Otherwise
+//! a node that was waiting to be added during a recovery would stay in the old incarnation for
+//! ever.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use qiang_storage::{new_node_id, node_number};
+
+use crate::cluster::desired_state::ClusterChange;
+use crate::cluster::member::NodeInfo;
+use crate::node::Node;
+use crate::node::messages::{Introduction, MetaResponse};
+use crate::peer::rpc::{self, MessageKind};
+use crate::runtime::random_u64;
+
+/// Timeout of a request to a joining node.
+const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Node {
+    /// Adds the node at `address`, after verifying its identity. If an unreachable member has the
+    /// same `number`, the new node replaces it. Repeating a request succeeds and changes nothing.
+    pub async fn add_node(
+        &self,
+        number: u64,
+        address: &str,
+        dc: &str,
+        learner: bool,
+    ) -> Result<u64, MetaResponse> {
+        let refused = |why: String| Err(MetaResponse::Refused(why));
+        let info = NodeInfo {
+            peer_address: address.to_owned(),
+            dc: dc.to_owned(),
+            ..NodeInfo::default()
+        };
+        // Validate the request before contacting the new node.
+        let (known, alive) = (self.cluster(), self.alive().await);
+        let there = known.find(number).ok().filter(|id| alive.contains(id));
+        let change = ClusterChange::Add {
+            node_id: there
+                .or_else(|| new_node_id(number, random_u64()))
+                .unwrap_or(number),
+            info,
+            learner,
+        };
+        if known.revision > 0
+            && let Err(refusal) = known.decide(&change, &alive)
+            && !self.is_repeated_add(&change).await
+        {
+            return refused(refusal.to_string());
+        }
+        let peers = &self.groups().peers;
+        let response = peers
+            .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
+            .await;
+        let (who, introduction) = match response {
+            Ok(answer) => answer,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return refused(format!(
+                    "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
+                ));
+            }
+            Err(error) => {
+                return refused(format!(
+                    "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it is already running, restart it on an empty data directory"
+                ));
+            }
+        };
+        let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
+            Ok(introduction) => introduction,
+            Err(error) => {
+                return refused(format!(
+                    "the service at {address} is not a qiang node: {error}"
+                ));
+            }
+        };
+        let node_id = introduction.node_id;
+        if node_number(node_id) != number {
+            return refused(format!(
+                "the node at {address} is node {}, not {number}",
+                node_number(node_id)
+            ));
+        }
+        let own = peers.credentials().identity();
+        if who.cluster_id != own.cluster_id {
+            return refused(format!(
+                "node {number} belongs to another cluster, {}",
+                who.cluster_id
+            ));
+        }
+        if introduction.info.dc != dc {
+            return refused(format!(
+                "node {number} reports that it is in data centre {:?}, not {dc:?}",
+                introduction.info.dc
+            ));
+        }
+        let own = &introduction.info.peer_address;
+        if own != address && !self.is_reachable_at(node_id, own).await {
+            return refused(format!(
+                "node {number} advertises the address {own}, where it does not answer: correct its peer.advertise or peer.listen"
+            ));
+        }
+        let is_known = self.cluster().nodes.contains_key(&node_id);
+        if !introduction.fresh && !is_known {
+            return refused(format!(
+                "node {number} holds data from an earlier membership: delete its data directory, then start it with --join"
+            ));
+        }
+        let info = NodeInfo {
+            peer_address: address.to_owned(),
+            ..introduction.info
+        };
+        let change = ClusterChange::Add {
+            node_id,
+            info,
+            learner,
+        };
+        self.change_cluster_in(who.incarnation, change).await
+    }
+
+    /// Whether `change` adds a member that has the requested role and responds at the given
+    /// address.
+    async fn is_repeated_add(&self, change: &ClusterChange) -> bool {
+        let ClusterChange::Add { node_id, info, .. } = change else {
+            return false;
+        };
+        self.cluster().has_added(change) && self.is_reachable_at(*node_id, &info.peer_address).await
+    }
+
+    /// Whether a node that may not be a member yet responds at `address`.
+    async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
+        let peers = &self.groups().peers;
+        let response =
+            peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT);
+        let introduction = match response.await {
+            Ok((_, answer)) => rpc::decode_response::<Introduction>(Ok(answer)).ok(),
+            Err(_) => None,
+        };
+        introduction.is_some_and(|introduction| introduction.node_id == node_id)
+    }
+}

@@ -1,0 +1,189 @@
+//! Decides which side has diverged when a leader's log contradicts this node's committed entries,
+//! and gives the operator the nodes to act on.
+//!
+//! If a quorum still has this node's log, the other leader is the one that diverged. Otherwise this
+//! node marks its own replica as diverged, and is no longer ready.
+//!
+//! Invariant: the advice to replace this node is given only while a quorum commits the other log.
+//! Until then, this node may have the only good copy.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use qiang_storage::{FIRST_INCARNATION, GroupId, node_number};
+
+use crate::control::acknowledged::Acknowledged;
+use crate::group::divergence_state::Contradiction;
+use crate::lease::leadership::Leadership;
+use crate::log::group_id::{GROUPS, SALES_GROUP, name};
+use crate::node::Node;
+use crate::node::survey::REPORT_TIMEOUT;
+use crate::runtime::{blocking, sleep_to_tick};
+
+/// The time between two rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// State that the monitor keeps between rounds.
+#[derive(Default)]
+struct DivergenceMonitor {
+    /// The numbers of the nodes that have lost entries which they had acknowledged.
+    old_copies: BTreeSet<u64>,
+    /// The messages that have been logged.
+    logged: BTreeSet<String>,
+}
+
+/// Runs the monitor until the task is dropped.
+pub async fn run_divergence_monitor(node: Node) {
+    let mut monitor = DivergenceMonitor::default();
+    loop {
+        sleep_to_tick(ROUND_INTERVAL).await;
+        for group in GROUPS {
+            if let Some(found) = node.groups().divergence(group).contradiction() {
+                monitor.review(&node, group, found).await;
+            }
+        }
+        node.start_history_if_entries_are_lost().await;
+        node.adopt_history().await;
+    }
+}
+
+impl DivergenceMonitor {
+    async fn review(&mut self, node: &Node, group: GroupId, found: Contradiction) {
+        let state = node.groups().divergence(group);
+        let leader = node_number(found.leader.node_id);
+        if let Some(own_leader) = node.leader_with_this_log(group, &found).await {
+            if found.is_current() && own_leader != found.leader.node_id {
+                self.log(&other_has_diverged(group, leader));
+            }
+            return state.clear();
+        }
+        if !found.is_confirmed() {
+            return;
+        }
+        let is_superseded = found.has_committed
+            && found.is_current()
+            && node.leads_with_quorum(found.leader.node_id, group).await;
+        // A change of the other log's leader must not change the advice.
+        if !is_superseded && found.is_current() && state.is_diverged() {
+            return;
+        }
+        let own = node_number(node.node_id());
+        let description = if is_superseded {
+            if group == SALES_GROUP {
+                self.find_old_copies(node).await;
+            }
+            let is_recovered = node.store().identity().incarnation > FIRST_INCARNATION;
+            entries_are_lost(group, own, leader, &cause(&self.old_copies, is_recovered))
+        } else {
+            neither_has_a_quorum(group, own, leader)
+        };
+        self.log(&description);
+        state.set_diverged(description);
+    }
+
+    /// Finds the voters that had acknowledged an entry of this log, and now have another one there.
+    async fn find_old_copies(&mut self, node: &Node) {
+        if !self.old_copies.is_empty() {
+            return;
+        }
+        let dir = node.store().dir().to_owned();
+        let acknowledged = blocking(move || Acknowledged::load(&dir)).await;
+        for (voter, index) in acknowledged.unwrap_or_default().0 {
+            let found = node.find_contradiction(voter, SALES_GROUP, index, REPORT_TIMEOUT);
+            if found.await.is_some() {
+                self.old_copies.insert(node_number(voter));
+            }
+        }
+    }
+
+    fn log(&mut self, message: &str) {
+        if self.logged.insert(message.to_owned()) {
+            tracing::error!("the logs have diverged: {message}");
+        }
+    }
+}
+
+impl Node {
+    /// The leader, if it has a quorum and this replica has caught up with its log.
+    async fn leader_with_this_log(&self, group: GroupId, found: &Contradiction) -> Option<u64> {
+        let leader = self.groups().raft(group)?.with_metrics(|metrics| {
+            let is_rejected = found.is_current() && metrics.vote.leader_id == found.leader;
+            // Heartbeats give a leader a quorum even if no follower accepts its entries.
+            let is_stuck = metrics.state.is_leader() && !Leadership(metrics).is_caught_up();
+            metrics.current_leader.filter(|_| !is_rejected && !is_stuck)
+        })?;
+        let agrees =
+            self.groups().has_caught_up(group) && self.leads_with_quorum(leader, group).await;
+        agrees.then_some(leader)
+    }
+
+    async fn leads_with_quorum(&self, node: u64, group: GroupId) -> bool {
+        let members = self.fetch_members(node, group).await;
+        members.is_some_and(|members| members.leads)
+    }
+}
+
+fn entries_are_lost(group: GroupId, own: u64, leader: u64, cause: &str) -> String {
+    format!(
+        "acknowledged writes are lost: node {own} has committed entries of group {} that the leader, node {leader}, lacks. \
+         {cause}. Stop node {own}, keep a copy of its data directory, which has the lost writes, and replace node {own}",
+        name(group)
+    )
+}
+
+/// Why the leader lacks committed entries. A forced recovery continues from the longest surviving
+/// log, which may lack entries that an interrupted earlier recovery had committed.
+fn cause(old_copies: &BTreeSet<u64>, is_recovered: bool) -> String {
+    let nodes: Vec<String> = old_copies.iter().map(u64::to_string).collect();
+    let unknown =
+        "One of the voters that elected this leader was started on an old copy of its data";
+    match nodes.as_slice() {
+        [] if is_recovered => format!("{unknown}, or `recover --force` discarded the entries"),
+        [] => unknown.to_owned(),
+        [node] => {
+            format!("Node {node} had acknowledged them, and was started on an old copy of its data")
+        }
+        _ => format!(
+            "Nodes {} had acknowledged them, and were started on old copies of their data",
+            nodes.join(", ")
+        ),
+    }
+}
+
+fn neither_has_a_quorum(group: GroupId, own: u64, other: u64) -> String {
+    format!(
+        "node {own} has committed entries of group {} that node {other} lacks, and neither log is known to have a quorum. \
+         Keep node {own} and its data. Find the node that was started on an old copy of its data, and stop it",
+        name(group)
+    )
+}
+
+fn other_has_diverged(group: GroupId, other: u64) -> String {
+    format!(
+        "node {other} claims to lead group {}, but lacks entries that the quorum has committed. \
+         Stop node {other}, keep a copy of its data directory, and replace node {other}",
+        name(group)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forced_recovery_is_a_possible_cause_unless_the_old_copy_is_known() {
+        assert!(!cause(&[].into(), false).contains("--force"));
+        assert!(cause(&[].into(), true).contains("--force"));
+        assert_eq!(
+            cause(&[5].into(), true),
+            "Node 5 had acknowledged them, and was started on an old copy of its data"
+        );
+    }
+
+    #[test]
+    fn the_rejecting_node_is_to_be_replaced_only_if_a_quorum_has_the_other_log() {
+        assert!(entries_are_lost(SALES_GROUP, 4, 3, "").ends_with("replace node 4"));
+        assert!(other_has_diverged(SALES_GROUP, 3).ends_with("replace node 3"));
+        assert!(!neither_has_a_quorum(SALES_GROUP, 4, 3).contains("replace"));
+    }
+}

@@ -1,0 +1,89 @@
+//! Starts a new history (change feed id) when the cluster has lost committed entries. Readers then
+//! get an error, instead of continuing from a cursor that now names another flow.
+//!
+//! The sales leader compares its log with those of the followers that do not catch up. It records
+//! the new id in the desired state, from which each node takes it.
+//!
+//! Invariant: the history changes only on proof, which is two committed entries that cannot be in
+//! one log.
+
+use openraft::impls::leader_id_adv::LeaderId;
+use qiang_storage::node_number;
+
+use crate::cluster::desired_state::ClusterChange;
+use crate::cluster::history::HistoryChange;
+use crate::lease::leadership::Leadership;
+use crate::log::group_id::SALES_GROUP;
+use crate::log::types::LogId;
+use crate::node::Node;
+use crate::node::survey::REPORT_TIMEOUT;
+use crate::runtime::{blocking, random_u64};
+
+impl Node {
+    /// On the sales leader: starts a new history if a follower has committed entries under the
+    /// current one that this log lacks.
+    pub(super) async fn start_history_if_entries_are_lost(&self) {
+        let groups = self.groups();
+        let committed = groups.shards.with_metrics(|metrics| {
+            let leadership = Leadership(metrics);
+            let leads =
+                leadership.is_caught_up() && leadership.has_recent_quorum(self.timing().lease());
+            metrics.local_committed.filter(|_| leads)
+        });
+        let Some(committed) = committed.flatten() else {
+            return;
+        };
+        let history = self.history();
+        for node in groups.liveness.alive() {
+            if groups.is_follower_current(SALES_GROUP, node) {
+                continue;
+            }
+            let found = self.find_contradiction(node, SALES_GROUP, committed.index, REPORT_TIMEOUT);
+            if found.await.is_some_and(|theirs| theirs.history == history) {
+                return self.start_history(history, committed, node).await;
+            }
+        }
+    }
+
+    async fn start_history(&self, replaced: String, committed: LogId, diverged: u64) {
+        let LeaderId { term, node_id } = committed.leader_id;
+        let history = format!("{:016x}", random_u64());
+        let change = HistoryChange {
+            id: history.clone(),
+            replaces: vec![replaced],
+            entry: (term, node_id, committed.index),
+        };
+        // After a failure, the next round tries again.
+        let change = ClusterChange::NewHistory(change);
+        if self.change_cluster(change).await.is_ok() {
+            tracing::error!(
+                node = node_number(diverged),
+                history,
+                "acknowledged writes are lost: that node has committed entries that the cluster's log lacks. \
+                 The change feed has a new history, and its readers must start again. Run `qiang raft status`"
+            );
+        }
+    }
+
+    /// Takes the history id from the desired state, if it applies to this node's log.
+    pub(super) async fn adopt_history(&self) {
+        let change = self.groups().meta_state.borrow().cluster.history.0.clone();
+        let Some(change) = change else {
+            return;
+        };
+        let identity = self.store().identity();
+        let (term, node_id, index) = change.entry;
+        let entry = LogId::new(LeaderId { term, node_id }, index);
+        let is_replaced = change.replaces.iter().any(|id| id == identity.history());
+        if !is_replaced || !self.groups().has_committed(SALES_GROUP, &entry) {
+            return;
+        }
+        let (store, history) = (self.store().clone(), change.id.clone());
+        // This fails if a recovery has started a later incarnation meanwhile, which may have its
+        // own history.
+        let write = move || store.set_incarnation(identity.incarnation, Some(history));
+        if let Ok(Err(error)) = blocking(write).await {
+            tracing::warn!(%error, "cannot record the change feed's new history; it will be retried");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Which replicas have caught up: this node's own, for its readiness, and on a leader those of the
+//! followers, for membership changes and leadership transfers.
+//!
+//! It uses only what Raft's own messages carry, so the other nodes may run any version.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use openraft::RaftMetrics;
+use qiang_storage::GroupId;
+use tokio::time::Instant;
+
+use crate::group::groups::Groups;
+use crate::group::replication_lag::ReplicationLag;
+use crate::lease::leadership::Leadership;
+use crate::log::group_id::GROUPS;
+use crate::log::types::TypeConfig;
+use crate::runtime::sleep_to_tick;
+
+/// How often the lags are sampled. A lag is overestimated by at most this much.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The lags that this node observes.
+#[derive(Default)]
+pub struct ReplicationLags(Mutex<BTreeMap<GroupId, GroupLags>>);
+
+#[derive(Default)]
+struct GroupLags {
+    /// Measured by the applied entries, because a node cannot read or lead without them.
+    own: ReplicationLag,
+    /// Measured by the acknowledged entries, because only those count for a quorum.
+    followers: BTreeMap<u64, ReplicationLag>,
+}
+
+/// Samples the lags until the task is dropped.
+pub async fn run_lag_sampler(groups: Arc<Groups>) {
+    loop {
+        sleep_to_tick(SAMPLE_INTERVAL).await;
+        for group in GROUPS {
+            groups.with_lags(group, |_, _| ());
+        }
+    }
+}
+
+impl Groups {
+    /// Whether this node leads the group, or has applied nearly all that its leader has committed.
+    pub fn has_caught_up(&self, group: GroupId) -> bool {
+        let leads = self.raft(group).is_some_and(|raft| raft.is_leader());
+        leads || self.with_lags(group, |lags, _| lags.own.has_caught_up()) == Some(true)
+    }
+
+    /// On the leader: whether `node` has acknowledged nearly all committed entries.
+    pub fn is_follower_current(&self, group: GroupId, node: u64) -> bool {
+        let is_current = |lags: &GroupLags, now| {
+            let lag = lags.followers.get(&node);
+            lag.is_some_and(|lag| lag.is_current(now))
+        };
+        self.with_lags(group, is_current) == Some(true)
+    }
+
+    /// Takes a sample, then calls `inspect` with its time. `None` if the group does not run here.
+    fn with_lags<T>(
+        &self,
+        group: GroupId,
+        inspect: impl FnOnce(&GroupLags, Instant) -> T,
+    ) -> Option<T> {
+        let raft = self.raft(group)?;
+        let contact_timeout = 2 * self.liveness.liveness_timeout();
+        let since_contact = self.since_leader_contact(group);
+        let follows = since_contact.is_some_and(|elapsed| elapsed < contact_timeout);
+        // For the sales group, Raft counts an entry as applied once it is queued for the sequencer.
+        let applied = self.shard_group(group).map(|it| *it.applied.borrow());
+        let mut lags = self.lags.lock();
+        let (lags, now) = (lags.entry(group).or_default(), Instant::now());
+        raft.with_metrics(|metrics| {
+            // Without a recent leader, the commit index may be long out of date.
+            let is_recent = follows || Leadership(metrics).has_recent_quorum(contact_timeout);
+            let committed = metrics.cluster_committed.map(|it| it.index);
+            let applied = applied.or(metrics.last_applied.map(|it| it.index));
+            lags.own
+                .observe(now, committed.filter(|_| is_recent), applied);
+            lags.observe_followers(now, metrics);
+        });
+        Some(inspect(lags, now))
+    }
+}
+
+impl ReplicationLags {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, GroupLags>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl GroupLags {
+    fn observe_followers(&mut self, now: Instant, metrics: &RaftMetrics<TypeConfig>) {
+        let Some(progress) = &metrics.replication else {
+            return self.followers.clear();
+        };
+        self.followers.retain(|node, _| progress.contains_key(node));
+        let committed = metrics.cluster_committed.map(|it| it.index);
+        for (node, matched) in progress {
+            let lag = self.followers.entry(*node).or_default();
+            lag.observe(now, committed, matched.map(|it| it.index));
+        }
+    }
+}
