@@ -12,7 +12,8 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, Code, CommandResult, Exchange, Grab, GrabOptions, OrderChange, PromotionChange,
+    CallerLimits, Code, CommandResult, Exchange, ExtraTermsChange, Grab, GrabOptions, OrderChange,
+    PromotionChange,
 };
 use qiang_engine::keys::{KeyLimit, RequestKey};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
@@ -50,7 +51,9 @@ const MEMBER_UNITS: [u64; 2] = [100, 3];
 
 const WAITING_MAX: u32 = 12;
 const PAYMENT_TIMEOUT_MS: u64 = 1_200;
-const DRAW_AFTER_MS: u64 = 800;
+
+/// Longer than any run. The operator moves the draw forward once buyers have had time to enter.
+const DRAW_AFTER_MS: u64 = 24 * 3_600_000;
 
 /// Whether a promotion belongs to this workload.
 pub fn is_fair_sale(promotion: &PromotionId) -> bool {
@@ -185,7 +188,10 @@ impl FairSale {
             promotion_id: self.pool.clone(),
             stopped,
         };
-        for _ in 0..CHANGES {
+        for change in 0..CHANGES {
+            if change == CHANGES - 1 {
+                self.draw().await?;
+            }
             let stops = Random.random_bool(0.25);
             if stops {
                 self.is_decided(&self.pool, &stop(true)).await?;
@@ -201,6 +207,24 @@ impl FairSale {
             self.is_decided(&self.pool, &add).await?;
             while stops && !self.is_decided(&self.pool, &stop(false)).await? {}
         }
+        Some(())
+    }
+
+    /// Moves the draw to the present. A sale without a draw refuses that.
+    async fn draw(&self) -> Option<()> {
+        let now = self.sim.clocks().earliest();
+        let extras = ExtraTermsChange {
+            draw_at: Some(now),
+            ..ExtraTermsChange::default()
+        };
+        let draw = Command::ChangePromotion {
+            promotion_id: self.members[1].clone(),
+            change: Box::new(PromotionChange {
+                extras: Since(Some(extras)),
+                ..PromotionChange::default()
+            }),
+        };
+        while !self.is_decided(&self.members[1], &draw).await? {}
         Some(())
     }
 
