@@ -1,6 +1,7 @@
 //! The flows that consumers see for a stored record.
 //!
-//! Invariant: every grant appears as a `granted` flow, however it was stored.
+//! Invariant: every grant appears as a flow of the type `granted`, however it was stored. If the
+//! order spans several shards, a `sealed` flow follows.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -11,16 +12,22 @@ use crate::routing::murmur_hash_64a;
 
 impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.
-    pub fn into_flows(self) -> SmallVec<[FlowRecord; 1]> {
-        match self {
-            FlowRecord::GrantedTogether(granted) => granted.into_flows(),
-            FlowRecord::Placed(placed) if placed.ticket.is_none() => placed.grant.into_flows(),
-            FlowRecord::OrderReplaced(replaced) => match replaced.grant() {
-                Some(granted) => granted.into_flows(),
-                None => smallvec![FlowRecord::OrderReplaced(replaced)],
-            },
-            record => smallvec![record],
-        }
+    pub fn into_flows(mut self) -> SmallVec<[FlowRecord; 1]> {
+        let sealed = match &mut self {
+            FlowRecord::GrantedTogether(granted) => granted.seal(),
+            FlowRecord::Placed(placed) if placed.ticket.is_none() => placed.grant.seal(),
+            FlowRecord::OrderReplaced(replaced) => replaced.grant().and_then(|mut granted| {
+                let sealed = granted.seal();
+                replaced.after.cart = granted.cart;
+                sealed
+            }),
+            _ => return smallvec![self],
+        };
+        let first = match self {
+            FlowRecord::GrantedTogether(granted) => FlowRecord::Granted(granted),
+            record => record,
+        };
+        std::iter::once(first).chain(sealed).collect()
     }
 }
 
@@ -43,34 +50,24 @@ impl OrderReplaced {
 }
 
 impl GrantRecord {
-    /// The flows of a grant that is not tentative.
-    fn into_flows(self) -> SmallVec<[FlowRecord; 1]> {
-        match self.cart {
-            None => smallvec![FlowRecord::Granted(self)],
-            Some(_) => self.granted_and_sealed().into_iter().collect(),
-        }
-    }
-
-    /// The two flows that represent a multi-shard grant: `granted`, then `sealed`. Consumers may
+    /// For a sub-order of several, sets the attempt id and returns the `sealed` flow. Consumers may
     /// group the sub-orders of an order by attempt id. So all sub-orders get the same id, and other
     /// orders get different ids.
-    fn granted_and_sealed(mut self) -> [FlowRecord; 2] {
-        if let Some(cart) = &mut self.cart {
-            cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
-        }
+    fn seal(&mut self) -> Option<FlowRecord> {
+        let cart = self.cart.as_mut()?;
+        cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
         let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
-        let items = match self.cart.as_deref().map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => items.clone(),
-            _ => GrantedItems::new(),
+        let items = match &cart.role {
+            CartRole::First { items, .. } => items.clone(),
+            CartRole::Other { .. } => GrantedItems::new(),
         };
-        let sealed = FlowRecord::Sealed {
+        Some(FlowRecord::Sealed {
             order_id: self.order_id.clone(),
             lines: self.items.clone(),
             pay_by,
             pay_by_before: pay_by,
             items,
             at: self.at,
-        };
-        [FlowRecord::Granted(self), sealed]
+        })
     }
 }

@@ -42,6 +42,22 @@ pub(super) struct SinkFlow {
     pub(super) stopped: Option<bool>,
     pub(super) reason: Option<String>,
     pub(super) from: Option<String>,
+    pub(super) state: Option<String>,
+    pub(super) granted_at: Option<String>,
+    pub(super) joined_at: Option<String>,
+    pub(super) draw_entry: Option<bool>,
+    pub(super) ticket: Option<String>,
+    /// The units that an exchange took from stock.
+    #[serde(default)]
+    pub(super) taken: Vec<FlowItem>,
+    /// The lines on this shard after an exchange.
+    #[serde(default)]
+    pub(super) lines: Vec<StoredLine>,
+    /// The lines on all shards after an exchange. Only the first shard of several lists them.
+    #[serde(default)]
+    pub(super) order_lines: Vec<StoredLine>,
+    #[serde(default)]
+    pub(super) key_hashes: Vec<StoredKey>,
     /// The original line, without the newline.
     #[serde(skip)]
     pub(super) line: String,
@@ -60,6 +76,27 @@ pub(super) struct FlowCart {
 pub(super) struct FlowItem {
     pub(super) promotion_id: String,
     pub(super) quantity: i64,
+}
+
+/// A line of an order, in a snapshot or after an exchange.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct StoredLine {
+    pub(super) promotion_id: String,
+    pub(super) quantity: i64,
+    pub(super) granted_quantity: Option<i64>,
+    pub(super) remaining: i64,
+    pub(super) price_cents: Option<i64>,
+    pub(super) currency: Option<String>,
+    pub(super) added: Option<serde_json::Value>,
+    pub(super) counts_as_unpaid: Option<bool>,
+}
+
+/// A hashed key of one of an order's lines.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct StoredKey {
+    pub(super) promotion_id: String,
+    pub(super) name: String,
+    pub(super) hash: String,
 }
 
 impl SinkFlow {

@@ -9,6 +9,8 @@ use serde::Serialize;
 
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::promotion_view::PromotionJson;
+use qiang_engine::order::Order;
+
 use crate::api::reply::snapshot_lines::{promotion_views, whole_orders};
 use crate::program::Failure;
 
@@ -28,7 +30,7 @@ pub(crate) fn write<'a>(
     for view in promotion_views(&shards) {
         lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
     }
-    for order in whole_orders(&shards) {
+    for order in whole_orders(&shards).map(Order::as_requested) {
         lines.write(&OrderJson::from(&order))?;
     }
     lines.out.flush()?;

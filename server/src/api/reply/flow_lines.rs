@@ -10,12 +10,12 @@ use std::net::IpAddr;
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{CartRole, GrantedItem, Item, Order, OrderState, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
-use qiang_engine::record::{GrantRecord, OrderReplaced, PromotionChanged, ReturnedFrom};
-use qiang_engine::waiting_list::Ticket;
+use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
 
+use super::order_flows::{ExchangedJson, PlacedJson};
 use super::promotion_view::TermsJson;
 use super::time::Time;
 
@@ -98,31 +98,8 @@ enum FlowBody<'a> {
     PinErased {
         pin_hash: String,
     },
-    Waiting {
-        order_id: &'a OrderId,
-        pin: &'a Pin,
-        ip: Option<IpAddr>,
-        channel: &'a str,
-        items: &'a [Item],
-        draw_entry: bool,
-    },
+    Placed(PlacedJson<'a>),
     Exchanged(ExchangedJson<'a>),
-}
-
-#[derive(Debug, Serialize)]
-struct ExchangedJson<'a> {
-    order_id: &'a OrderId,
-    /// The order's state before: held or confirmed.
-    from: &'static str,
-    /// The order's state afterwards.
-    state: &'static str,
-    /// The units returned to stock.
-    items: Vec<FlowItemJson<'a>>,
-    /// The units taken from stock.
-    taken: Vec<FlowItemJson<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pin: Option<&'a Pin>,
-    pay_by: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -158,7 +135,7 @@ pub(super) struct ChangedJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct GrantedJson<'a> {
+pub(super) struct GrantedJson<'a> {
     order_id: &'a OrderId,
     pin: &'a Pin,
     ip: Option<IpAddr>,
@@ -187,9 +164,9 @@ struct CartJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct FlowItemJson<'a> {
-    promotion_id: &'a PromotionId,
-    quantity: u32,
+pub(super) struct FlowItemJson<'a> {
+    pub(super) promotion_id: &'a PromotionId,
+    pub(super) quantity: u32,
 }
 
 #[derive(Debug, Serialize)]
@@ -227,6 +204,10 @@ struct UndoneJson<'a> {
 
 /// Appends one flow and a newline.
 pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
+    let served = match &flow.record {
+        FlowRecord::OrderReplaced(replaced) => replaced.grant(),
+        _ => None,
+    };
     let line = FlowLine {
         cursor: FlowCursor(flow.cursor),
         shard: flow.shard.0,
@@ -238,14 +219,15 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
             FlowRecord::PromotionReopened { .. } => "promotion_changed",
             record => record.type_name(),
         },
-        body: body_of(&flow.record),
+        body: body_of(&flow.record, served.as_ref()),
     };
     serde_json::to_writer(&mut *out, &line)
         .expect("writing to memory cannot fail, and all keys are strings");
     out.push(b'\n');
 }
 
-fn body_of(record: &FlowRecord) -> FlowBody<'_> {
+/// `served` is the grant, if the record serves a waiting order.
+fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowBody<'a> {
     match record {
         FlowRecord::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
         FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
@@ -334,38 +316,11 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
             pay_by: changed.pay_by.map(|(_, pay_by)| Time(pay_by)),
             pin: changed.pin.as_ref().map(|(_, pin)| pin),
         }),
-        // `into_flows` has turned the grants among these two kinds of record into `Granted`.
-        FlowRecord::Placed(placed) => FlowBody::Waiting {
-            order_id: &placed.grant.order_id,
-            pin: &placed.grant.pin,
-            ip: known_ip(placed.grant.ip),
-            channel: placed.grant.channel.as_str(),
-            items: &placed.grant.items,
-            draw_entry: placed.ticket == Some(Ticket::DRAW),
+        FlowRecord::Placed(placed) => FlowBody::Placed(PlacedJson::new(placed)),
+        FlowRecord::OrderReplaced(replaced) => match served {
+            Some(granted) => FlowBody::Placed(PlacedJson::served(granted, replaced)),
+            None => FlowBody::Exchanged(ExchangedJson::new(replaced)),
         },
-        FlowRecord::OrderReplaced(replaced) => FlowBody::Exchanged(exchanged_json(replaced)),
-    }
-}
-
-fn exchanged_json(replaced: &OrderReplaced) -> ExchangedJson<'_> {
-    let order = &replaced.after;
-    let moved = |units: fn(u32, u32) -> u32| {
-        let items = replaced
-            .units()
-            .map(|(promotion_id, before, after)| FlowItemJson {
-                promotion_id,
-                quantity: units(before, after),
-            });
-        items.filter(|item| item.quantity > 0).collect()
-    };
-    ExchangedJson {
-        order_id: &order.order_id,
-        from: replaced.before.as_ref().unwrap_or(order).state.as_str(),
-        state: order.state.as_str(),
-        items: moved(|before, after| before.saturating_sub(after)),
-        taken: moved(|before, after| after.saturating_sub(before)),
-        pin: order.buyer.as_ref().map(|buyer| &buyer.pin),
-        pay_by: Time(order.pay_by),
     }
 }
 
@@ -386,7 +341,7 @@ pub(super) fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
     }
 }
 
-fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
+pub(super) fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
     GrantedJson {
         order_id: &granted.order_id,
         pin: &granted.pin,

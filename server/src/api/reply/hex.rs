@@ -1,4 +1,4 @@
-//! Formats hashes and seeds as lower-case hexadecimal strings.
+//! Converts hashes and seeds to and from lower-case hexadecimal strings.
 
 use std::fmt;
 
@@ -18,4 +18,11 @@ impl<const N: usize> Serialize for HexBytes<N> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
+}
+
+/// Parses exactly `N` bytes.
+pub(crate) fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
+    bytes?.try_into().ok()
 }

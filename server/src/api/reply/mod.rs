@@ -5,6 +5,7 @@ pub(crate) mod change_json;
 pub(crate) mod flow_lines;
 pub(crate) mod hex;
 mod order_extras;
+mod order_flows;
 pub(crate) mod order_view;
 pub(crate) mod problem;
 pub(crate) mod promotion_view;

@@ -17,8 +17,7 @@ use serde::Serialize;
 
 use super::flow_lines::FlowCursor;
 use super::hex::HexBytes;
-use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
-use super::order_view::AdditionJson;
+use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
 use super::promotion_view::{PromotionJson, TermsJson};
 use super::time::Time;
 
@@ -57,7 +56,10 @@ struct SnapshotOrderJson<'a> {
     pay_by: Option<Time>,
     closed_at: Option<Time>,
     reason: Option<&'static str>,
-    items: Vec<SnapshotItemJson<'a>>,
+    items: Vec<LineJson<'a>>,
+    /// The items and their pools as they are stored, if that differs from `items`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lines: Vec<LineJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     draw_entry: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,18 +73,6 @@ struct SnapshotOrderJson<'a> {
     pool_items: Vec<PoolItemJson<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_hashes: Vec<KeyHashJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct SnapshotItemJson<'a> {
-    promotion_id: &'a PromotionId,
-    quantity: u32,
-    granted_quantity: u32,
-    remaining: u64,
-    price_cents: Option<u64>,
-    currency: Option<&'a str>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    added: Vec<AdditionJson<'a>>,
 }
 
 /// Every promotion, with the stock of its pools. `shards` must be all shards, in order.
@@ -110,8 +100,7 @@ fn shard_with<'a>(shards: &[&'a Shard], id: &PromotionId) -> Option<&'a Shard> {
     shards.get(usize::from(shard_of(id).0)).copied()
 }
 
-/// Every order once, as its buyer requested it, with the prices and keys of all its shards.
-/// `shards` must be all shards, in order.
+/// Every order once, with what all its shards know about their lines. `shards` must be all shards, in order.
 pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Order> + 'a {
     let is_first = |order: &Order| {
         let role = order.cart.as_deref().map(|cart| &cart.role);
@@ -119,22 +108,26 @@ pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = 
     };
     let orders = shards.iter().flat_map(|shard| shard.orders());
     orders.filter(is_first).map(|mut order| {
-        let mut keys = order.extras().keys.clone();
         if order.cart.is_some() {
-            // Each shard knows only the prices and keys of its own items.
-            keys.clear();
+            let mut extras = order.extras().clone();
+            (extras.keys, extras.abandoned) = Default::default();
             let prices = order.all_items().iter().map(|item| {
                 let id = &item.promotion_id;
                 let sub_order = shard_with(shards, id)?.order(&order.order_id)?;
-                let own = sub_order.extras().keys.iter();
-                keys.extend(own.filter(|key| key.promotion_id == *id).cloned());
+                let own = sub_order.extras();
+                extras.keys.extend(
+                    own.keys
+                        .iter()
+                        .filter(|key| key.promotion_id == *id)
+                        .cloned(),
+                );
+                extras
+                    .abandoned
+                    .extend(own.abandoned.contains(id).then(|| id.clone()));
                 price_of(&sub_order, id)
             });
             order.prices = prices.collect();
-        }
-        let mut order = order.as_requested();
-        if !keys.is_empty() {
-            order.extras.get_or_insert_default().keys = keys;
+            order.extras = extras.boxed();
         }
         order
     })
@@ -158,7 +151,16 @@ pub(crate) fn write_snapshot(
         write_promotion(&view, head.at.0, out)?;
     }
     if with_orders {
-        whole_orders(shards).try_for_each(|order| write_line(&order_json(&order), out))?;
+        for stored in whole_orders(shards) {
+            let requested = stored
+                .extras
+                .is_some()
+                .then(|| stored.clone().as_requested());
+            write_line(
+                &order_json(requested.as_ref().unwrap_or(&stored), &stored),
+                out,
+            )?;
+        }
     }
     Ok(())
 }
@@ -180,31 +182,11 @@ fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> i
     write_line(&line, out)
 }
 
-fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
+/// `order` is `stored` as its buyer requested it.
+fn order_json<'a>(order: &'a Order, stored: &'a Order) -> SnapshotOrderJson<'a> {
     let (buyer, granted) = (order.buyer.as_ref(), order.as_granted.as_deref());
     let pin = buyer.map(|buyer| &buyer.pin);
     let (extras, was_granted) = (order.extras(), order.was_granted());
-    let items = order
-        .all_items()
-        .iter()
-        .enumerate()
-        .map(|(position, item)| {
-            let price = order.prices.get(position).and_then(Option::as_ref);
-            let granted_quantity = granted.map_or(item.quantity, |granted| {
-                let mut items = granted.items.iter();
-                let as_granted = items.find(|other| other.promotion_id == item.promotion_id);
-                as_granted.map_or(0, |item| item.quantity)
-            });
-            SnapshotItemJson {
-                promotion_id: &item.promotion_id,
-                quantity: item.quantity,
-                granted_quantity,
-                remaining: item.remaining,
-                price_cents: price.map(|price| price.cents),
-                currency: price.map(UnitPrice::currency),
-                added: AdditionJson::list(&extras.additions, &item.promotion_id),
-            }
-        });
     SnapshotOrderJson {
         order_id: &order.order_id,
         state: order.state.as_str(),
@@ -219,7 +201,12 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
             OrderState::Returned { reason, .. } => Some(reason.as_str()),
             _ => None,
         },
-        items: items.collect(),
+        items: LineJson::list(order),
+        lines: if stored.extras().pools.is_empty() && stored.extras().abandoned.is_empty() {
+            Vec::new()
+        } else {
+            LineJson::list(stored)
+        },
         draw_entry: extras.listing.map(|listing| listing.in_draw),
         served: extras.listing.map(|listing| listing.served),
         joined_at: (buyer.is_some() && !was_granted).then_some(Time(order.granted_at)),
@@ -228,7 +215,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
             _ => None,
         },
         pool_items: pool_items(order),
-        key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
+        key_hashes: stored.extras().keys.iter().map(KeyHashJson::from).collect(),
     }
 }
 

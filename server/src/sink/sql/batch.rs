@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use super::changes::{Changes, Stocks};
+use super::changes::Changes;
 use super::database::{Database, RowParams};
 use super::dialect::{Statement, Statements};
 use super::erasure::ErasedHashes;
 use super::position::TablePosition;
 use super::rows::{CursorMove, KeyRow, OrderRow, params, time};
+use super::stocks::Stocks;
 use super::writer::SessionEnd;
 use crate::sink::flow::SinkFlow;
 
@@ -103,15 +104,25 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         .iter()
         .map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
-    let (mut granted, mut given_back) = (Vec::new(), Vec::new());
+    let (mut granted, mut exchanged, mut given_back) = (Vec::new(), Vec::new(), Vec::new());
     for lines in changes.lines.into_values() {
-        granted.extend(lines.granted);
+        for line in lines.granted {
+            if lines.keeping_keys.contains(&line.promotion_id) {
+                exchanged.push(line);
+            } else {
+                granted.push(line);
+            }
+        }
         given_back.extend(lines.given_back);
     }
     let (new_promotions, promotions) = (changes.new_promotions, changes.promotions);
     vec![
         (&statements.add_flows, params(changes.flows)),
         (&statements.purge_orders, params(purged)),
+        (
+            &statements.erase_keys,
+            params(changes.erased.values().cloned()),
+        ),
         (
             &statements.erase_orders,
             params(changes.erased.into_values()),
@@ -121,6 +132,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         (&statements.put_orders, params(new)),
         (&statements.change_orders, params(changed)),
         (&statements.put_lines, params(granted)),
+        (&statements.exchange_lines, params(exchanged)),
         (&statements.give_back, params(given_back)),
         (
             &statements.put_promotions,

@@ -1,52 +1,17 @@
 //! Converts flows to table changes, merged into one row per order and per promotion.
 //!
-//! Flows lack an order's prices and the stock that remained after its grant. Like the engine, this
-//! module takes both from the promotion at the time of the grant.
-//!
 //! Invariant: the resulting tables do not depend on how log entries are split into batches.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::dialect::FORMER_AFTER_S;
 use super::erasure::ErasedHashes;
-use super::rows::{ErasureRow, FlowRow, LineRow, OrderRow, PromotionRow, time};
+use super::line_changes::{LineChanges, counts_as_unpaid};
+use super::rows::{ErasureRow, FlowRow, OrderRow, PromotionRow, ticket, time};
+use super::stocks::{PromotionStock, Stocks};
 use crate::sink::flow::SinkFlow;
-
-/// What a grant needs to know about a promotion.
-#[derive(Debug, Clone, Default)]
-pub(super) struct PromotionStock {
-    remaining: i64,
-    price_cents: Option<i64>,
-    currency: Option<String>,
-    /// Flows up to this cursor must not be counted again.
-    counted_from: u64,
-}
-
-impl From<&PromotionRow> for PromotionStock {
-    fn from(row: &PromotionRow) -> Self {
-        PromotionStock {
-            remaining: row.remaining,
-            price_cents: row.price_cents,
-            currency: row.currency.clone(),
-            counted_from: row.counted_from,
-        }
-    }
-}
-
-/// The promotions that have a row and are not purged. Flows of other promotions are not counted.
-pub(super) type Stocks = HashMap<String, PromotionStock>;
-
-/// The changes of one order's lines.
-#[derive(Debug, Default)]
-pub(super) struct LineChanges {
-    pub(super) granted: Vec<LineRow>,
-    /// Units to subtract from lines that are already in the tables.
-    pub(super) given_back: Vec<LineRow>,
-    /// The promotions of all items in the order of the grab, if the first shard's grant was read.
-    pub(super) item_order: Vec<String>,
-}
 
 /// The rows of one transaction.
 #[derive(Debug, Default)]
@@ -97,14 +62,32 @@ impl Changes {
         };
         let from = flow.from.as_deref();
         let state = match flow.kind.as_str() {
-            "granted" => {
+            "granted" | "waiting" => {
                 row.pin.clone_from(&flow.pin);
                 row.granted_pin.clone_from(&flow.pin);
                 row.ip.clone_from(&flow.ip);
                 row.channel.clone_from(&flow.channel);
-                row.pay_by = pay_by(flow);
-                row.granted_at = Some(at.to_owned());
-                "held"
+                row.joined_at = flow.joined_at.as_deref().map(time);
+                row.list_ticket = ticket(flow.ticket.as_deref());
+                row.draw_entry = flow.draw_entry;
+                if flow.kind == "waiting" {
+                    "waiting"
+                } else {
+                    row.pay_by = pay_by(flow);
+                    row.granted_at = Some(at.to_owned());
+                    "held"
+                }
+            }
+            "order_exchanged" => {
+                row.pin.clone_from(&flow.pin);
+                row.pay_by = flow.pay_by.as_deref().map(time);
+                row.reason.clone_from(&flow.reason);
+                row.returned_at = flow.reason.as_ref().map(|_| at.to_owned());
+                self.lines
+                    .entry(order_id.clone())
+                    .or_default()
+                    .exchange(order_id, flow);
+                flow.state.as_deref().unwrap_or("held")
             }
             "sealed" => {
                 row.pay_by = flow.pay_by.as_deref().map(time);
@@ -127,6 +110,16 @@ impl Changes {
                 row.cancelled_in_advance_of.clone_from(&flow.promotion_id);
                 if from == Some("held") {
                     self.unpaid.insert(order_id.clone());
+                    for item in flow
+                        .items
+                        .iter()
+                        .filter(|item| counts_as_unpaid(flow, item, stocks))
+                    {
+                        self.lines
+                            .entry(order_id.clone())
+                            .or_default()
+                            .mark_unpaid(order_id, item, at);
+                    }
                 }
                 "returned"
             }
@@ -148,7 +141,7 @@ impl Changes {
         }
     }
 
-    /// Applies a grant, or a cancel that arrived before its grab.
+    /// Applies a grant, a waiting entry, or a cancel that arrived before its grab.
     fn begin_order(&mut self, row: OrderRow, flow: &SinkFlow, at: &str, stocks: &Stocks) {
         let lines = self.lines.entry(row.order_id.clone()).or_default();
         // The id may have been reused. Discard what is still queued for the earlier order.
@@ -156,8 +149,8 @@ impl Changes {
         lines
             .granted
             .retain(|line| !is_former(&line.granted_at, at));
-        if row.granted_at.is_some() {
-            lines.grant(&row.order_id, flow, at, stocks);
+        if row.cancelled_in_advance_of.is_none() {
+            lines.place(&row.order_id, flow, at, stocks);
         }
         self.orders.insert(row.order_id.clone(), row);
     }
@@ -224,6 +217,15 @@ impl Changes {
 
     /// Counts the units that an order reserves, confirms or releases.
     fn apply_units(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
+        for item in &flow.taken {
+            let (units, mut row) = (item.quantity, delta());
+            (row.remaining, row.granted) = (-units, units);
+            match flow.state.as_deref() {
+                Some("confirmed") => row.confirmed = units,
+                _ => row.held = units,
+            }
+            self.add(&item.promotion_id, flow, row, stocks);
+        }
         for item in &flow.items {
             let units = item.quantity;
             let mut row = delta();
@@ -232,10 +234,10 @@ impl Changes {
                     (row.remaining, row.held, row.granted) = (-units, units, units);
                 }
                 ("confirmed", _) => (row.held, row.confirmed) = (-units, units),
-                ("returned" | "order_changed", Some("confirmed")) => {
+                ("returned" | "order_changed" | "order_exchanged", Some("confirmed")) => {
                     (row.remaining, row.confirmed, row.returned) = (units, -units, units);
                 }
-                ("returned" | "order_changed", _) => {
+                ("returned" | "order_changed" | "order_exchanged", _) => {
                     (row.remaining, row.held, row.returned) = (units, -units, units);
                 }
                 ("undone", _) => {
@@ -254,11 +256,7 @@ impl Changes {
         let Some(stock) = stock.filter(|stock| stock.counted_from < flow.cursor) else {
             return;
         };
-        stock.remaining += row.remaining;
-        if row.terms.is_some() {
-            stock.price_cents = row.price_cents;
-            stock.currency.clone_from(&row.currency);
-        }
+        stock.merge(&row);
         if row.promotion_purged_at.is_some() {
             stocks.remove(id);
         }
@@ -274,66 +272,6 @@ impl Changes {
             self.promotions.insert(id.to_owned(), row);
         }
     }
-}
-
-impl LineChanges {
-    /// Adds the lines of one shard's grant. `stocks` must already include the grant.
-    fn grant(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
-        let whole = flow
-            .cart
-            .as_ref()
-            .map_or(&flow.items, |cart| &cart.order_items);
-        if !whole.is_empty() {
-            self.item_order = whole.iter().map(|item| item.promotion_id.clone()).collect();
-        }
-        for item in &flow.items {
-            let stock = stocks.get(&item.promotion_id);
-            let stock = stock.filter(|stock| stock.counted_from < flow.cursor);
-            self.granted
-                .retain(|line| line.promotion_id != item.promotion_id);
-            self.granted.push(LineRow {
-                order_id: order_id.to_owned(),
-                promotion_id: item.promotion_id.clone(),
-                quantity: item.quantity,
-                granted_at: at.to_owned(),
-                unit_price_cents: stock.and_then(|stock| stock.price_cents),
-                unit_currency: stock.and_then(|stock| stock.currency.clone()),
-                item_index: None,
-                granted_quantity: Some(item.quantity),
-                remaining_after: stock.map(|stock| stock.remaining),
-            });
-        }
-        // The first shard's flow may follow those of the other shards.
-        for line in &mut self.granted {
-            line.item_index = item_index(&self.item_order, &line.promotion_id);
-        }
-    }
-
-    /// Removes the released units from an order that stays open.
-    fn give_back(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
-        for item in flow.items.iter().filter(|item| item.quantity > 0) {
-            let is_of_item = |line: &&mut LineRow| line.promotion_id == item.promotion_id;
-            if let Some(line) = self.granted.iter_mut().find(is_of_item) {
-                line.quantity -= item.quantity;
-            } else if let Some(line) = self.given_back.iter_mut().find(is_of_item) {
-                line.quantity += item.quantity;
-            } else {
-                self.given_back.push(LineRow {
-                    order_id: order_id.to_owned(),
-                    promotion_id: item.promotion_id.clone(),
-                    quantity: item.quantity,
-                    granted_at: at.to_owned(),
-                    ..LineRow::default()
-                });
-            }
-        }
-    }
-}
-
-/// The position of a promotion among an order's items.
-pub(super) fn item_index(item_order: &[String], promotion_id: &str) -> Option<u16> {
-    let position = item_order.iter().position(|id| id == promotion_id)?;
-    position.try_into().ok()
 }
 
 /// A delta that changes nothing.

@@ -64,13 +64,17 @@ pub(super) struct Statements {
     pub(super) purge_orders: Statement,
     /// Clears some of `pin`, `granted_pin` and `ip`.
     pub(super) erase_orders: Statement,
+    /// Clears `key_hashes` wherever the address is erased.
+    pub(super) erase_keys: Statement,
     pub(super) put_flows: Statement,
     pub(super) remove_orders: Statement,
     /// Removes the lines of earlier orders that had the same ids.
     pub(super) remove_former_lines: Statement,
     pub(super) remove_lines: Statement,
     pub(super) put_lines: Statement,
-    /// Subtracts released units from the lines of orders that stay open.
+    /// Like `put_lines`, but adds to the stored `key_hashes`.
+    pub(super) exchange_lines: Statement,
+    /// Subtracts released units from lines, and sets `counts_as_unpaid`.
     pub(super) give_back: Statement,
     pub(super) put_promotions: Statement,
     /// Adds to the counters of existing promotions, and updates their terms.
@@ -318,18 +322,25 @@ impl Dialect {
             clear_payments: set_of_orders("confirmed_at", "NULL"),
             purge_orders: set_of_orders("order_purged_at", "given.at"),
             erase_orders: self.update("orders", &ERASURES, is_order, &order_erasures()),
+            erase_keys: self.update(
+                "order_lines",
+                &ERASURES,
+                "order_lines.order_id = given.id AND given.erases_ip AND order_lines.key_hashes IS NOT NULL",
+                &[("key_hashes", "NULL".to_owned())],
+            ),
             put_flows: self.put(&FLOWS),
             remove_former_lines: self.remove_former_lines(),
             put_lines: self.put(&LINES),
+            exchange_lines: self.upsert(&LINES, &line_exchanges(|column| self.of_new(column))),
             give_back: self.update(
                 "order_lines",
                 &LINES,
                 "order_lines.order_id = given.order_id \
                  AND order_lines.promotion_id = given.promotion_id",
-                &[(
-                    "quantity",
-                    "order_lines.quantity - given.quantity".to_owned(),
-                )],
+                &[
+                    ("quantity", "order_lines.quantity - given.quantity".to_owned()),
+                    ("counts_as_unpaid", "given.counts_as_unpaid".to_owned()),
+                ],
             ),
             put_promotions: self.put(&PROMOTIONS),
             change_promotions: self.update(
@@ -363,6 +374,17 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
         given("log_index"),
         given("order_purged_at"),
     ]
+}
+
+fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
+    let value = |column: &SqlColumn| match column.name {
+        name @ "key_hashes" => {
+            let both = format!("CONCAT_WS(' ', order_lines.{name}, {})", new(name));
+            (name, format!("NULLIF({both}, '')"))
+        }
+        name => (name, new(name)),
+    };
+    LINES.columns.iter().map(value).collect()
 }
 
 fn order_erasures() -> [(&'static str, String); 3] {

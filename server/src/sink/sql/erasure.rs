@@ -70,6 +70,12 @@ impl Changes {
             queued.granted_pin.take_if(|_| row.erases_granted_pin);
             queued.ip.take_if(|_| row.erases_ip);
         }
+        if let Some(queued) = self.lines.get_mut(&row.id).filter(|_| row.erases_ip) {
+            queued
+                .granted
+                .iter_mut()
+                .for_each(|line| line.key_hashes = None);
+        }
         if let Some(earlier) = self.erased.get(&row.id) {
             row.erases_pin |= earlier.erases_pin;
             row.erases_granted_pin |= earlier.erases_granted_pin;
@@ -127,9 +133,9 @@ impl ErasedHashes {
                     };
                     (row.erases_pin || row.erases_granted_pin).then_some(row)
                 });
-                database
-                    .run(&statements.erase_orders, params(erasures))
-                    .map(drop)
+                let erasures = params(erasures);
+                database.run(&statements.erase_keys, erasures.clone())?;
+                database.run(&statements.erase_orders, erasures).map(drop)
             },
         )
     }
@@ -212,13 +218,17 @@ fn for_each_window(
     }
 }
 
-/// A flow's line with null in place of its buyer, exactly as a node sends it after an erasure.
+/// A flow's line with null in place of its buyer and without keys, exactly as a node sends it
+/// after an erasure.
 pub(super) fn redacted(line: &str) -> String {
     let flow: Value = serde_json::from_str(line).unwrap_or_default();
-    BUYER_FIELDS.iter().fold(line.to_owned(), |line, name| {
-        let field = format!("\"{name}\":{}", flow[name]);
-        line.replacen(&field, &format!("\"{name}\":null"), 1)
-    })
+    let keys = format!(",\"key_hashes\":{}", flow["key_hashes"]);
+    BUYER_FIELDS
+        .iter()
+        .fold(line.replacen(&keys, "", 1), |line, name| {
+            let field = format!("\"{name}\":{}", flow[name]);
+            line.replacen(&field, &format!("\"{name}\":null"), 1)
+        })
 }
 
 #[cfg(test)]

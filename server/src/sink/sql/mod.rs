@@ -18,6 +18,7 @@ mod database;
 mod dialect;
 mod erasure;
 mod feed;
+mod line_changes;
 mod pipeline;
 mod position;
 mod rebuild;
@@ -27,6 +28,7 @@ mod rows;
 mod schema;
 mod snapshot;
 mod start;
+mod stocks;
 mod tables;
 mod writer;
 

@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::batch::{BatchBuilder, SqlBatch};
-use super::changes::{PromotionStock, Stocks};
 use super::database::{Database, DatabaseError};
 use super::feed::{EntryFlows, config_version, read_pages};
 use super::position::TablePosition;
 use super::rows::PromotionRow;
+use super::stocks::{PromotionStock, Stocks};
 use super::writer::{KEEPALIVE_INTERVAL, SessionEnd, SqlSession, SqlWriter};
 use crate::program::Failure;
 

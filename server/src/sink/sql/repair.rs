@@ -1,7 +1,7 @@
 //! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
 //!
 //! Invariant: facts that only the tables still have are kept. These are the rows of purged orders
-//! and promotions, and the time at which a refunded order was paid.
+//! and promotions, when a refunded order was paid, and when a served order joined its list.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -163,7 +163,8 @@ impl SqlSession<'_> {
                     if row.log_index == LOST_INDEX {
                         lost.push(key);
                     } else {
-                        repairs.unresolved += usize::from(row.state == "held");
+                        repairs.unresolved +=
+                            usize::from(matches!(row.state.as_str(), "held" | "waiting"));
                         purged.push(key);
                     }
                 }
@@ -217,8 +218,12 @@ fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRo
 /// Copies what the snapshot does not know from the stored row of the same order.
 fn keep_history(live: &mut OrderRow, stored: &OrderRow) {
     let is_same_order = stored.granted_at.is_none() || stored.granted_at == live.granted_at;
-    if !is_same_order || live.granted_at.is_none() && stored.pin.is_some() {
+    if !is_same_order || live.cancelled_in_advance_of.is_some() && stored.pin.is_some() {
         return;
+    }
+    if live.draw_entry.is_some() {
+        live.joined_at = live.joined_at.take().or_else(|| stored.joined_at.clone());
+        live.list_ticket = live.list_ticket.or(stored.list_ticket);
     }
     if live.state == "returned" {
         live.confirmed_at.clone_from(&stored.confirmed_at);

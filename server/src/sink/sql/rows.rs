@@ -9,7 +9,7 @@ use super::database::{DatabaseError, ErrorCause, Param, ResultRow, RowParams};
 use super::tables::{
     CURSORS, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlTable,
 };
-use crate::sink::flow::SinkFlow;
+use crate::sink::flow::{SinkFlow, StoredKey, StoredLine};
 
 /// A struct with one field per column of a table, in the same order.
 pub(super) trait TableRow: Sized {
@@ -174,6 +174,11 @@ row! {
         /// For an order that was cancelled before its grab: the promotion that the cancel named.
         cancelled_in_advance_of: Option<String>,
         order_purged_at: Option<String>,
+        /// When the order joined a waiting list.
+        joined_at: Option<String>,
+        list_ticket: Option<u64>,
+        /// Null unless the order joined a waiting list.
+        draw_entry: Option<bool>,
     }
 }
 
@@ -191,6 +196,12 @@ row! {
         granted_quantity: Option<i64>,
         /// The promotion's stock right after the grant. A retry of the grab reports it.
         remaining_after: Option<i64>,
+        /// The units that exchanges added, as in the field `added` of an item.
+        additions: Option<String>,
+        /// `NAME=HASH` for each limited key, with spaces between them.
+        key_hashes: Option<String>,
+        /// Whether the order's return counts towards `unpaid_per_pin` like an expiry.
+        counts_as_unpaid: Option<bool>,
     }
 }
 
@@ -278,7 +289,7 @@ row! {
 }
 
 /// The fields of a promotion's terms.
-const TERMS: [&str; 10] = [
+const TERMS: [&str; 13] = [
     "kind",
     "title",
     "sku_ids",
@@ -289,6 +300,9 @@ const TERMS: [&str; 10] = [
     "payment_timeout_ms",
     "channels",
     "price",
+    "waiting_list",
+    "draw",
+    "pools",
 ];
 
 /// Converts an RFC 3339 time in UTC to the format that both databases accept.
@@ -320,11 +334,12 @@ impl KeyRow {
 }
 
 impl OrderRow {
-    /// When the order began. `None` if the row is only an update, or if the sink started later.
+    /// When the order began or was served. `None` if the row is only an update, or if the sink started later.
     pub(super) fn began_at(&self) -> Option<&str> {
         let cancelled = self.cancelled_in_advance_of.as_ref();
         let cancelled_at = cancelled.and(self.returned_at.as_deref());
-        self.granted_at.as_deref().or(cancelled_at)
+        let placed_at = self.granted_at.as_deref().or(self.joined_at.as_deref());
+        placed_at.or(cancelled_at)
     }
 
     /// Merges an update into the row, like the upsert of orders.
@@ -338,6 +353,45 @@ impl OrderRow {
         self.log_index = new.log_index;
         self.order_purged_at = new.order_purged_at;
     }
+}
+
+impl LineRow {
+    /// The row of a line, without its position in the order. `keys` may include other lines' keys.
+    pub(super) fn of(
+        order_id: &str,
+        granted_at: &str,
+        line: &StoredLine,
+        keys: &[StoredKey],
+    ) -> Self {
+        LineRow {
+            order_id: order_id.to_owned(),
+            promotion_id: line.promotion_id.clone(),
+            quantity: line.quantity,
+            granted_at: granted_at.to_owned(),
+            unit_price_cents: line.price_cents,
+            unit_currency: line.currency.clone(),
+            item_index: None,
+            granted_quantity: line.granted_quantity,
+            remaining_after: Some(line.remaining),
+            additions: line.added.as_ref().map(Value::to_string),
+            key_hashes: key_hashes(keys, &line.promotion_id),
+            counts_as_unpaid: line.counts_as_unpaid,
+        }
+    }
+}
+
+/// The column `key_hashes` of a promotion's line.
+pub(super) fn key_hashes(keys: &[StoredKey], promotion_id: &str) -> Option<String> {
+    let own = keys.iter().filter(|key| key.promotion_id == promotion_id);
+    let hashes: Vec<String> = own
+        .map(|key| format!("{}={}", key.name, key.hash))
+        .collect();
+    (!hashes.is_empty()).then(|| hashes.join(" "))
+}
+
+/// Converts a ticket from hexadecimal.
+pub(super) fn ticket(hex: Option<&str>) -> Option<u64> {
+    u64::from_str_radix(hex?, 16).ok()
 }
 
 impl PromotionRow {

@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::rows::{LineRow, OrderRow, PromotionRow, time};
+use super::rows::{LineRow, OrderRow, PromotionRow, ticket, time};
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::program::Failure;
-use crate::sink::flow::number_in_text;
+use crate::sink::flow::{StoredKey, StoredLine, number_in_text};
 
 /// The time that the node may take to catch up with its leader before it responds.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,17 +51,14 @@ struct OrderLine {
     pay_by: Option<String>,
     closed_at: Option<String>,
     reason: Option<String>,
-    items: Vec<OrderLineItem>,
-}
-
-#[derive(Deserialize)]
-struct OrderLineItem {
-    promotion_id: String,
-    quantity: i64,
-    granted_quantity: i64,
-    remaining: i64,
-    price_cents: Option<i64>,
-    currency: Option<String>,
+    items: Vec<StoredLine>,
+    /// The items and their pools, if they differ from `items`.
+    lines: Option<Vec<StoredLine>>,
+    joined_at: Option<String>,
+    ticket: Option<String>,
+    draw_entry: Option<bool>,
+    #[serde(default)]
+    key_hashes: Vec<StoredKey>,
 }
 
 /// The rows of one order.
@@ -178,21 +175,17 @@ fn order_rows(line: OrderLine, log_index: u64) -> OrderRows {
         granted_pin: line.granted_pin,
         cancelled_in_advance_of: None,
         order_purged_at: None,
+        joined_at: line.joined_at.as_deref().map(time),
+        list_ticket: ticket(line.ticket.as_deref()),
+        draw_entry: line.draw_entry,
     };
     let mut lines = Vec::with_capacity(line.items.len());
-    for (item_index, item) in (0..).zip(line.items) {
-        match &order.granted_at {
+    for (item_index, item) in (0..).zip(line.lines.unwrap_or(line.items)) {
+        match order.granted_at.as_ref().or(order.joined_at.as_ref()) {
             None => order.cancelled_in_advance_of = Some(item.promotion_id),
-            Some(granted_at) => lines.push(LineRow {
-                order_id: order.order_id.clone(),
-                promotion_id: item.promotion_id,
-                quantity: item.quantity,
-                granted_at: granted_at.clone(),
-                unit_price_cents: item.price_cents,
-                unit_currency: item.currency,
+            Some(placed_at) => lines.push(LineRow {
                 item_index: Some(item_index),
-                granted_quantity: Some(item.granted_quantity),
-                remaining_after: Some(item.remaining),
+                ..LineRow::of(&order.order_id, placed_at, &item, &line.key_hashes)
             }),
         }
     }

@@ -13,6 +13,7 @@ pub(super) enum ColumnType {
     Id,
     /// A short fixed string, such as a state, or an IP address.
     Keyword,
+    /// A string of up to 512 bytes.
     Title,
     /// A JSON document of any length, stored as text exactly as the node sent it.
     Json,
@@ -102,6 +103,9 @@ pub(super) const ORDERS: SqlTable = SqlTable {
         later("granted_pin", ColumnType::Id),
         later("cancelled_in_advance_of", ColumnType::Id),
         later("order_purged_at", ColumnType::Time),
+        later("joined_at", ColumnType::Time),
+        later("list_ticket", ColumnType::Number),
+        later("draw_entry", ColumnType::Flag),
     ],
     key: "order_id",
     indexes: &["pin", "state, pay_by"],
@@ -120,6 +124,9 @@ pub(super) const LINES: SqlTable = SqlTable {
         later("item_index", ColumnType::SmallNumber),
         later("granted_quantity", ColumnType::Number),
         later("remaining_after", ColumnType::Number),
+        later("additions", ColumnType::Json),
+        later("key_hashes", ColumnType::Title),
+        later("counts_as_unpaid", ColumnType::Flag),
     ],
     key: "order_id, promotion_id",
     indexes: &["promotion_id, granted_at"],

@@ -255,14 +255,8 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
             ));
         }
         for flow in flows {
-            let shard = &mut replayed[usize::from(flow.shard.0)];
-            // A `granted` flow lacks an order's pools and keys, so it cannot be replayed.
-            if let FlowRecord::Granted(granted) = &flow.record
-                && crate::workloads::fair_sales::is_fair_sale(&granted.items[0].promotion_id)
-            {
-                *shard = None;
-            }
-            let Some(shard) = shard else { continue };
+            let shard = replayed[usize::from(flow.shard.0)].as_mut();
+            let shard = shard.expect("the flows of this shard are known");
             if !timed_sales::allows(shard, &flow.record) {
                 return Err(format!(
                     "{flow:?} is invalid at its timestamp or in its promotion's state"

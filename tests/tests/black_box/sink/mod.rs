@@ -3,6 +3,7 @@
 mod database;
 mod drivers;
 mod erasure;
+mod fair_sales;
 mod kafka;
 mod migration;
 mod recovery;

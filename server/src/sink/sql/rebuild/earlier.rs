@@ -13,11 +13,13 @@ use super::{PromotionRows, invalid, unix_ms, warn_about};
 use crate::program::Failure;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MIN};
 use crate::sink::flow::SinkFlow;
-use crate::sink::sql::changes::{Changes, LineChanges, Stocks, is_former, item_index};
+use crate::sink::sql::changes::{Changes, is_former};
 use crate::sink::sql::database::Database;
+use crate::sink::sql::line_changes::{LineChanges, item_index};
 use crate::sink::sql::rows::{LineRow, OrderRow};
 use crate::sink::sql::schema::{PAGE_ROWS, SqlSchema};
 use crate::sink::sql::snapshot::OrderRows;
+use crate::sink::sql::stocks::Stocks;
 
 /// What the `flows` table adds to the other tables.
 #[derive(Default)]

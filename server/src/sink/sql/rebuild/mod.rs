@@ -7,6 +7,7 @@
 //! Invariant: every held unit belongs to an order. Whatever the tables cannot give is reported.
 
 mod earlier;
+mod extras;
 mod orders;
 mod promotions;
 
@@ -161,7 +162,7 @@ fn leave_out_incomplete(
         let is_known = |id: &String| promotions.contains_key(id);
         match &order.cancelled_in_advance_of {
             Some(id) => is_known(id),
-            None if order.granted_at.is_none() || lines.is_empty() => false,
+            None if order.began_at().is_none() || lines.is_empty() => false,
             None => lines.iter().all(|line| is_known(&line.promotion_id)),
         }
     };

@@ -5,20 +5,22 @@ use std::collections::BTreeSet;
 use qiang_engine::erasure::ERASED_IP;
 use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, GrantedItems, Order, OrderState, Prices,
-    ReturnReason, SubOrderLink, Told, UnitPrice,
+    ReturnReason, SubOrderLink, Told,
 };
-use qiang_engine::promotion::Price;
 use qiang_engine::routing::shard_of;
+use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{FlowRecord, Pin, Replica, ShardId};
 
+use super::extras::{extras_of, extras_on, unit_price};
 use super::{invalid, unix_ms};
 use crate::program::Failure;
-use crate::sink::sql::rows::{LineRow, OrderRow};
+use crate::sink::sql::rows::OrderRow;
 use crate::sink::sql::snapshot::OrderRows;
 
 /// Puts an order into its shards. The counters of its promotions must already include it.
 pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failure> {
-    let whole = whole_order(rows)?;
+    let mut whole = whole_order(rows)?;
+    whole.extras = extras_of(rows, &whole, state)?.boxed();
     let shards: BTreeSet<ShardId> = whole.items.iter().map(shard_of_item).collect();
     for shard in &shards {
         let part = if shards.len() == 1 {
@@ -47,6 +49,7 @@ fn part_on(shard: ShardId, whole: &Order) -> Order {
     let mut part = whole.clone();
     part.items.retain(|item| shard_of_item(item) == shard);
     let first = &whole.items[0];
+    part.extras = extras_on(shard, whole.extras(), shard_of_item(first) == shard).boxed();
     let role = if shard_of_item(first) == shard {
         CartRole::First {
             items: whole.items.clone(),
@@ -103,11 +106,18 @@ fn whole_order(OrderRows { order: row, lines }: &OrderRows) -> Result<Order, Fai
         granted
             .items
             .push(of(line.granted_quantity.unwrap_or(line.quantity))?);
-        order.prices.push(price_of(line));
+        order.prices.push(unit_price(
+            line.unit_price_cents,
+            line.unit_currency.clone(),
+        ));
     }
+    // Lines that an exchange added were not part of the grant.
+    granted.items.retain(|item| item.quantity > 0);
     let is_changed = granted.pin != buyer.pin || granted.items != order.items;
     order.as_granted = is_changed.then(|| Box::new(granted));
-    order.pay_by = unix_ms(id, "pay_by", row.pay_by.as_deref())?;
+    if row.granted_at.is_some() {
+        order.pay_by = unix_ms(id, "pay_by", row.pay_by.as_deref())?;
+    }
     order.buyer = Some(buyer);
     Ok(order)
 }
@@ -130,15 +140,6 @@ fn item(
     })
 }
 
-fn price_of(line: &LineRow) -> Option<UnitPrice> {
-    let cents = line.unit_price_cents?.try_into().ok()?;
-    UnitPrice::of(&Price {
-        original_cents: cents,
-        promotion_cents: cents,
-        currency: line.unit_currency.clone()?,
-    })
-}
-
 fn buyer_of(row: &OrderRow) -> Option<Buyer> {
     Some(Buyer {
         pin: row
@@ -155,6 +156,12 @@ fn state_of(row: &OrderRow) -> Result<OrderState, Failure> {
     let id = &row.order_id;
     Ok(match row.state.as_str() {
         "held" => OrderState::Held,
+        "waiting" => OrderState::Waiting {
+            ticket: Ticket(
+                row.list_ticket
+                    .ok_or_else(|| invalid(id, "it has no list_ticket"))?,
+            ),
+        },
         "confirmed" => OrderState::Confirmed {
             at: unix_ms(
                 id,
@@ -167,6 +174,7 @@ fn state_of(row: &OrderRow) -> Result<OrderState, Failure> {
             reason: match row.reason.as_deref() {
                 Some("stock") => ReturnReason::Stock,
                 Some("downstream") => ReturnReason::Downstream,
+                Some("not_served") => ReturnReason::NotServed,
                 Some("expired") => ReturnReason::Expired,
                 _ => ReturnReason::User,
             },

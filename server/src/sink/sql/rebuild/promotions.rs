@@ -6,13 +6,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use qiang_engine::promotion::{CloseReason, Counters, Promotion};
+use qiang_engine::waiting_list::{Bytes32, Draw};
 use serde_json::{Map, Value};
 
 use super::{invalid, unix_ms};
+use crate::api::reply::hex::parse_hex;
 use crate::api::request::promotion_body::read_offer;
 use crate::program::Failure;
 use crate::service::import::Offer;
-use crate::sink::sql::rows::PromotionRow;
+use crate::sink::sql::rows::{PromotionRow, time};
 use crate::sink::sql::snapshot::OrderRows;
 
 /// For each promotion, the units in held orders and in confirmed orders.
@@ -44,8 +46,13 @@ pub(super) fn promotion(
     warnings: &mut Vec<String>,
 ) -> Result<Promotion, Failure> {
     let id = &row.promotion_id;
-    let current = offer(id, row.terms.as_deref())?;
-    let created = offer(id, row.created_terms.as_deref().or(row.terms.as_deref()))?;
+    let seed = seed_of(row, warnings)?;
+    let current = offer(id, row.terms.as_deref(), seed)?;
+    let created = offer(
+        id,
+        row.created_terms.as_deref().or(row.terms.as_deref()),
+        seed,
+    )?;
     let created_at = unix_ms(id, "created_at", row.created_at.as_deref())?;
     let reason = row.closed.as_deref().map(|reason| match reason {
         "deleted" => CloseReason::Deleted,
@@ -67,13 +74,43 @@ pub(super) fn promotion(
 }
 
 /// Parses terms like the request that creates a promotion.
-fn offer(id: &str, terms: Option<&str>) -> Result<Offer, Failure> {
+fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure> {
     let terms: Option<Map<String, Value>> = terms.and_then(|text| serde_json::from_str(text).ok());
-    let mut body =
-        Value::Object(terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?);
+    let mut terms = terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
+    let draw = terms.remove("draw");
+    let mut body = Value::Object(terms);
     body["promotion_id"] = id.into();
     body["quantity"] = 1.into();
-    read_offer(body.to_string().as_bytes()).map_err(|why| invalid(id, why))
+    let mut offer = read_offer(body.to_string().as_bytes()).map_err(|why| invalid(id, why))?;
+    if let Some(stored) = draw {
+        let at = stored["at"].as_str().map(time);
+        let mut draw = Draw::new(unix_ms(id, "draw.at", at.as_deref())?, seed);
+        draw.drawn = stored["seed"].is_string();
+        offer.terms.draw = Some(draw);
+    }
+    Ok(offer)
+}
+
+/// The seed of the promotion's draw. The tables have it only after the draw, so a pending draw gets
+/// a new one.
+fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Failure> {
+    let id = &row.promotion_id;
+    let terms: Value =
+        serde_json::from_str(row.terms.as_deref().unwrap_or_default()).unwrap_or_default();
+    let Some(draw) = terms.get("draw") else {
+        return Ok(Bytes32::default());
+    };
+    if let Some(seed) = draw["seed"].as_str() {
+        return parse_hex(seed).ok_or_else(|| invalid(id, "the seed of its draw is invalid"));
+    }
+    warnings.push(format!(
+        "promotion {id}: its draw has a new seed, because the tables never hold a secret one; \
+         the entries are kept, so publish the new commitment"
+    ));
+    let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
+    Ok(seed
+        .map_err(|_| invalid(id, "the operating system gave no random seed"))?
+        .expose())
 }
 
 fn stored_counters(row: &PromotionRow) -> Result<Counters, Failure> {

@@ -1,0 +1,169 @@
+//! Converts the flows of one order to changes of its rows in `order_lines`.
+//!
+//! Flows lack an order's prices and the stock that remained after its grant. Like the engine, this
+//! module takes both from the promotion at the time of the grant.
+//!
+//! Invariant: a line has either a whole row or deltas, never both.
+
+use super::rows::{LineRow, key_hashes, time};
+use super::stocks::Stocks;
+use crate::sink::flow::{FlowItem, SinkFlow};
+
+/// The changes of one order's lines.
+#[derive(Debug, Default)]
+pub(super) struct LineChanges {
+    /// Whole rows.
+    pub(super) granted: Vec<LineRow>,
+    /// The promotions of the whole rows that only add to the stored `key_hashes`.
+    pub(super) keeping_keys: Vec<String>,
+    /// Deltas of lines that are already in the tables: units to subtract, and marks to set.
+    pub(super) given_back: Vec<LineRow>,
+    /// The promotions of all lines in their order, if a flow of the first shard has listed them.
+    pub(super) item_order: Vec<String>,
+    /// The quantities that were first granted, if an exchange on the first shard has listed them.
+    granted_quantities: Vec<Option<i64>>,
+}
+
+impl LineChanges {
+    /// Adds the lines that one shard granted or put on a waiting list. `stocks` must already
+    /// include the grant.
+    pub(super) fn place(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
+        let whole = flow
+            .cart
+            .as_ref()
+            .map_or(&flow.items, |cart| &cart.order_items);
+        if !whole.is_empty() {
+            self.item_order = whole.iter().map(|item| item.promotion_id.clone()).collect();
+            self.granted_quantities.clear();
+        }
+        let is_waiting = flow.kind == "waiting";
+        for item in &flow.items {
+            let stock = stocks.get(&item.promotion_id);
+            let stock = stock.filter(|stock| stock.counted_from < flow.cursor && !is_waiting);
+            self.keeping_keys.retain(|id| *id != item.promotion_id);
+            self.put(LineRow {
+                order_id: order_id.to_owned(),
+                promotion_id: item.promotion_id.clone(),
+                quantity: item.quantity,
+                granted_at: at.to_owned(),
+                unit_price_cents: stock.and_then(|stock| stock.price_cents),
+                unit_currency: stock.and_then(|stock| stock.currency.clone()),
+                granted_quantity: Some(item.quantity),
+                remaining_after: stock
+                    .map(|stock| stock.remaining)
+                    .or(is_waiting.then_some(0)),
+                key_hashes: key_hashes(&flow.key_hashes, &item.promotion_id),
+                ..LineRow::default()
+            });
+        }
+        self.complete();
+    }
+
+    /// Replaces one shard's lines after an exchange.
+    pub(super) fn exchange(&mut self, order_id: &str, flow: &SinkFlow) {
+        let whole = [&flow.order_lines, &flow.lines].into_iter().find(|lines| {
+            lines
+                .first()
+                .is_some_and(|line| line.granted_quantity.is_some())
+        });
+        if let Some(whole) = whole {
+            let lines = whole
+                .iter()
+                .map(|line| (line.promotion_id.clone(), line.granted_quantity));
+            (self.item_order, self.granted_quantities) = lines.unzip();
+        }
+        let granted_at = time(flow.granted_at.as_deref().unwrap_or(&flow.at));
+        for line in &flow.lines {
+            let mut row = LineRow::of(order_id, &granted_at, line, &flow.key_hashes);
+            // The flow has only the new keys.
+            match self
+                .granted
+                .iter()
+                .find(|queued| queued.promotion_id == line.promotion_id)
+            {
+                Some(queued) => {
+                    let keys = queued.key_hashes.clone().into_iter().chain(row.key_hashes);
+                    row.key_hashes = keys.reduce(|known, new| format!("{known} {new}"));
+                }
+                None => self.keeping_keys.push(line.promotion_id.clone()),
+            }
+            self.put(row);
+        }
+        self.complete();
+    }
+
+    fn put(&mut self, row: LineRow) {
+        for rows in [&mut self.granted, &mut self.given_back] {
+            rows.retain(|line| line.promotion_id != row.promotion_id);
+        }
+        self.granted.push(row);
+    }
+
+    /// Fills in what only the first shard knows. Its flow may follow those of the other shards.
+    fn complete(&mut self) {
+        for line in &mut self.granted {
+            line.item_index = item_index(&self.item_order, &line.promotion_id);
+            let listed = line
+                .item_index
+                .and_then(|at| self.granted_quantities.get(usize::from(at)));
+            line.granted_quantity = listed.copied().unwrap_or(line.granted_quantity);
+        }
+    }
+
+    /// Removes the released units from an order that stays open.
+    pub(super) fn give_back(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
+        for item in flow.items.iter().filter(|item| item.quantity > 0) {
+            let (line, is_delta) = self.row_of(order_id, item, at);
+            line.quantity += if is_delta {
+                item.quantity
+            } else {
+                -item.quantity
+            };
+        }
+    }
+
+    /// The queued row of an item, and whether it is a delta.
+    fn row_of(&mut self, order_id: &str, item: &FlowItem, at: &str) -> (&mut LineRow, bool) {
+        let is_of_item = |line: &LineRow| line.promotion_id == item.promotion_id;
+        if let Some(position) = self.granted.iter().position(is_of_item) {
+            return (&mut self.granted[position], false);
+        }
+        let position = self
+            .given_back
+            .iter()
+            .position(is_of_item)
+            .unwrap_or_else(|| {
+                self.given_back.push(LineRow {
+                    order_id: order_id.to_owned(),
+                    promotion_id: item.promotion_id.clone(),
+                    granted_at: at.to_owned(),
+                    ..LineRow::default()
+                });
+                self.given_back.len() - 1
+            });
+        (&mut self.given_back[position], true)
+    }
+
+    /// Marks a line as [counting as unpaid](counts_as_unpaid).
+    pub(super) fn mark_unpaid(&mut self, order_id: &str, item: &FlowItem, at: &str) {
+        self.row_of(order_id, item, at).0.counts_as_unpaid = Some(true);
+    }
+}
+
+/// Whether the return of a held order counts towards a promotion's `unpaid_per_pin`, although the
+/// order did not expire with units of it.
+pub(super) fn counts_as_unpaid(flow: &SinkFlow, item: &FlowItem, stocks: &Stocks) -> bool {
+    let stock = stocks.get(&item.promotion_id);
+    stock.is_some_and(|stock| stock.unpaid_counts_cancels)
+        && match flow.reason.as_deref() {
+            Some("user") => true,
+            Some("expired") => item.quantity == 0,
+            _ => false,
+        }
+}
+
+/// The position of a promotion among an order's items.
+pub(super) fn item_index(item_order: &[String], promotion_id: &str) -> Option<u16> {
+    let position = item_order.iter().position(|id| id == promotion_id)?;
+    position.try_into().ok()
+}

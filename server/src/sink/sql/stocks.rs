@@ -1,0 +1,45 @@
+//! What the sink remembers about each promotion, to complete the rows of its orders.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+
+use super::rows::PromotionRow;
+
+/// What the rows of an order need to know about a promotion.
+#[derive(Debug, Clone, Default)]
+pub(super) struct PromotionStock {
+    pub(super) remaining: i64,
+    pub(super) price_cents: Option<i64>,
+    pub(super) currency: Option<String>,
+    pub(super) unpaid_counts_cancels: bool,
+    /// Flows up to this cursor must not be counted again.
+    pub(super) counted_from: u64,
+}
+
+/// The promotions that have a row and are not purged. Flows of other promotions are not counted.
+pub(super) type Stocks = HashMap<String, PromotionStock>;
+
+impl From<&PromotionRow> for PromotionStock {
+    fn from(row: &PromotionRow) -> Self {
+        let mut stock = PromotionStock {
+            counted_from: row.counted_from,
+            ..PromotionStock::default()
+        };
+        stock.merge(row);
+        stock
+    }
+}
+
+impl PromotionStock {
+    /// Adds a delta of the promotion's row.
+    pub(super) fn merge(&mut self, row: &PromotionRow) {
+        self.remaining += row.remaining;
+        if let Some(terms) = &row.terms {
+            let terms: Value = serde_json::from_str(terms).unwrap_or_default();
+            self.unpaid_counts_cancels = terms["limits"]["unpaid_counts_cancels"] == true;
+            self.price_cents = row.price_cents;
+            self.currency.clone_from(&row.currency);
+        }
+    }
+}
