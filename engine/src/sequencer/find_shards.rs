@@ -90,7 +90,8 @@ impl FindShardsJob {
                     barrier: 0,
                 };
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
-                let ties_shards = !required.is_single() && ShardSet::may_tie_shards(command);
+                let ties_shards =
+                    !required.is_single() && ShardSet::may_tie_shards(command.inner());
                 routed.push(RoutedCommand {
                     task,
                     order_key,

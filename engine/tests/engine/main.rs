@@ -13,6 +13,7 @@ mod channels;
 mod draws;
 mod early_refusal;
 mod erasure;
+mod fair_sale_records;
 mod fair_sales;
 mod legacy_orders;
 mod limits;

@@ -56,6 +56,11 @@ impl SaleScript {
                 }
                 _ => None,
             };
+            // Like the server, record who changed a promotion.
+            let command = match shard {
+                Some(_) => command.audited(Some("ops")),
+                None => command,
+            };
             let mut chunks = CommandChunk::split(Arc::new([command]), shard);
             sequencer.submit(chunks.next().unwrap(), position);
         }

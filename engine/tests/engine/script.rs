@@ -8,8 +8,11 @@ use qiang_engine::command::{
     CallerLimits, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange, PromotionChange,
     Rejection, sum_items,
 };
+use qiang_engine::keys::{KeyLimit, RequestKey};
 use qiang_engine::order::{GrantedItem, Items, Order, OrderState, ReturnReason};
-use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionView, Rate, Terms};
+use qiang_engine::promotion::{
+    CallerRate, Channel, Channels, Limits, Price, PromotionView, Rate, Terms,
+};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};
 
@@ -87,7 +90,12 @@ impl<'l> ScriptLine<'l> {
             per_ip: self.number("per_ip"),
             unpaid_per_pin: self.number("unpaid_per_pin"),
             ipv6_prefix: self.number("ipv6_prefix"),
-            ..Limits::default()
+            per_key: Vec::from_iter(self.number("per_card").map(|units| KeyLimit {
+                name: "card".to_owned(),
+                units,
+            })),
+            period_ms: self.number("period_ms"),
+            unpaid_counts_cancels: self.number("counts_cancels").unwrap_or_default(),
         }
     }
 
@@ -154,6 +162,11 @@ impl<'l> ScriptLine<'l> {
             waiting_list: self.waiting_list(),
             draw: self.time("draw").map(|at| Draw::new(at, SEED)),
             pools: self.pools().unwrap_or_default(),
+            caller_rate: self.number("rate_per_pin").map(|attempts| CallerRate {
+                window_ms: 1_000,
+                per_pin: Some(attempts),
+                per_ip: None,
+            }),
             ..plain
         }
     }
@@ -242,8 +255,11 @@ impl<'l> ScriptLine<'l> {
 
     fn grab(&self) -> qiang_engine::command::Grab {
         let options = GrabOptions {
-            wait: true,
-            ..GrabOptions::default()
+            wait: self.says("wait"),
+            keys: Vec::from_iter(self.text("card").map(|value| RequestKey {
+                name: "card".to_owned(),
+                value: value.to_owned(),
+            })),
         };
         qiang_engine::command::Grab {
             order_id: order_id(self.word(0)),
@@ -257,7 +273,7 @@ impl<'l> ScriptLine<'l> {
                     .filter(|word| *word != "wait"),
             ),
             caller_limits: CallerLimits::default(),
-            options: Since(self.says("wait").then(|| Box::new(options))),
+            options: Since((options != GrabOptions::default()).then(|| Box::new(options))),
         }
     }
 }

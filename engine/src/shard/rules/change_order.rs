@@ -5,7 +5,7 @@
 //! Invariant: a returned order lists the quantities that it last had. The exception is units that
 //! were not restocked, for which it lists 0.
 
-use super::checks::reject;
+use super::checks::{check_memory, reject};
 use super::close_order::Closing;
 use super::exchange::TargetLines;
 use super::pools::links_of;
@@ -42,7 +42,11 @@ impl ShardSet<'_> {
         let mut kept = shard.requested_items(first.slot);
         let mut pools = shard.pool_links(first.slot).to_vec();
         let mut back = reduce_items(&mut kept, &change.items)?;
-        let grows = self.take_items(change, &mut kept, &mut back, &mut pools)?;
+        let grown = self.take_items(change, &mut kept, &mut back, &mut pools)?;
+        let grows = !grown.is_empty();
+        if grows {
+            check_memory(context)?;
+        }
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {
             return reject(Code::OrderConfirmed, None);
@@ -89,6 +93,7 @@ impl ShardSet<'_> {
                 lines: &kept,
                 pools,
                 withdrawn,
+                grown: &grown,
             };
             self.exchange_records(first, change, target, context.now)?
         } else {
@@ -106,22 +111,22 @@ impl ShardSet<'_> {
     }
 
     /// Sets the target quantities of an exchange in `kept`. Adds released units to `back`, and the
-    /// pools of new items to `pools`. Returns whether an item grows.
+    /// pools of new items to `pools`. Returns the items that grow.
     fn take_items(
         &self,
         change: &OrderChange,
         kept: &mut Items,
         back: &mut Items,
         pools: &mut Vec<PoolLink>,
-    ) -> Result<bool, Rejection> {
-        let mut grows = false;
+    ) -> Result<Items, Rejection> {
+        let mut grown = Items::new();
         for target in change.exchange.0.iter().flat_map(|exchange| &exchange.take) {
             let id = &target.promotion_id;
             let had = units_in(kept, id);
             if target.quantity < had {
                 back.extend(reduce_items(kept, std::slice::from_ref(target))?);
             } else if target.quantity > had {
-                grows = true;
+                grown.push(target.clone());
                 if let Some(item) = kept.iter_mut().find(|item| item.promotion_id == *id) {
                     item.quantity = target.quantity;
                 } else {
@@ -132,10 +137,12 @@ impl ShardSet<'_> {
             }
         }
         let is_pool = |item: &&Item| pools.iter().any(|link| link.pool == item.promotion_id);
-        if grows && kept.iter().filter(|item| !is_pool(item)).count() + pools.len() > ITEMS_MAX {
+        if !grown.is_empty()
+            && kept.iter().filter(|item| !is_pool(item)).count() + pools.len() > ITEMS_MAX
+        {
             return reject(Code::TooManyItems, None);
         }
-        Ok(grows)
+        Ok(grown)
     }
 
     /// The records that change all sub-orders of an order, starting with the first shard's. The

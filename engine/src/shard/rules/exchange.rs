@@ -26,6 +26,8 @@ pub(crate) struct TargetLines<'a> {
     pub(crate) pools: Vec<PoolLink>,
     /// The released units that will not be sold again.
     pub(crate) withdrawn: &'a [Item],
+    /// The requested items that get more units.
+    pub(crate) grown: &'a [Item],
 }
 
 /// The whole order after the exchange, before it is divided into sub-orders.
@@ -110,6 +112,9 @@ impl ShardSet<'_> {
                 ..original.extras().clone()
             },
         };
+        for item in target.grown {
+            self.apply_terms(&mut order.first, change, &item.promotion_id, now)?;
+        }
         for (position, line) in target.lines.iter().enumerate() {
             let id = &line.promotion_id;
             let shard = self.shard_of(id);
@@ -167,6 +172,31 @@ impl ShardSet<'_> {
         let current = as_granted(&order.first, &order.lines);
         order.first.as_granted = granted.filter(|granted| Some(granted) != current.as_ref());
         Ok(order)
+    }
+
+    /// Applies the terms of an item that grows. Its pools must be on sale, even if a swap leaves
+    /// their units unchanged. Its units may stay unpaid no longer than those of a grab.
+    fn apply_terms(
+        &self,
+        order: &mut Order,
+        change: &OrderChange,
+        promotion_id: &PromotionId,
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
+        let buyer = order.buyer.as_ref().expect("a live order has a buyer");
+        let shard = self.shard_of(promotion_id);
+        let terms = &shard
+            .promotion_at(shard.known_promotion(promotion_id)?)
+            .terms;
+        for pool in &terms.pools {
+            self.shard_of(pool)
+                .check_on_sale(pool, &buyer.channel, false, now)?;
+        }
+        if change.pay_by.is_none() && order.state.has_deadline() {
+            let latest = now.max(order.granted_at).plus_ms(terms.payment_timeout_ms);
+            order.pay_by = order.pay_by.min(latest);
+        }
+        Ok(())
     }
 
     /// Checks that a line's promotion is on sale, and that its limits allow the added units.

@@ -229,12 +229,18 @@ impl<'a> ShardSet<'a> {
         sub_orders.iter().map(record).collect()
     }
 
-    /// The records that return the first entry of a list whose promotion is closed or no longer
-    /// has a waiting list. `None` for any other list.
+    /// The records that return the first entry of a list that can never be served: its promotion
+    /// or one of its pools is closed, or the list was removed. `None` for any other list.
     pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
         let (shard_index, shard) = (list.shard_index, self.shard(list.shard_index));
         let promotion = shard.promotion_at(list.number);
-        let is_over = promotion.closed.is_some() || promotion.terms.waiting_list.is_none();
+        let is_closed = |id: &PromotionId| {
+            let source = self.shard_of(id).promotion(id);
+            source.is_none_or(|source| source.closed.is_some())
+        };
+        let is_over = promotion.closed.is_some()
+            || promotion.terms.pools.iter().any(is_closed)
+            || promotion.terms.waiting_list.is_none();
         let entries = shard.waiting.get(list.number).filter(|_| is_over)?;
         let slot = entries.tree.first_fit(u32::MAX)?.slot;
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });

@@ -49,6 +49,24 @@ impl Model {
             }
         } else {
             refusals.extend(self.change_deadline_and_owner(&mut changed, change, now));
+            for (id, _) in by_item.iter().filter(|(_, units)| **units > 0) {
+                let Some(sale) = self.sales.get(id) else {
+                    continue;
+                };
+                let channel = order.buyer.as_ref().unwrap().channel;
+                let closed = sale
+                    .terms
+                    .pools
+                    .iter()
+                    .map(|pool| self.check_open(pool, channel, now));
+                refusals.extend(closed.filter_map(Result::err));
+                if open(&order) && change.pay_by.is_none() {
+                    let latest = now
+                        .max(order.granted_at)
+                        .plus_ms(sale.terms.payment_timeout_ms);
+                    changed.pay_by = changed.pay_by.min(latest);
+                }
+            }
             for id in self.promotions_of(&changed) {
                 let added = moves.get(&id).copied().unwrap_or_default();
                 if added > 0 {

@@ -123,7 +123,11 @@ impl Model {
         }
         let is_dismissed = |order: &Order| {
             let sale = &self.sales[&order.items[0].promotion_id];
-            waits(order) && (sale.closed.is_some() || sale.terms.waiting_list.is_none())
+            let is_closed = |id| self.sales.get(id).is_none_or(|pool| pool.closed.is_some());
+            waits(order)
+                && (sale.closed.is_some()
+                    || sale.terms.pools.iter().any(is_closed)
+                    || sale.terms.waiting_list.is_none())
         };
         for order_id in self.order_ids(is_dismissed) {
             let reason = ReturnReason::NotServed;

@@ -1,0 +1,46 @@
+//! Golden files for the records and details of waiting lists, draws, pools, keys and exchanges.
+
+use qiang_engine::change::events_in;
+use qiang_engine::executor::SingleThread;
+use qiang_engine::routing::SHARDS;
+use qiang_engine::{ChangeSet, Replica};
+
+use crate::records::golden;
+use crate::sale_script::SaleScript;
+use crate::script::ScriptLine;
+
+/// One batch with every term, record and order field that these features add.
+const BATCH: &str = "\
+    create hall quantity=3 per_card=2 period_ms=500 unpaid_per_pin=2 counts_cancels=true; \
+    create A quantity=2 pools=hall list=9 price=10 rate_per_pin=7; \
+    create B quantity=5 pools=hall price=20; \
+    create D quantity=1 list=9 draw=+0; \
+    grab o1 ann 10.0.0.1 A:2 card=c1; \
+    grab w1 bob 10.0.0.2 A:1 wait card=c2; \
+    grab w2 cat 10.0.0.3 A:2 wait card=c3; \
+    grab d1 dan 10.0.0.4 D:1 wait; \
+    cancel w2 user; \
+    patch o1 keep=A:1 take=B:1; \
+    patch o1 keep=A:0 take=B:2; \
+    patch o1 keep=B:0 no-restock";
+
+#[test]
+fn a_log_entry_of_a_fair_sale_is_encoded_and_replayed_as_it_was_written() {
+    let mut sale = SaleScript::new();
+    let commands = BATCH.split(';').map(|line| ScriptLine::of(line).command());
+    let (results, entry) = sale.batch(commands.collect());
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    let entry = entry.unwrap();
+    let stored = golden("change_set_of_a_fair_sale", &entry);
+    assert_eq!(
+        ChangeSet::decode(&stored).unwrap(),
+        ChangeSet::decode(&entry).unwrap()
+    );
+    assert_eq!(events_in(&stored).unwrap(), events_in(&entry).unwrap());
+    assert!(stored == entry, "the encoding has changed");
+    let mut replayed = Replica::new(SHARDS.into(), 9);
+    replayed
+        .apply_entries(&[(2, stored.into())], &SingleThread)
+        .unwrap();
+    assert!(replayed.shards().eq(sale.sequencer.replica().shards()));
+}
