@@ -312,17 +312,28 @@ async fn reload(
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
     while hang_up.recv().await.is_some() {
         access_log.iter().for_each(AccessLog::reopen);
-        match auth.reload(&config.http, host.trim_matches(['[', ']'])) {
+        let tokens = auth.reload_tokens(&config.http);
+        match &tokens {
             Ok(()) => {
                 for warning in auth.token_warnings() {
                     tracing::warn!("{warning}");
                 }
-                tracing::info!("reloaded the tokens and the certificate for clients");
             }
             Err(error) => {
-                tracing::error!(%error, "cannot reload the tokens and the certificate for clients; the previous ones stay in use");
+                tracing::error!(%error, "cannot reload the tokens for clients; the previous ones stay in use");
             }
         }
+        let certificate = auth.reload_certificate(&config.http, host.trim_matches(['[', ']']));
+        if let Err(error) = &certificate {
+            tracing::error!(%error, "cannot reload the certificate for clients; the previous one stays in use");
+        }
+        let reloaded = match (tokens, certificate) {
+            (Ok(()), Ok(())) => "the tokens and the certificate",
+            (Ok(()), Err(_)) if auth.needs_tokens() => "the tokens",
+            (Err(_), Ok(())) if auth.uses_tls() => "the certificate",
+            _ => continue,
+        };
+        tracing::info!("reloaded {reloaded} for clients");
     }
 }
 

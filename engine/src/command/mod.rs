@@ -280,6 +280,8 @@ pub enum Command {
         pin: Pin,
         /// Whether an earlier step has already checked that the account has no open orders.
         is_resumed: bool,
+        /// Whether the previous step found no order. Only then may this step complete the erasure.
+        may_complete: bool,
     },
     /// Another command, whose change is recorded in the audit trail. Since protocol 14.
     Audited(Box<AuditedCommand>),

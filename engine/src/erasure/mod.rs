@@ -74,7 +74,8 @@ pub struct PinErased {
 /// The result of one step of an erasure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErasureStep {
-    /// The account was removed from this many orders. Another step must follow.
+    /// The account was removed from this many orders. Another step must follow. After a step with
+    /// no orders, the next one may complete the erasure.
     Orders(u32),
     /// The erasure is complete.
     Complete {

@@ -27,6 +27,7 @@ fn erase(account: &str) -> Command {
     Command::ErasePin {
         pin: pin(account),
         is_resumed: false,
+        may_complete: true,
     }
 }
 
@@ -233,6 +234,26 @@ fn a_former_owner_is_redacted_although_no_order_names_it() {
             .iter()
             .all(|kept| shown.contains(kept))
     );
+}
+
+#[test]
+fn a_hand_over_in_the_batch_of_the_first_step_is_redacted() {
+    let mut cluster = Cluster::new(protocol::NEWEST);
+    cluster.decide(&[
+        Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1)])),
+        change("o", &[], true, Some("bob")),
+    ]);
+    let first_step = Command::ErasePin {
+        pin: pin("bob"),
+        is_resumed: false,
+        may_complete: false,
+    };
+    cluster.decide(&[change("o", &[], true, Some("carol")), first_step]);
+    let through = cluster.erased_pins().through(PinHash::of("bob"));
+    assert_eq!(through, None, "this step cannot cover its own entry");
+    cluster.decide(&[erase("bob")]);
+    let shown = cluster.events();
+    assert!(!shown.contains("bob") && shown.contains("carol"), "{shown}");
 }
 
 #[test]

@@ -327,6 +327,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             Step::Erase { pin } => Command::ErasePin {
                 pin: support::pin(PINS[*pin]),
                 is_resumed: false,
+                may_complete: true,
             },
             Step::ChangeOrder {
                 order,

@@ -57,6 +57,7 @@ async fn an_erasure_arrives_with_a_snapshot() {
     let step = Command::ErasePin {
         pin: Pin::new("alice").expect("an id"),
         is_resumed: false,
+        may_complete: true,
     };
     let shard = shard_of(&promotion("A"));
     for command in [confirm, step.clone(), step] {

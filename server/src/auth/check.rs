@@ -1,7 +1,7 @@
 //! Access control: the TLS configuration and the token checks.
 //!
-//! Invariant: tokens and TLS cannot be turned off while the node runs. They can be reloaded, and a
-//! failed reload changes nothing.
+//! Invariant: tokens and TLS cannot be turned off while the node runs. They are reloaded
+//! independently, so an unusable certificate never prevents revoking a token.
 
 use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock};
@@ -83,23 +83,29 @@ impl Auth {
         })
     }
 
-    /// Reloads the tokens and the certificate. `host` is the host that this node advertises to
-    /// clients.
+    /// Reloads the tokens.
     ///
     /// # Errors
-    /// As [`Self::load`], or the certificate is not currently valid or belongs to another host.
-    /// Nothing changes on error.
-    pub fn reload(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
-        let (table, new_tls) = (TokenTable::read(section)?, read_tls(section)?);
-        if let (Some(tls), Some(new)) = (&self.tls, new_tls) {
+    /// A token file cannot be read, or its content is invalid. All tokens then stay as they are.
+    pub fn reload_tokens(&self, section: &HttpSection) -> Result<(), AuthError> {
+        if let Some(tokens) = &self.tokens {
+            tokens.replace(TokenTable::read(section)?);
+        }
+        Ok(())
+    }
+
+    /// Reloads the certificate. `host` is the host that this node advertises to clients.
+    ///
+    /// # Errors
+    /// The certificate or its key is unusable, or the certificate is not currently valid or belongs
+    /// to another host. The current certificate then stays in use.
+    pub fn reload_certificate(&self, section: &HttpSection, host: &str) -> Result<(), AuthError> {
+        if let (Some(tls), Some(new)) = (&self.tls, read_tls(section)?) {
             let mut tls = tls.write().unwrap_or_else(PoisonError::into_inner);
             let (next, present) = (&new.certificate, &tls.certificate);
             let checked = next.check_replacement(present, host, Timestamp::now());
             checked.map_err(|why| new.unusable(why))?;
             *tls = new;
-        }
-        if let Some(tokens) = &self.tokens {
-            tokens.replace(table);
         }
         Ok(())
     }
@@ -246,10 +252,10 @@ mod tests {
         assert!(auth.needs_tokens() && !auth.uses_tls());
         assert!(is_allowed(&auth, TOKEN) && !is_allowed(&auth, &next));
         write(&next);
-        auth.reload(&settings, "node").unwrap();
+        auth.reload_tokens(&settings).unwrap();
         assert!(!is_allowed(&auth, TOKEN) && is_allowed(&auth, &next));
         write("short");
-        auth.reload(&settings, "node").unwrap_err();
+        auth.reload_tokens(&settings).unwrap_err();
         assert!(is_allowed(&auth, &next));
     }
 
@@ -266,7 +272,7 @@ mod tests {
             let reloaded = Auth::load(&settings).unwrap();
             assert!(is_allowed(&reloaded, TOKEN) && reloaded.token_warnings().is_empty());
             std::fs::write(&file, format!("# {prefix}{TOKEN}")).unwrap();
-            reloaded.reload(&settings, "node").unwrap();
+            reloaded.reload_tokens(&settings).unwrap();
             for auth in [reloaded, Auth::load(&settings).unwrap()] {
                 assert!(auth.needs_tokens() && !is_allowed(&auth, TOKEN), "{key}");
                 assert!(auth.token_warnings()[0].contains(key));

@@ -28,7 +28,8 @@ pub(crate) enum ConfigCommand {
     #[command(after_help = "Example:\n  qiang config set degraded=true\n  \
         qiang config set rate.window_ms=1000 rate.attempts=60000\n  qiang config set --file config.json\n\n\
         Values are parsed as JSON; anything else is a string. Other fields keep their values. If another client\n\
-        changed the configuration in the meantime, nothing is changed and the exit code is 1.")]
+        changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
+        The field channels also accepts names separated by commas.")]
     Set(SetArgs),
     /// Show earlier versions
     #[command(after_help = "Example:\n  qiang config history")]
@@ -96,6 +97,12 @@ impl std::str::FromStr for SettingArg {
             );
         }
         let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
+        let value = match value {
+            Value::String(names) if path == ["channels"] => {
+                names.split_terminator(',').map(str::trim).collect()
+            }
+            value => value,
+        };
         Ok(Self { path, value })
     }
 }
@@ -226,6 +233,18 @@ mod tests {
                 wrong.parse::<SettingArg>().is_err(),
                 "{wrong:?} was accepted"
             );
+        }
+    }
+
+    #[test]
+    fn channels_are_a_json_list_or_names_separated_by_commas() {
+        for (text, names) in [
+            ("channels=box-office", json!(["box-office"])),
+            ("channels=box-office, kiosk", json!(["box-office", "kiosk"])),
+            ("channels=[\"kiosk\"]", json!(["kiosk"])),
+            ("channels=", json!([])),
+        ] {
+            assert_eq!(setting(text).value, names, "{text}");
         }
     }
 

@@ -19,8 +19,9 @@ pub struct Erasure {
 }
 
 impl Service {
-    /// Removes an account from its orders, and then from older flows and changes. Starts no step
-    /// after half of the request timeout. `by` is the token's name for the audit trail.
+    /// Removes an account from its orders, and then from older flows and changes. After half of
+    /// the request timeout, it starts only the step that completes the erasure. `by` is the token's
+    /// name for the audit trail.
     pub async fn erase_pin(&self, pin: &Pin, by: Option<&str>) -> Result<Erasure, Refusal> {
         // An older leader could not decode the command.
         if self.node.protocol_version() < erasure::PROTOCOL {
@@ -28,15 +29,19 @@ impl Service {
         }
         let (now, deadline) = (Instant::now(), self.deadline());
         let until = now + deadline.saturating_duration_since(now) / 2;
-        let mut orders = 0;
+        let (mut orders, mut may_complete) = (0, false);
         let is_done = loop {
             let step = Command::ErasePin {
                 pin: pin.clone(),
                 is_resumed: orders > 0,
+                may_complete,
             };
             // A step covers all shards, so any shard can receive it.
             match self.execute(ShardId(0), step.audited(by), deadline).await {
-                Ok(Answer::Erased(ErasureStep::Orders(count))) => orders += u64::from(count),
+                Ok(Answer::Erased(ErasureStep::Orders(count))) => {
+                    orders += u64::from(count);
+                    may_complete = count == 0;
+                }
                 Ok(Answer::Erased(ErasureStep::Complete { through })) => {
                     let hash = PinHash::of(pin.as_str());
                     break self.node.wait_for_erasure(hash, through, deadline).await;
@@ -46,7 +51,8 @@ impl Service {
                 Err(_) if orders > 0 => break false,
                 Err(refusal) => return Err(refusal),
             }
-            if Instant::now() >= until {
+            // Without orders, a retry would start over, so the last step always follows.
+            if !may_complete && Instant::now() >= until {
                 break false;
             }
         };

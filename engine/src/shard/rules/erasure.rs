@@ -1,7 +1,8 @@
 //! Decides one step of erasing a buyer. A step keeps no cursor: it erases some of the orders that
 //! still refer to the account. So any leader can continue an erasure.
 //!
-//! Invariant: an account is added to the erased accounts only by a step that finds no order.
+//! Invariant: an account is added to the erased accounts only by a step that finds no order,
+//! after the previous step has found none either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{once_with, successors};
@@ -25,10 +26,15 @@ use crate::shard::{DecisionContext, Shard};
 impl ShardSet<'_> {
     /// Decides a step. Only the first step checks all of the account's orders. If `is_resumed`, it
     /// is enough that the orders of this step are closed.
+    ///
+    /// An account is redacted only up to [`DecisionContext::log_index`], but a later, uncommitted
+    /// entry may have taken its last order away. So the first step that finds no order only reports
+    /// that. Its reply waits until those entries are applied, and the next step covers them.
     pub(crate) fn decide_erasure(
         &self,
         pin: &Pin,
         is_resumed: bool,
+        may_complete: bool,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let (orders, step) = self.next_to_erase(pin);
@@ -38,7 +44,11 @@ impl ShardSet<'_> {
             self.check_closed(pin, self.sub_orders_of_pin(pin))?;
         }
         let Some(first) = orders.first() else {
-            return Ok(self.complete_erasure(pin, context));
+            return Ok(if may_complete {
+                self.complete_erasure(pin, context)
+            } else {
+                Decision::Answer(Answer::Erased(ErasureStep::Orders(0)))
+            });
         };
         // The placeholders need space before the erased strings are freed.
         let has_capacity = |index: &ShardIndex| self.shard(*index).texts.has_capacity();

@@ -110,7 +110,11 @@ impl<'a> ShardSet<'a> {
             },
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
             Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search))),
-            Command::ErasePin { pin, is_resumed } => self.decide_erasure(pin, *is_resumed, context),
+            Command::ErasePin {
+                pin,
+                is_resumed,
+                may_complete,
+            } => self.decide_erasure(pin, *is_resumed, *may_complete, context),
             Command::GetOrder {
                 order_id,
                 promotion_hint,

@@ -61,6 +61,7 @@ impl Clients {
             Step::Erase(name) => Command::ErasePin {
                 pin: pin(name),
                 is_resumed: false,
+                may_complete: true,
             },
             Step::Promotion(command) => at_time(command.clone(), now),
         };

@@ -4,6 +4,7 @@
 use qiang_engine::command::{OrderFilter, OrderStage};
 
 use crate::api::authorization::authorize_order_change;
+use crate::api::grabs::redact;
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::reply::time::parse_time;
@@ -99,7 +100,9 @@ pub(crate) async fn change(
     authorize_order_change(request.identity, &change)?;
     context.check_fair_sales(change.exchange.0.is_some())?;
     let by = request.identity.name();
-    let order = context.service.change_order(change, by).await?;
+    let to_admin = request.identity.may(Permission::Administer);
+    let changed = context.service.change_order(change, by).await;
+    let order = changed.map_err(|refusal| redact(refusal.into(), to_admin))?;
     Ok(Reply::json(200, &order_json(&order)?))
 }
 

@@ -107,3 +107,25 @@ fn checkout_may_exchange_units_and_change_nothing_else() {
         assert_ne!(status("support", change.clone()), 403, "{change}");
     }
 }
+
+#[test]
+fn a_refused_exchange_lists_the_orders_of_an_ip_address_only_to_admins() {
+    let RoleNode { node, .. } = RoleNode::start(Node::builder());
+    let admin = node.with_token(&token("admin"));
+    admin.promotion("limited").per_ip(1).create();
+    for (order, pin, promotion) in [("of-alice", "alice", "limited"), ("of-bob", "bob", "A")] {
+        let grab = json!({
+            "order_id": order, "pin": pin, "ip": "203.0.113.9", "channel": "app",
+            "items": [item(promotion, 1)],
+        });
+        admin.post("/v1/grabs", &grab).expect(200);
+    }
+    for role in ["checkout", "support", "admin"] {
+        let client = node.with_token(&token(role));
+        let take = json!({"take": [item("limited", 1)]});
+        let response = client.order("of-bob").change(&take);
+        response.refused(409, "ip_limit");
+        let is_listed = response.text.contains("of-alice");
+        assert_eq!(is_listed, role == "admin", "{role}: {response}");
+    }
+}

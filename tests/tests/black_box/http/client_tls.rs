@@ -136,6 +136,37 @@ fn an_expired_or_wrong_host_certificate_does_not_replace_a_valid_one() {
 }
 
 #[test]
+fn tokens_and_the_certificate_are_reloaded_independently() {
+    const LEAKED: &str = "client-0123456789abcdef0123456789abcdef";
+    let (authority, next) = (TestCa::new(), TestCa::new());
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, LEAKED).expect("written");
+    let setting = format!("@{}", file.path().display());
+    let builder = Node::builder().env("QIANG_HTTP__CLIENT_TOKENS", &setting);
+    let node = start(&authority, builder);
+    let server = format!("https://{}", node.http_address());
+    let ca = authority.file("authority.pem");
+    let read = ["promo", "get", "A", "--server", &server, "--ca", &ca];
+    node.cli_with_token(LEAKED, &read).ok();
+
+    fs::write(&file, "").expect("written");
+    fs::write(authority.file("node.pem"), "not a certificate").expect("written");
+    node.send_sighup();
+    wait_for_log(&node, "cannot reload the certificate");
+    assert!(node.cli_with_token(LEAKED, &read).if_ok().is_err());
+    cli_over_tls(&node, &authority, &["promo", "get", "A"]).ok();
+
+    fs::write(&file, "short").expect("written");
+    for name in ["node.pem", "node.key"] {
+        fs::copy(next.file(name), authority.file(name)).expect("copied");
+    }
+    node.send_sighup();
+    wait_for_log(&node, "cannot reload the tokens");
+    wait_for_log(&node, "reloaded the certificate");
+    cli_over_tls(&node, &next, &["promo", "get", "A"]).ok();
+}
+
+#[test]
 fn a_node_starts_with_an_expired_certificate_and_logs_a_warning() {
     let authority = TestCa::for_host("127.0.0.1", 2020);
     let mut node = Node::builder()
