@@ -141,6 +141,15 @@ impl Terms {
             || self.caller_rate.is_some()
     }
 
+    /// Whether a pending draw is outside the sale. Nobody could enter an earlier draw, and nobody
+    /// could win a later one.
+    pub fn has_draw_outside_sale(&self) -> bool {
+        self.pending_draw().is_some_and(|draw| {
+            self.starts_at.is_some_and(|start| draw.at <= start)
+                || self.ends_at.is_some_and(|end| end <= draw.at)
+        })
+    }
+
     /// The draw, if it has not taken place yet.
     pub fn pending_draw(&self) -> Option<&Draw> {
         self.draw.as_ref().filter(|draw| !draw.drawn)

@@ -420,7 +420,6 @@ impl FlowRecord {
             FlowRecord::PromotionCreated { .. } => "promotion_created",
             FlowRecord::PromotionChanged(_) => "promotion_changed",
             FlowRecord::PromotionClosed { .. } => "promotion_closed",
-            FlowRecord::Granted(_) => "granted",
             FlowRecord::Sealed { .. } => "sealed",
             FlowRecord::Confirmed { .. } => "confirmed",
             FlowRecord::Returned { .. } => "returned",
@@ -434,7 +433,9 @@ impl FlowRecord {
             FlowRecord::PromotionForgotten { .. } => "promotion_forgotten",
             FlowRecord::Placed(placed) if placed.ticket.is_some() => "waiting",
             FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => "order_exchanged",
-            FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => "granted",
+            FlowRecord::Granted(_) | FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => {
+                "granted"
+            }
             FlowRecord::OrdersErased(_) => "orders_erased",
             FlowRecord::PinErased(_) => "pin_erased",
         }

@@ -74,7 +74,7 @@ impl SaleScript {
         while let Some(action) = actions.pop() {
             match action {
                 SequencerAction::Reply { to, mut outcomes } => {
-                    results.push((to, outcomes.remove(0)))
+                    results.push((to, outcomes.remove(0)));
                 }
                 SequencerAction::Propose { bytes, .. } => {
                     self.index += 1;

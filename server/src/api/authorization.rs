@@ -17,12 +17,11 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
     let reads = matches!(*method, Method::GET | Method::HEAD);
     Some(match route {
         Route::Grabs | Route::GrabsBatch => Permission::Grab,
-        // Each element is authorized separately. Every role that may send any of them may cancel.
-        Route::Batch | Route::OrderCancel(_) => Permission::CancelOrders,
         Route::OrderConfirm(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
-        // The fields of the change are authorized separately.
-        Route::Order(_) => Permission::CancelOrders,
+        // The elements of a batch and the fields of a change are authorized separately. Every role
+        // that may send any of them may cancel.
+        Route::Batch | Route::OrderCancel(_) | Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         Route::PinErase(_) => Permission::EraseBuyers,
         // Browsers send no token with a CORS preflight request.

@@ -21,6 +21,7 @@ const ADDRESS_SPACE_PERCENT: u64 = 75;
 
 /// The limits that apply to this process. They can change while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(clippy::struct_field_names, reason = "the unit comes last")]
 pub(crate) struct MemoryLimits {
     /// The lowest limit of its cgroups and the machine.
     physical_bytes: Option<u64>,

@@ -242,7 +242,8 @@ impl ShardSet<'_> {
             .iter()
             .filter(|line| is_here(&line.promotion_id));
         after.items = lines.cloned().collect();
-        after.cart = (shards.len() > 1 || first.cart.is_some()).then(|| link(order, is_first));
+        after.cart =
+            (shards.len() > 1 || first.cart.is_some()).then(|| Box::new(link(order, is_first)));
         let mut extras = order.extras.clone();
         extras.keys.retain(|key| is_here(&key.promotion_id));
         if !is_first {
@@ -292,7 +293,7 @@ fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: Unix
 }
 
 /// The link of one sub-order to the others.
-fn link(order: &ExchangedOrder, is_first: bool) -> Box<SubOrderLink> {
+fn link(order: &ExchangedOrder, is_first: bool) -> SubOrderLink {
     let cart = order.first.cart.as_deref();
     let told = match cart.map(|cart| &cart.role) {
         Some(CartRole::First { told, .. }) => *told,
@@ -305,11 +306,11 @@ fn link(order: &ExchangedOrder, is_first: bool) -> Box<SubOrderLink> {
         let first_promotion = order.lines[0].promotion_id.clone();
         CartRole::Other { first_promotion }
     };
-    Box::new(SubOrderLink {
+    SubOrderLink {
         try_id: cart.map_or(ATOMIC_TRY, |cart| cart.try_id),
         tentative_until: cart.map_or(order.first.granted_at, |cart| cart.tentative_until),
         role,
-    })
+    }
 }
 
 /// Takes released units of a promotion from its additions, newest first.

@@ -74,6 +74,9 @@ impl Shard {
         {
             return reject(Code::EndBeforeStart, Some(promotion_id));
         }
+        if terms.has_draw_outside_sale() && !promotion.terms.has_draw_outside_sale() {
+            return reject(Code::InvalidDraw, Some(promotion_id));
+        }
         let has_sold = self.promotions.has_orders(number) || promotion.counters.granted > 0;
         if has_sold && terms.pools != promotion.terms.pools {
             return reject(Code::PoolsFixed, Some(promotion_id));

@@ -149,8 +149,8 @@ impl Run {
     }
 
     fn step(&mut self) {
-        let commits = self.random.next_u32() % 6 != 0;
-        if self.random.next_u32() % 5 == 0 {
+        let commits = !self.random.next_u32().is_multiple_of(6);
+        if self.random.next_u32().is_multiple_of(5) {
             self.sale.now += self.pick(&[1, 499, 500, 500, 1_000, 1_000, 8_000]);
             self.sale.batch(None, commits);
         } else {
@@ -161,7 +161,7 @@ impl Run {
             }
         }
         self.note_states();
-        if self.random.next_u32() % 24 == 0 {
+        if self.random.next_u32().is_multiple_of(24) {
             self.sale.restart_follower();
         }
     }

@@ -27,8 +27,7 @@ pub(super) struct Demand<'a> {
 /// The address under which the limits count `ip`.
 pub(super) fn network_of(ip: IpAddr, limits: &Limits) -> IpAddr {
     match (ip, limits.ipv6_prefix) {
-        (ERASED_IP, _) => ip,
-        (IpAddr::V6(ip), Some(prefix)) => {
+        (IpAddr::V6(ip), Some(prefix)) if ip != ERASED_IP => {
             Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << (128 - prefix))).into()
         }
         _ => ip,

@@ -136,6 +136,15 @@ impl Model {
         {
             return refuse(Code::EndBeforeStart, Some(promotion_id));
         }
+        let is_outside = |terms: &Terms| match terms.draw {
+            Some(draw) if !draw.drawn => {
+                Some(draw.at) <= terms.starts_at || terms.ends_at.is_some_and(|end| end <= draw.at)
+            }
+            _ => false,
+        };
+        if is_outside(&terms) && !is_outside(&self.sales[promotion_id].terms) {
+            return refuse(Code::InvalidDraw, Some(promotion_id));
+        }
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
         let sale = self.sale(promotion_id)?;
         let add = add_quantity.unwrap_or(0);

@@ -119,7 +119,7 @@ impl<'a> ExchangedJson<'a> {
                 OrderState::Returned { reason, .. } => Some(reason.as_str()),
                 _ => None,
             },
-            items: moved(|before, after| before.saturating_sub(after)),
+            items: moved(u32::saturating_sub),
             taken: moved(|before, after| after.saturating_sub(before)),
             pin: order.buyer.as_ref().map(|buyer| &buyer.pin),
             granted_at: Time(order.granted_at),

@@ -248,7 +248,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::invalid("pools", &about("it cannot both be a pool and have pools"))
         }
         Code::InvalidDraw => {
-            let what = "a draw is set at creation and needs a waiting list; until it takes place, only its time can change";
+            let what = "a draw is set at creation and needs a waiting list; until it takes place, only its time can change, and that must stay between starts_at and ends_at";
             Problem::invalid("draw", what)
         }
         Code::TooManyItems => {

@@ -327,16 +327,10 @@ pub(crate) fn parse_change(
 }
 
 fn check_draw(terms: &Terms) -> Result<(), Problem> {
-    let Some(draw) = &terms.draw else {
-        return Ok(());
-    };
-    if terms.waiting_list.is_none() {
+    if terms.draw.is_some() && terms.waiting_list.is_none() {
         return Err(Problem::invalid("draw", "needs a waiting_list"));
     }
-    // Nobody could enter an earlier draw, and nobody could win a later one.
-    if terms.starts_at.is_some_and(|start| draw.at <= start)
-        || terms.ends_at.is_some_and(|end| end <= draw.at)
-    {
+    if terms.has_draw_outside_sale() {
         let what = "must be later than starts_at and earlier than ends_at";
         return Err(Problem::invalid("draw.at", what));
     }
