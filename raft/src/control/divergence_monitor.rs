@@ -90,7 +90,7 @@ impl DivergenceMonitor {
         let acknowledged = blocking(move || Acknowledged::load(&dir)).await;
         for (voter, index) in acknowledged.unwrap_or_default().0 {
             let found = node.find_contradiction(voter, SALES_GROUP, index, REPORT_TIMEOUT);
-            if found.await.is_some() {
+            if matches!(found.await, Ok(Some(_))) {
                 self.old_copies.insert(node_number(voter));
             }
         }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use qiang_storage::GroupId;
 
+use crate::log::group_id::META_GROUP;
 use crate::node::Node;
 use crate::node::messages::{LastCommitted, ShardRequest};
-use crate::peer::rpc::MessageKind;
+use crate::peer::CallError;
+use crate::peer::rpc::{MessageKind, RpcError};
 
 /// The first protocol in which nodes compare their logs and can start a new history.
 pub(super) const LOG_COMPARISON_PROTOCOL: u16 = 14;
@@ -25,30 +27,36 @@ impl Node {
     }
 
     /// Requests the last entry up to `index_max` that `node` has committed. Returns the response if
-    /// that entry contradicts the entries committed on this node.
+    /// that entry contradicts the entries committed on this node. Before protocol 14, it sends no
+    /// request and finds nothing, so an older node never causes an error.
     pub(super) async fn find_contradiction(
         &self,
         node: u64,
         group: GroupId,
         index_max: u64,
         timeout: Duration,
-    ) -> Option<LastCommitted> {
+    ) -> Result<Option<LastCommitted>, RpcError> {
         if self.protocol_version() < LOG_COMPARISON_PROTOCOL {
-            return None;
+            return Ok(None);
         }
-        let own = self.groups().last_committed(group, u64::MAX)?;
+        let Some(own) = self.groups().last_committed(group, u64::MAX) else {
+            return Ok(None);
+        };
         let request = ShardRequest::LastCommitted {
             group: group.0,
             index_max: index_max.min(own.index),
         };
         let response = self.call_node(node, MessageKind::Shard, &request, timeout);
-        let theirs: LastCommitted = response.await.ok()?;
-        let differs = self.groups().contradicts(group, &theirs.log_id?);
-        differs.then_some(theirs)
+        let theirs: LastCommitted = response.await?;
+        let differs = theirs
+            .log_id
+            .is_some_and(|log_id| self.groups().contradicts(group, &log_id));
+        Ok(differs.then_some(theirs))
     }
 
     /// Rejects a snapshot from `sender` if its log lacks entries that are committed here. The
-    /// snapshot itself does not show that, and installing it would hide the loss.
+    /// snapshot itself does not show that, and installing it would hide the loss. A failed
+    /// comparison rejects the snapshot too, and the sender retries.
     pub(crate) async fn check_snapshot_sender(
         &self,
         group: GroupId,
@@ -56,8 +64,41 @@ impl Node {
     ) -> Result<(), String> {
         let found = self.find_contradiction(sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT);
         match found.await {
-            Some(_) => Err(self.groups().reject_snapshot_sender(group, sender)),
-            None => Ok(()),
+            Ok(Some(_)) => Err(self.groups().reject_snapshot_sender(group, sender)),
+            Ok(None) => Ok(()),
+            Err(error) if may_skip_comparison(group, &error) => Ok(()),
+            Err(error) => Err(format!(
+                "cannot compare the logs before the snapshot: {error}"
+            )),
+        }
+    }
+}
+
+/// Whether a snapshot is accepted although the comparison failed. A node that was down while the
+/// sender joined or moved learns the sender's address only from the meta snapshot. It would wait
+/// for ever if that snapshot required a connection to the sender.
+fn may_skip_comparison(group: GroupId, error: &RpcError) -> bool {
+    group == META_GROUP && matches!(error, RpcError::Call(CallError::NotSent(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::group_id::SALES_GROUP;
+
+    #[test]
+    fn only_a_meta_snapshot_from_an_unreachable_sender_skips_the_comparison() {
+        let unreachable = RpcError::Call(CallError::NotSent("no address".into()));
+        assert!(may_skip_comparison(META_GROUP, &unreachable));
+        assert!(!may_skip_comparison(SALES_GROUP, &unreachable));
+        for error in [
+            RpcError::Call(CallError::TimedOut),
+            RpcError::Call(CallError::Broken),
+            RpcError::Refused("busy".to_owned()),
+            RpcError::Malformed("truncated".to_owned()),
+        ] {
+            assert!(!may_skip_comparison(META_GROUP, &error), "{error}");
+            assert!(!may_skip_comparison(SALES_GROUP, &error), "{error}");
         }
     }
 }

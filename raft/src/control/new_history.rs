@@ -39,7 +39,7 @@ impl Node {
                 continue;
             }
             let found = self.find_contradiction(node, SALES_GROUP, committed.index, REPORT_TIMEOUT);
-            if found.await.is_some_and(|theirs| theirs.history == history) {
+            if matches!(found.await, Ok(Some(theirs)) if theirs.history == history) {
                 return self.start_history(history, committed, node).await;
             }
         }
