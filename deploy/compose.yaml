@@ -21,6 +21,8 @@ x-node: &node
   <<: *qiang
   depends_on: *after-secrets
   stop_grace_period: 30s
+  # This is also the node's memory budget. Without it, each node would count on all of the machine's memory.
+  mem_limit: ${NODE_MEMORY:-1g}
   healthcheck:
     test: [CMD, qiang, health]
     interval: 5s
