@@ -40,6 +40,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   activeDeadlineSeconds: {{ int .Values.rollout.timeoutSeconds }}
+  {{- /* A second pod would not know that the first one has replaced a node. */}}
+  backoffLimit: 0
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
