@@ -14,7 +14,7 @@ use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
     AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX,
-    ERASURE_ITEMS_MAX, ITEMS_MAX, POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
+    ERASURE_ITEMS_MAX, ITEMS_MAX, KEYS_MAX, POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
@@ -124,7 +124,11 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         // Each item may have pools. Their links and the keys count as further items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
-            let items_per_line = 2 + grab.keys().len().div_ceil(2);
+            let items_per_line = if grab.options.0.is_some() {
+                2 + KEYS_MAX / 2
+            } else {
+                2
+            };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
         // One record for each shard, plus one if the former two-phase commit created the order.

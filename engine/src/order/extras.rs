@@ -23,8 +23,8 @@ pub struct OrderExtras {
     /// The units that exchanges have added, oldest first. The first shard keeps those of the whole
     /// order, and every other shard those of its own lines.
     pub additions: Vec<Addition>,
-    /// The promotions on this shard for which the order counts as unpaid, although it did not expire
-    /// with their units (`unpaid_counts_cancels`). Responses have none.
+    /// The promotions on this shard for which the order counts as unpaid, although it did not
+    /// expire with their units (`unpaid_counts_cancels`). Responses have none.
     pub abandoned: Vec<PromotionId>,
 }
 

@@ -11,8 +11,8 @@ use crate::promotion::CallerRate;
 use crate::shard::state::caller_windows::{CallerWindows, LimitedCaller};
 use crate::shard::{Shard, ip_bytes};
 
-/// The windows of a shard's pins, then those of its IP addresses. They are separate, so that a flood
-/// of pins cannot displace the address that it comes from. A clone of the shard shares them.
+/// The windows of a shard's pins, then those of its IP addresses. They are separate, so that a
+/// flood of pins cannot displace the address that it comes from. A clone of the shard shares them.
 ///
 /// Only the shard's actor takes the lock. It lets a decision count through a shared reference.
 #[derive(Debug, Clone, Default)]

@@ -78,7 +78,11 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
 }
 
 /// The record that grants these items of `grab`, all checks having passed.
-#[inline]
+#[expect(
+    clippy::inline_always,
+    reason = "the calls cost a plain grab 2 % of its instructions"
+)]
+#[inline(always)]
 pub(crate) fn grant_record(
     grab: &Grab,
     items: Items,

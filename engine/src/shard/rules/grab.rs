@@ -3,7 +3,8 @@
 //! The order id is checked first. A retry of a granted grab gets the original response, even if the
 //! promotions have changed since. The other checks run item by item, in the documented order: the
 //! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
-//! of the items are checked last. A grab that waits joins the waiting list if only stock is lacking.
+//! of the items are checked last. A grab that waits joins the waiting list if only stock is
+//! lacking.
 
 use super::checks::{attempts_of, check_memory, grant_record, reject};
 use super::pools::links_of;
@@ -140,7 +141,11 @@ impl ShardSet<'_> {
     }
 
     /// Checks the purchase limits and the stock for an item or a pool.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls cost a plain grab 2 % of its instructions"
+    )]
+    #[inline(always)]
     fn check_line(
         &self,
         shard_index: ShardIndex,

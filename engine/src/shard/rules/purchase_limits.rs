@@ -27,6 +27,11 @@ pub(crate) struct Purchase<'a> {
 impl Shard {
     /// Checks that no limited key is missing. Then checks the limits per order, pin, IP address and
     /// key, in that order. `keys` holds the order's hashed keys, and new ones are added to it.
+    #[expect(
+        clippy::inline_always,
+        reason = "the calls cost a plain grab 2 % of its instructions"
+    )]
+    #[inline(always)]
     pub(crate) fn check_limits(
         &self,
         number: u32,
@@ -77,8 +82,8 @@ impl Shard {
             .then(|| self.holders(number, self.entries_from(number, ip), UsageKind::Ip))
     }
 
-    /// If `new_units` would take a pin over `limit`, the orders that count for it. `pin` is the slot
-    /// of the pin's usage.
+    /// If `new_units` would take a pin over `limit`, the orders that count for it. `pin` is the
+    /// slot of the pin's usage.
     #[inline]
     fn pin_over_limit(
         &self,

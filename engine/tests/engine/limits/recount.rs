@@ -18,7 +18,8 @@ use qiang_engine::{Answer, Command, UnixMs};
 use super::sale::{self, Sale, card, per_card, with_options};
 use crate::support::{grab, order_id, pin, promotion_id};
 
-/// `A` and `B` share a shard. `B` has a waiting list, and `C` takes its units from the pool `D` too.
+/// `A` and `B` share a shard. `B` has a waiting list, and `C` takes its units from the pool `D`
+/// too.
 const PROMOTIONS: [&str; 4] = ["A", "B", "C", "D"];
 const PINS: [&str; 3] = ["alice", "bob", "carol"];
 const IPS: [&str; 4] = ["203.0.113.9", "2001:db8::1", "2001:db8::2", "2001:db8:1::1"];

@@ -1,5 +1,5 @@
-//! What the change feed and its snapshot show of an order's lines, pools and keys, so that a consumer can
-//! restore the order.
+//! What the change feed and its snapshot show of an order's lines, pools and keys, so that a
+//! consumer can restore the order.
 //!
 //! Invariant: a key is shown only as its salted hash.
 

@@ -100,7 +100,8 @@ fn shard_with<'a>(shards: &[&'a Shard], id: &PromotionId) -> Option<&'a Shard> {
     shards.get(usize::from(shard_of(id).0)).copied()
 }
 
-/// Every order once, with what all its shards know about their lines. `shards` must be all shards, in order.
+/// Every order once, with what all its shards know about their lines. `shards` must be all shards,
+/// in order.
 pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Order> + 'a {
     let is_first = |order: &Order| {
         let role = order.cart.as_deref().map(|cart| &cart.role);

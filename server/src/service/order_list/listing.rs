@@ -7,8 +7,8 @@
 //! A deadline can change during the scan and move an order into a bucket that was already scanned.
 //! A second pass finds such orders.
 //!
-//! Closed and waiting orders come last, in the order in which the leader stores them. Those that were already
-//! found as held orders are skipped.
+//! Closed and waiting orders come last, in the order in which the leader stores them. Those that
+//! were already found as held orders are skipped.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;

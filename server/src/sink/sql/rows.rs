@@ -334,7 +334,8 @@ impl KeyRow {
 }
 
 impl OrderRow {
-    /// When the order began or was served. `None` if the row is only an update, or if the sink started later.
+    /// When the order began or was served. `None` if the row is only an update, or if the sink
+    /// started later.
     pub(super) fn began_at(&self) -> Option<&str> {
         let cancelled = self.cancelled_in_advance_of.as_ref();
         let cancelled_at = cancelled.and(self.returned_at.as_deref());

@@ -122,7 +122,8 @@ pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Resul
     parse_create(line, declared).map_err(|problem| {
         match serde_json::from_slice::<IgnoredAny>(line) {
             Ok(_) => problem,
-            // serde_json reports its own line number, which is always 1, so only the column is kept.
+            // serde_json reports its own line number, which is always 1, so only the column is
+            // kept.
             Err(error) => {
                 let message = error.to_string();
                 let message = message.split(" at line ").next().unwrap_or_default();
