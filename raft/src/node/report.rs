@@ -18,6 +18,9 @@ use crate::node::messages::{Introduction, Members, NodeReport};
 /// The first protocol in which a report has the field `catching_up`.
 const CATCHING_UP_PROTOCOL: u16 = 14;
 
+/// For readiness, a voter that is silent for this long does not count. It outlasts a network stall.
+const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
+
 impl Node {
     /// The status of every shard on this node, in order, then of `meta`.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
@@ -36,7 +39,20 @@ impl Node {
                 status.deciding |= status.leads;
             }
         }
+        // A leader without a quorum still sends heartbeats half of the time, so they prove nothing.
+        for status in statuses.iter_mut().filter(|status| !status.leads) {
+            status.has_quorum &= self.reaches_majority_of(&status.voters);
+        }
         statuses
+    }
+
+    /// Whether this node has recently been in contact with more than half of these voters.
+    fn reaches_majority_of(&self, voters: &[u64]) -> bool {
+        let timeout = VOTER_LOST_AFTER.max(2 * self.timing().quorum_timeout());
+        let is_reached = |voter: &&u64| {
+            **voter == self.node_id() || self.groups().liveness.silent_for(**voter) < timeout
+        };
+        2 * voters.iter().filter(is_reached).count() > voters.len()
     }
 
     /// The statuses if a quorum's acknowledgement is valid for `lease`.

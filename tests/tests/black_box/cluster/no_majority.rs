@@ -3,6 +3,7 @@
 use super::{FAILS_OVER_WITHIN, QUANTITY};
 use qiang_tests::{Cluster, wait_until};
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
 #[test]
 fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
@@ -49,4 +50,26 @@ fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
         let path = format!("/v1/orders/w-{number}?promotion_id=W");
         node.get(&path).refused(404, "order_not_found");
     }
+}
+
+#[test]
+fn a_follower_stays_unready_while_its_leader_has_no_majority() {
+    let mut cluster = Cluster::of_four();
+    for id in [3, 4] {
+        cluster.node_mut(id).kill();
+    }
+    // The leader alternates between a second of silence and a second of heartbeats.
+    let mut unready_since = Instant::now();
+    wait_until(FAILS_OVER_WITHIN, "both stay unready for 3 s", || {
+        if [1, 2]
+            .iter()
+            .any(|id| cluster.node(*id).get("/readyz").status == 200)
+        {
+            unready_since = Instant::now();
+        }
+        let unready_for = unready_since.elapsed();
+        (unready_for >= Duration::from_secs(3))
+            .then_some(())
+            .ok_or(format!("{unready_for:?}"))
+    });
 }
