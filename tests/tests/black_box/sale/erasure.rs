@@ -130,15 +130,21 @@ pub(crate) fn snapshotting(node: NodeBuilder) -> NodeBuilder {
     node.env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "1")
 }
 
-/// Waits for a snapshot file that includes the whole log, and returns its bytes.
+/// Waits for a snapshot file that includes the log so far, and returns its bytes.
 fn new_snapshot(node: &Node) -> Vec<u8> {
     let end = node.get("/v1/changes?after=now").expect(200);
     let index = qiang_tests::cursor_in(&end, "end") >> 16;
-    let file = node
-        .data_dir()
-        .join(format!("snapshots/0/{index:020}.snapshot"));
+    // A snapshot is due only after one log entry for every 512 bytes of the previous snapshot.
+    for number in 0..16 {
+        node.promotion(&format!("filler-{index}-{number}")).create();
+    }
+    let directory = node.data_dir().join("snapshots/0");
+    let read = |at: u64| fs::read(directory.join(format!("{at:020}.snapshot"))).ok();
     wait_until(WITHIN, "a snapshot is built", || {
-        fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))
+        let end = node.get("/v1/changes?after=now").expect(200);
+        let last = qiang_tests::cursor_in(&end, "end") >> 16;
+        let missing = || format!("none from index {index} in {}", directory.display());
+        (index..=last).find_map(read).ok_or_else(missing)
     })
 }
 
