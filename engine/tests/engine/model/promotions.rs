@@ -136,15 +136,6 @@ impl Model {
         {
             return refuse(Code::EndBeforeStart, Some(promotion_id));
         }
-        let is_outside = |terms: &Terms| match terms.draw {
-            Some(draw) if !draw.drawn => {
-                Some(draw.at) <= terms.starts_at || terms.ends_at.is_some_and(|end| end <= draw.at)
-            }
-            _ => false,
-        };
-        if is_outside(&terms) && !is_outside(&self.sales[promotion_id].terms) {
-            return refuse(Code::InvalidDraw, Some(promotion_id));
-        }
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
         let sale = self.sale(promotion_id)?;
         let add = add_quantity.unwrap_or(0);
@@ -181,6 +172,15 @@ impl Model {
             }
         }
         check_draw(promotion_id, &terms)?;
+        let is_outside = |terms: &Terms| match terms.draw {
+            Some(draw) if !draw.drawn => {
+                Some(draw.at) <= terms.starts_at || terms.ends_at.is_some_and(|end| end <= draw.at)
+            }
+            _ => false,
+        };
+        if is_outside(&terms) && !is_outside(&self.sales[promotion_id].terms) {
+            return refuse(Code::InvalidDraw, Some(promotion_id));
+        }
         if let Some(pools) = extras.pools.filter(|pools| *pools != terms.pools) {
             if self.has_had_an_order(promotion_id) {
                 return refuse(Code::PoolsFixed, Some(promotion_id));
