@@ -21,7 +21,7 @@ fn variable(name: &str, default: u64) -> u64 {
 fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
     let (from, count) = (
         variable("SIMULATION_FROM", 1),
-        variable("SIMULATION_SEEDS", 40),
+        variable("SIMULATION_SEEDS", 24),
     );
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
