@@ -1,4 +1,4 @@
-//! The model of waiting lists and draws. A list is the waiting orders of a promotion, sorted anew
+//! The model of waiting lists and draws. A list is the waiting orders of a promotion, sorted again
 //! for every question.
 
 use qiang_engine::command::Code;

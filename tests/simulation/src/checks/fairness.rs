@@ -3,7 +3,7 @@
 //!
 //! - No pool is oversold, and no promotion.
 //! - No unit is idle while an entry fits.
-//! - No entry is passed over by a later one of the same or larger size.
+//! - No entry is overtaken by a later one of the same or larger size.
 //!
 //! The leader may spread a large release over several log entries. The simulated lists are far
 //! shorter than one such step, so every log entry must serve all entries that fit.
@@ -79,7 +79,7 @@ impl FairnessChecker {
             let mut entries = self.entries.iter();
             let entry = entries.find(|entry| entry.order_id == *order_id);
             if let Some(entry) = entry.filter(|entry| !is_explained(entry)) {
-                return Err(format!("{entry:?} was passed over by order {later}"));
+                return Err(format!("{entry:?} was overtaken by order {later}"));
             }
         }
         Ok(())
@@ -191,7 +191,7 @@ impl FairnessChecker {
                 other.list == served.list || shares_pool && !other.is_in_draw && !served.is_in_draw;
             let is_older = place(other, arrival) < place(served, position);
             if competes && is_older && other.size <= served.size && self.fits(other) {
-                let why = format!("{other:?} was passed over by {served:?}");
+                let why = format!("{other:?} was overtaken by {served:?}");
                 grants.passed_over.push((other.list.clone(), why));
             }
         }
