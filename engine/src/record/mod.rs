@@ -2,19 +2,19 @@
 //! never changes, and each holds enough data to be reverted exactly.
 
 mod flows;
+mod properties;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::erasure::{self, OrdersErased, PinErased};
+use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
 use crate::order::{GrantedItems, Items, Order, OrderExtras, OrderState, ReturnReason, Told};
 use crate::pool::PoolLink;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
-use crate::protocol;
 use crate::waiting_list::{Listing, Ticket};
 
 /// One accepted change: a flow, in its stored form.
@@ -315,192 +315,4 @@ pub enum ReturnedFrom {
         /// Its ticket.
         ticket: Ticket,
     },
-}
-
-impl FlowRecord {
-    /// The protocol version that a cluster must use before this record may be written.
-    pub fn min_protocol_version(&self) -> u16 {
-        match self {
-            FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => erasure::PROTOCOL,
-            FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
-            FlowRecord::PromotionChanged(changed)
-            | FlowRecord::PromotionReopened { changed, .. } => {
-                let terms = changed.terms_after.as_deref();
-                terms.map_or(protocol::OLDEST, Terms::min_protocol_version)
-            }
-            // Other records can hold later values too. But those stem from the terms or from these
-            // records, so the cluster uses their protocol already.
-            FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => protocol::FAIR_SALES,
-            FlowRecord::PromotionClosed { .. }
-            | FlowRecord::Granted(_)
-            | FlowRecord::Sealed { .. }
-            | FlowRecord::Confirmed { .. }
-            | FlowRecord::Returned { .. }
-            | FlowRecord::Undone { .. }
-            | FlowRecord::Told { .. }
-            | FlowRecord::Forgotten { .. }
-            | FlowRecord::Checkpoint { .. }
-            | FlowRecord::GrantedTogether(_)
-            | FlowRecord::OrderChanged(_) => protocol::OLDEST,
-            FlowRecord::PromotionForgotten { .. } => 13,
-        }
-    }
-
-    /// When it was decided.
-    pub fn at(&self) -> UnixMs {
-        match self {
-            FlowRecord::PromotionCreated { promotion } => promotion.created_at,
-            FlowRecord::PromotionChanged(changed)
-            | FlowRecord::PromotionReopened { changed, .. } => changed.at,
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => granted.at,
-            FlowRecord::OrderChanged(changed) => changed.at,
-            FlowRecord::Placed(placed) => placed.grant.at,
-            FlowRecord::OrderReplaced(replaced) => replaced.at,
-            FlowRecord::OrdersErased(erased) => erased.at,
-            FlowRecord::PinErased(erased) => erased.at,
-            FlowRecord::PromotionClosed { at, .. }
-            | FlowRecord::Sealed { at, .. }
-            | FlowRecord::Confirmed { at, .. }
-            | FlowRecord::Returned { at, .. }
-            | FlowRecord::Undone { at, .. }
-            | FlowRecord::Told { at, .. }
-            | FlowRecord::Forgotten { at, .. }
-            | FlowRecord::PromotionForgotten { at, .. }
-            | FlowRecord::Checkpoint { at, .. } => *at,
-        }
-    }
-
-    /// The number of order items in the record. It is used to estimate the record's size, so a
-    /// record without items counts as 1.
-    pub(crate) fn item_count(&self) -> usize {
-        let items = match self {
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-                granted.items.len()
-            }
-            FlowRecord::Sealed { lines, .. }
-            | FlowRecord::Confirmed { lines, .. }
-            | FlowRecord::Returned { lines, .. } => lines.len(),
-            FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
-            FlowRecord::OrdersErased(erased) => erased.item_count(),
-            FlowRecord::Undone {
-                order: Some(order), ..
-            } => order.items.len(),
-            FlowRecord::Placed(placed) => {
-                placed.grant.items.len() + placed.pools.len() + placed.keys.len().div_ceil(2)
-            }
-            FlowRecord::OrderReplaced(replaced) => {
-                let orders = replaced.before.iter().chain([&replaced.after]);
-                orders.map(Order::item_count).sum()
-            }
-            _ => 1,
-        };
-        items.max(1)
-    }
-
-    /// An upper bound on the bytes of promotion terms in the record. Terms can make a record a
-    /// thousand times larger than others.
-    pub fn terms_bytes(&self) -> usize {
-        match self {
-            FlowRecord::PromotionCreated { promotion }
-            | FlowRecord::PromotionForgotten { promotion, .. } => {
-                promotion.terms.bytes() + promotion.created_terms.bytes()
-            }
-            FlowRecord::PromotionChanged(changed)
-            | FlowRecord::PromotionReopened { changed, .. } => {
-                let terms = [&changed.terms_before, &changed.terms_after];
-                terms.into_iter().flatten().map(|terms| terms.bytes()).sum()
-            }
-            _ => 0,
-        }
-    }
-
-    /// The record's type in [flows](FlowRecord::into_flows).
-    pub fn type_name(&self) -> &'static str {
-        match self {
-            FlowRecord::PromotionCreated { .. } => "promotion_created",
-            FlowRecord::PromotionChanged(_) => "promotion_changed",
-            FlowRecord::PromotionClosed { .. } => "promotion_closed",
-            FlowRecord::Sealed { .. } => "sealed",
-            FlowRecord::Confirmed { .. } => "confirmed",
-            FlowRecord::Returned { .. } => "returned",
-            FlowRecord::Undone { .. } => "undone",
-            FlowRecord::Told { .. } => "told",
-            FlowRecord::Forgotten { .. } => "forgotten",
-            FlowRecord::Checkpoint { .. } => "checkpoint",
-            FlowRecord::GrantedTogether(_) => "granted_together",
-            FlowRecord::OrderChanged(_) => "order_changed",
-            FlowRecord::PromotionReopened { .. } => "promotion_reopened",
-            FlowRecord::PromotionForgotten { .. } => "promotion_forgotten",
-            FlowRecord::Placed(placed) if placed.ticket.is_some() => "waiting",
-            FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => "order_exchanged",
-            FlowRecord::Granted(_) | FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => {
-                "granted"
-            }
-            FlowRecord::OrdersErased(_) => "orders_erased",
-            FlowRecord::PinErased(_) => "pin_erased",
-        }
-    }
-
-    /// Whether it concerns this promotion.
-    pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
-        let in_order = |order: &Order| order.items.iter().any(|item| item.promotion_id == *id);
-        match self {
-            FlowRecord::PromotionCreated { promotion }
-            | FlowRecord::PromotionForgotten { promotion, .. } => promotion.id == *id,
-            FlowRecord::PromotionChanged(changed)
-            | FlowRecord::PromotionReopened { changed, .. } => changed.promotion_id == *id,
-            FlowRecord::PromotionClosed { promotion_id, .. } => promotion_id == id,
-            FlowRecord::Granted(GrantRecord { items: lines, .. })
-            | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
-            | FlowRecord::Sealed { lines, .. }
-            | FlowRecord::Confirmed { lines, .. }
-            | FlowRecord::Returned { lines, .. } => {
-                lines.iter().any(|line| line.promotion_id == *id)
-            }
-            FlowRecord::OrderChanged(changed) => {
-                changed.lines.iter().any(|line| line.promotion_id == *id)
-            }
-            FlowRecord::Placed(placed) => {
-                let mut lines = placed.grant.items.iter();
-                lines.any(|line| line.promotion_id == *id)
-            }
-            FlowRecord::OrderReplaced(replaced) => in_order(&replaced.after),
-            FlowRecord::OrdersErased(erased) => erased.promotion_ids().any(|of| of == id),
-            FlowRecord::Undone { order, .. } => order.as_deref().is_some_and(in_order),
-            FlowRecord::Forgotten { orders, .. } => orders.iter().any(in_order),
-            FlowRecord::Told { .. } | FlowRecord::PinErased(_) | FlowRecord::Checkpoint { .. } => {
-                false
-            }
-        }
-    }
-
-    /// Whether it concerns this order.
-    pub fn concerns_order(&self, id: &OrderId) -> bool {
-        match self {
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-                granted.order_id == *id
-            }
-            FlowRecord::OrderChanged(changed) => changed.order_id == *id,
-            FlowRecord::Placed(placed) => placed.grant.order_id == *id,
-            FlowRecord::OrderReplaced(replaced) => replaced.after.order_id == *id,
-            FlowRecord::Sealed { order_id, .. }
-            | FlowRecord::Confirmed { order_id, .. }
-            | FlowRecord::Returned { order_id, .. }
-            | FlowRecord::Told { order_id, .. } => order_id == id,
-            FlowRecord::Undone { order, .. } => {
-                order.as_ref().is_some_and(|order| order.order_id == *id)
-            }
-            FlowRecord::Forgotten { orders, .. } => {
-                orders.iter().any(|order| order.order_id == *id)
-            }
-            FlowRecord::OrdersErased(erased) => erased.has_order(id),
-            FlowRecord::PinErased(_)
-            | FlowRecord::PromotionCreated { .. }
-            | FlowRecord::PromotionChanged(_)
-            | FlowRecord::PromotionReopened { .. }
-            | FlowRecord::PromotionClosed { .. }
-            | FlowRecord::PromotionForgotten { .. }
-            | FlowRecord::Checkpoint { .. } => false,
-        }
-    }
 }
