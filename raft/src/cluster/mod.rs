@@ -2,6 +2,7 @@
 //! them.
 
 pub mod audit;
+mod decide;
 pub mod desired_state;
 pub mod history;
 pub mod member;
