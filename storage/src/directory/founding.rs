@@ -7,7 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::{lock, sync_directory, sync_parent};
+use super::lock::lock;
+use super::{sync_directory, sync_parent};
 use crate::{Identity, OpenError, Store};
 
 pub(super) const FOUNDING: &str = "founding";

@@ -16,26 +16,26 @@
 //! - The incarnation and the format version never decrease.
 
 pub(crate) mod chown;
+mod classify;
 pub(crate) mod founding;
+mod identity_updates;
+mod lock;
 pub(crate) mod owner;
 pub(crate) mod watermark;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
-
-use rustix::fs::{FlockOperation, flock};
 
 use crate::directory::chown::chown_to_directory_owner;
-use crate::directory::founding::{FOUNDING, FOUNDING_NEXT};
+use crate::directory::classify::{DirectoryState, classify, not_a_directory};
+use crate::directory::lock::lock;
 use crate::directory::owner::Owner;
 use crate::directory::watermark::SyncWatermark;
 use crate::identity::{self, FIRST_START_FORMAT, IDENTITY, INTEGRITY_MARKS_FORMAT};
-use crate::{Identity, IdentityError, OldLogs, OpenError, legacy};
+use crate::{Identity, OpenError, legacy};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
@@ -47,32 +47,6 @@ const DATABASE: &str = "db";
 /// A file that every RocksDB database has.
 const DATABASE_CURRENT: &str = "CURRENT";
 const SNAPSHOTS: &str = "snapshots";
-
-/// How long to retry the lock. A node that was just killed, or a child that it was starting, may
-/// still be exiting.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
-const LOCK_RETRY: Duration = Duration::from_millis(5);
-
-impl Identity {
-    /// Reads the identity of a data directory. Returns `None` if the directory is missing or empty,
-    /// or if its creation did not finish.
-    ///
-    /// # Errors
-    /// The path is not a data directory, or its identity cannot be read.
-    pub fn read(root: &Path) -> Result<Option<Self>, OpenError> {
-        match fs::metadata(root) {
-            Ok(found) if !found.is_dir() => Err(not_a_directory(root)),
-            Ok(_) => match classify(root)? {
-                DirectoryState::Complete => {
-                    identity::read(root).map(|(identity, _)| Some(identity))
-                }
-                _ => Ok(None),
-            },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(OpenError::from_io("inspecting", root, &error)),
-        }
-    }
-}
 
 /// A data directory that this process keeps locked until the value is dropped.
 pub(crate) struct DataDirectory {
@@ -185,115 +159,6 @@ impl DataDirectory {
             .clone()
     }
 
-    /// Durably stores `incarnation`, and `history` if it is given. An unchanged incarnation is
-    /// written again, because an earlier attempt may have failed after its rename.
-    pub(crate) fn set_incarnation(
-        &self,
-        incarnation: u64,
-        history: Option<String>,
-    ) -> Result<(), IdentityError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        if incarnation < identity.incarnation {
-            return Err(IdentityError::Backwards {
-                dir: self.root.clone(),
-                found: identity.incarnation,
-                given: incarnation,
-            });
-        }
-        let next = Identity {
-            incarnation,
-            history: history.or_else(|| identity.history.clone()),
-            outlived_by: identity.outlived_by.filter(|by| *by > incarnation),
-            ..identity.clone()
-        };
-        self.replace(&mut identity, next)
-    }
-
-    /// Durably records that the cluster has moved on to `incarnation` without this node. Does
-    /// nothing unless that is later than both the node's own and the recorded incarnation.
-    pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IdentityError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
-            return Ok(());
-        }
-        let next = Identity {
-            outlived_by: Some(incarnation),
-            ..identity.clone()
-        };
-        self.replace(&mut identity, next)
-    }
-
-    /// Durably records that all shards now share one log, and where the former logs ended.
-    pub(crate) fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IdentityError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = Identity {
-            logs: 1,
-            old_logs: Some(old_logs),
-            ..identity.clone()
-        };
-        self.replace(&mut identity, next)
-    }
-
-    /// Durably records that Raft groups have been initialized in this directory.
-    pub(crate) fn set_has_history(&self) -> Result<(), IdentityError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        if identity.has_history {
-            return Ok(());
-        }
-        let next = Identity {
-            has_history: true,
-            ..identity.clone()
-        };
-        self.replace(&mut identity, next)
-    }
-
-    /// The format version that is written to the identity file.
-    pub(crate) fn format(&self) -> u64 {
-        let found = self.format.unwrap_or(0).max(FIRST_START_FORMAT);
-        found.max(self.raised_to.load(Ordering::Acquire))
-    }
-
-    /// Durably raises the format version. Does nothing if `format` is not higher.
-    pub(crate) fn raise_format(&self, format: u64) -> Result<(), IdentityError> {
-        let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        if format <= self.format() {
-            return Ok(());
-        }
-        let same = identity.clone();
-        self.replace_in(format, &mut identity, same)?;
-        self.raised_to.store(format, Ordering::Release);
-        Ok(())
-    }
-
-    fn replace(&self, identity: &mut Identity, next: Identity) -> Result<(), IdentityError> {
-        self.replace_in(self.format(), identity, next)
-    }
-
-    fn replace_in(
-        &self,
-        format: u64,
-        identity: &mut Identity,
-        next: Identity,
-    ) -> Result<(), IdentityError> {
-        let replaced = || -> io::Result<()> {
-            let unfinished = self.root.join(IDENTITY_NEXT);
-            identity::write(&unfinished, &next, format)?;
-            fs::rename(&unfinished, self.root.join(IDENTITY))?;
-            // From here on, opening finds the new identity, unless the power fails before the sync.
-            *identity = next;
-            let synced = sync_directory(&self.root);
-            *self
-                .published
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = identity.clone();
-            synced
-        };
-        replaced().map_err(|error| IdentityError::Io {
-            path: self.root.join(IDENTITY),
-            source: error,
-        })
-    }
-
     /// Whether the directory is being created by this open.
     pub(crate) fn is_new(&self) -> bool {
         self.format.is_none()
@@ -385,6 +250,8 @@ impl DataDirectory {
     /// Unlocks the directory before this value is dropped.
     #[cfg(feature = "simulation")]
     pub(crate) fn release(&self) -> io::Result<()> {
+        use rustix::fs::{FlockOperation, flock};
+
         Ok(flock(&self.lock, FlockOperation::Unlock)?)
     }
 }
@@ -405,79 +272,6 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
     match parent.map_or(Ok(()), sync_directory) {
         Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
         _ => Ok(()),
-    }
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum DirectoryState {
-    Empty,
-    HalfCreated,
-    Complete,
-}
-
-/// Classifies a directory by its file names. An unrelated directory is refused before anything is
-/// written to it.
-fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
-    let mut foreign_entry = None;
-    let mut half_created = false;
-    let entries =
-        fs::read_dir(root).map_err(|error| OpenError::from_io("listing", root, &error))?;
-    for entry in entries {
-        let entry = entry.map_err(|error| OpenError::from_io("listing", root, &error))?;
-        match entry.file_name().to_str() {
-            Some(IDENTITY) => return Ok(DirectoryState::Complete),
-            Some(IDENTITY_NEW) => half_created = true,
-            Some(LOCK | FOUNDING | FOUNDING_NEXT | "lost+found") => {}
-            _ => foreign_entry = Some(entry.file_name()),
-        }
-    }
-    match foreign_entry {
-        _ if half_created => Ok(DirectoryState::HalfCreated),
-        None => Ok(DirectoryState::Empty),
-        Some(name) => Err(OpenError::NotADataDirectory {
-            dir: root.to_path_buf(),
-            detail: format!("it has no {IDENTITY} but holds {}", name.display()),
-        }),
-    }
-}
-
-fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
-    let path = root.join(LOCK);
-    let opened = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path);
-    let file = match opened {
-        Ok(file) => file,
-        // Offline tools may read a read-only copy. `flock` does not need write access.
-        Err(error) if !create && error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
-            File::open(&path).map_err(|_| OpenError::from_io("locking", &path, &error))?
-        }
-        Err(error) => return Err(OpenError::from_io("locking", &path, &error)),
-    };
-    let deadline = Instant::now() + LOCK_TIMEOUT;
-    loop {
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => return Ok(file),
-            Err(rustix::io::Errno::WOULDBLOCK) if Instant::now() < deadline => {
-                thread::sleep(LOCK_RETRY);
-            }
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(OpenError::InUse {
-                    dir: root.to_path_buf(),
-                });
-            }
-            Err(error) => return Err(OpenError::from_io("locking", &path, &error.into())),
-        }
-    }
-}
-
-fn not_a_directory(root: &Path) -> OpenError {
-    OpenError::NotADataDirectory {
-        dir: root.to_path_buf(),
-        detail: "it is not a directory".into(),
     }
 }
 
