@@ -9,7 +9,7 @@
 //! - A copy of the state does not count twice, so building a snapshot does not stop a sale.
 //! - One copy may always be made. Another one waits unless it fits.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,6 +22,9 @@ use crate::node::Node;
 /// How often [`Node::record_memory`] should be called. A node at full speed needs about 10 MB more
 /// in this time.
 pub const MEMORY_READING_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The first protocol in which a heartbeat can report a full memory.
+pub(crate) const MEMORY_PROTOCOL: u16 = 14;
 
 /// The memory is full from this share of the budget. The rest covers grabs in flight, errors of the
 /// estimate, and the pages of the binary.
@@ -199,6 +202,19 @@ impl Node {
     /// Whether this node has no room for more orders.
     pub(crate) fn is_memory_full(&self) -> bool {
         self.memory_status().is_some_and(|status| status.is_full)
+    }
+
+    /// Whether each node's memory is full, by node number. A node is missing if it has sent no
+    /// recent heartbeat, or if the protocol does not let it report its memory yet.
+    pub fn memory_full_by_node(&self) -> BTreeMap<u64, bool> {
+        let mut reports = self.groups().liveness.memory_reports();
+        if self.protocol_version() < MEMORY_PROTOCOL {
+            reports.clear();
+        }
+        let own = (self.node_id(), self.is_memory_full());
+        let all = reports.into_iter().chain([own]);
+        all.map(|(id, is_full)| (node_number(id), is_full))
+            .collect()
     }
 
     /// Updates whether any node is full, and logs a change.

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::control::quorum_loss::QuorumTimes;
 use crate::control::witness::Leaderless;
 use crate::lease::liveness::NodeHeartbeat;
+use crate::memory::MEMORY_PROTOCOL;
 use crate::node::Node;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
@@ -17,9 +18,6 @@ use crate::runtime::{sleep_to_tick, spawn};
 
 /// The first protocol in which nodes exchange clock readings.
 pub const CLOCKS_PROTOCOL: u16 = 13;
-
-/// The first protocol in which a heartbeat can report a full memory.
-const MEMORY_PROTOCOL: u16 = 14;
 
 /// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);

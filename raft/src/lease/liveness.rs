@@ -133,13 +133,21 @@ impl Liveness {
             .collect()
     }
 
+    /// For each other node with a recent heartbeat, whether it reported a full memory.
+    pub fn memory_reports(&self) -> BTreeMap<u64, bool> {
+        let is_recent = |last: &LastHeartbeat| last.at.elapsed() < MEMORY_FULL_VALID_FOR;
+        let last_seen = self.lock();
+        let recent = last_seen.iter().filter(|(_, last)| is_recent(last));
+        recent
+            .map(|(node, last)| (*node, last.is_memory_full))
+            .collect()
+    }
+
     /// The other nodes that have recently reported a full memory, ascending.
     pub fn nodes_with_full_memory(&self) -> Vec<u64> {
-        let is_full =
-            |last: &LastHeartbeat| last.is_memory_full && last.at.elapsed() < MEMORY_FULL_VALID_FOR;
-        let last_seen = self.lock();
-        let full = last_seen.iter().filter(|(_, last)| is_full(last));
-        full.map(|(node, _)| *node).collect()
+        let mut reports = self.memory_reports();
+        reports.retain(|_, is_full| *is_full);
+        reports.into_keys().collect()
     }
 
     /// Time since the node's last heartbeat, or since this process started if there was none.
@@ -209,5 +217,6 @@ mod tests {
         assert_eq!(hear(2, None), [3]);
         tokio::time::advance(MEMORY_FULL_VALID_FOR / 2).await;
         assert!(hear(2, None).is_empty());
+        assert_eq!(liveness.memory_reports(), [(2, false)].into());
     }
 }

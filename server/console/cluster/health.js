@@ -43,17 +43,19 @@ export function health(cluster, unready) {
   const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged }) =>
     [stateName(state), fault, fenced, diverged].filter(Boolean).join(": "),
   );
+  const full = nodes.filter(({ memory_full }) => memory_full);
   const wrong = [
     second_life && t("health.second_life", second_life),
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),
     ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
+    ...full.map(({ id }) => t("health.memory_full", { id })),
     ...nodes.map(wrongClock),
     idle.length === 0 && hasNoneToSpare(cluster) && t("health.none_to_spare"),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
-  const sells = !second_life && idle.every(({ shard }) => shard === undefined);
+  const sells = !second_life && full.length === 0 && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),

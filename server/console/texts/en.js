@@ -520,6 +520,7 @@ export const en = {
   "health.none_to_spare": "No further node can be spared: if one more fails, the sale stops.",
   "health.idle": "Not serving: {groups}",
   "health.nodes": "Node {nodes}: {state}",
+  "health.memory_full": "The memory of node {id} is full, so new grabs are refused.",
   "health.clock_ahead": "The clock of node {id} is {seconds} s ahead.",
   "health.clock_behind": "The clock of node {id} is {seconds} s behind.",
   "health.unready": "This node is not ready: {reason}",

@@ -517,6 +517,7 @@ export const zh = {
   "health.none_to_spare": "已没有冗余：再有一个节点故障就会停售。",
   "health.idle": "无法服务：{groups}",
   "health.nodes": "节点 {nodes}：{state}",
+  "health.memory_full": "节点 {id} 的内存已满，新的抢购会被拒绝。",
   "health.clock_ahead": "节点 {id} 的时钟快了 {seconds} 秒。",
   "health.clock_behind": "节点 {id} 的时钟慢了 {seconds} 秒。",
   "health.unready": "当前节点未就绪：{reason}",

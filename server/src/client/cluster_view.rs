@@ -52,6 +52,7 @@ pub(crate) struct NodeView {
     pub(crate) fault: Option<String>,
     pub(crate) fenced: Option<String>,
     pub(crate) clock_offset_ms: Option<i64>,
+    pub(crate) memory_full: Option<bool>,
 }
 
 /// A shard, or the meta group.

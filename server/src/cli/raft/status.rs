@@ -106,11 +106,21 @@ pub(super) fn rows(view: &ClusterView) -> String {
     table(&COLUMNS, &rows)
 }
 
-/// One line for each faulted or fenced node, and for each node with too much clock skew.
+/// One line for each node that is faulted or fenced, has a full memory, or has too much clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let reasons = view.nodes.iter().filter_map(|node| {
         let why = node.fenced.as_ref().or(node.fault.as_ref())?;
         Some(format!("node {}: {}", node.id, printable(why)))
+    });
+    let memories = view
+        .nodes
+        .iter()
+        .filter(|node| node.memory_full == Some(true));
+    let memories = memories.map(|node| {
+        format!(
+            "node {}: its memory is full, so new grabs are refused: give it more memory, or lower order_retention_ms",
+            node.id
+        )
     });
     let clocks = view.nodes.iter().filter_map(|node| {
         let is_off = |ms: &i64| ms.unsigned_abs() > CLOCK_TOLERANCE_MS;
@@ -123,7 +133,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
             view.told_by
         ))
     });
-    reasons.chain(clocks).collect()
+    reasons.chain(memories).chain(clocks).collect()
 }
 
 /// Fails if any group is known to have no leader with a quorum.

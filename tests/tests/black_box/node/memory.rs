@@ -34,6 +34,21 @@ fn status_bytes(node: &Node, name: &str) -> u64 {
     kib.parse::<u64>().expect("a number") << 10
 }
 
+/// Waits until the node reports these values of `memory_full` for all nodes. Returns the warnings
+/// of `qiang raft status`.
+#[track_caller]
+fn wait_for_status(node: &Node, expected: &[bool]) -> String {
+    wait_until(WITHIN, "the status shows the full nodes", || {
+        let shown = node.get("/v1/cluster").expect(200);
+        let nodes = shown["nodes"].as_array().expect("nodes").iter();
+        let found: Value = nodes.map(|node| node["memory_full"].clone()).collect();
+        (found == json!(expected))
+            .then_some(())
+            .ok_or(found.to_string())
+    });
+    node.cli(&["raft", "status"]).stderr
+}
+
 /// Restarts a node with this budget.
 fn restart_with_budget(node: &mut Node, bytes: u64) {
     let file = node.scratch("node.toml");
@@ -114,6 +129,14 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
     assert!(metric(cluster.node(1), "qiang_memory_full") < 0.5);
     let forwarded = cluster.node(2).grab("new", "alice").of("A", 1);
     forwarded.refused(429, "memory_full");
+    for node in cluster.running() {
+        let warnings = wait_for_status(node, &[false, true]);
+        assert!(
+            warnings.contains("node 2: its memory is full"),
+            "{warnings}"
+        );
+        assert!(!warnings.contains("node 1: its memory"), "{warnings}");
+    }
 
     restart_with_budget(cluster.node_mut(2), 0);
     wait_until(WITHIN, "the sale resumes", || {
@@ -121,6 +144,8 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
         let is_granted = response.status == 200;
         is_granted.then_some(()).ok_or_else(|| response.to_string())
     });
+    let warnings = wait_for_status(cluster.node(1), &[false, false]);
+    assert!(!warnings.contains("memory"), "{warnings}");
 }
 
 #[test]

@@ -106,6 +106,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     };
     let known = known.with_second_life(node.split_brain());
     let known = known.with_clocks(node.clock_offsets_ms());
+    let known = known.with_memory(node.memory_full_by_node());
     let known = known.with_protocol(node.protocol_version());
     Ok(Reply::json(200, &known.to_json()))
 }

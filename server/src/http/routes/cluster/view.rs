@@ -50,6 +50,8 @@ pub(super) struct ClusterReport {
     second_life: Option<SplitBrain>,
     /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     clock_offsets_ms: BTreeMap<u64, i64>,
+    /// Whether each node's memory is full, as far as `told_by` knows.
+    memory_full: BTreeMap<u64, bool>,
     protocol: u16,
     scope: Scope,
 }
@@ -105,6 +107,7 @@ struct NodeJson<'a> {
     fenced: Option<&'a str>,
     diverged: Option<&'a str>,
     clock_offset_ms: Option<i64>,
+    memory_full: Option<bool>,
 }
 
 impl ClusterReport {
@@ -125,6 +128,14 @@ impl ClusterReport {
     pub(super) fn with_clocks(self, clock_offsets_ms: BTreeMap<u64, i64>) -> Self {
         ClusterReport {
             clock_offsets_ms,
+            ..self
+        }
+    }
+
+    /// Adds which nodes have a full memory.
+    pub(super) fn with_memory(self, memory_full: BTreeMap<u64, bool>) -> Self {
+        ClusterReport {
+            memory_full,
             ..self
         }
     }
@@ -156,6 +167,7 @@ impl ClusterReport {
             nodes,
             second_life: None,
             clock_offsets_ms: BTreeMap::new(),
+            memory_full: BTreeMap::new(),
             protocol: protocol::OLDEST,
             scope,
         }
@@ -240,6 +252,7 @@ impl ClusterReport {
             fenced: report.and_then(|report| report.fenced.as_deref()),
             diverged: report.and_then(NodeReport::divergence),
             clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
+            memory_full: self.memory_full.get(&id).copied(),
         }
     }
 
