@@ -61,5 +61,6 @@ pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
 pub use options::{
-    DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,
+    DiscoveryOptions, Environment, JoinRetryCallback, NodeOptions, Policy, StartError, StartMode,
+    Timing,
 };

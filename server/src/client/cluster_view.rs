@@ -47,6 +47,7 @@ pub(crate) struct NodeView {
     pub(crate) voter: bool,
     pub(crate) leads: u64,
     pub(crate) http_address: String,
+    peer_address: String,
     pub(crate) commit_index: Option<u64>,
     pub(crate) lag: Option<u64>,
     pub(crate) fault: Option<String>,
@@ -131,8 +132,13 @@ impl ClusterView {
     pub(crate) fn outsider_warning(&self) -> Option<String> {
         let own = self.node(self.told_by)?;
         let why = match (own.state.as_str(), &own.duty) {
-            ("fenced" | "removed", _) => "is out of the cluster",
-            ("joining", None) => "waits to be added to the cluster",
+            ("fenced" | "removed", _) => "is out of the cluster".to_owned(),
+            ("joining", None) => format!(
+                "waits to be added to the cluster with `qiang raft add-node {} --address {} --dc {}`",
+                own.id,
+                printable(&own.peer_address),
+                printable(&own.dc)
+            ),
             _ => return None,
         };
         let or_recover = if own.state == "fenced" {

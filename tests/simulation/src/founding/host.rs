@@ -164,6 +164,7 @@ impl HostProcess {
             clock: self.site.clock.clone(),
             tls: None,
             store: None,
+            on_join_retry: None,
         };
         let identity = if let Some(identity) = Identity::read(&self.dir)? {
             identity

@@ -83,6 +83,8 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
     });
     nodes[..2].iter_mut().for_each(|node| node.launch(false));
     wait_for_reason(&nodes[0], "2 of the 3 expected nodes have met");
+    let status = nodes[0].cli(&["raft", "status"]);
+    status.fails_naming(5, &["2 of the 3 expected nodes have met"]);
     assert_eq!(nodes[0].get("/livez").status, 200);
     assert_eq!(nodes[0].get("/v1/promotions").json()["code"], "unavailable");
     assert!(nodes[1].stop_gracefully().success());
@@ -227,6 +229,12 @@ fn join_waits_for_any_of_its_addresses_and_add_node_can_be_repeated() {
     assert!(second.stop_gracefully().success());
     second.launch(false);
     wait_for_log(&second, 4);
+    for address in addresses.split(',') {
+        wait_for_reason(&second, address);
+    }
+    let status = second.cli(&["raft", "status"]);
+    status.fails_naming(5, &["--join", &first.peer_address(), "refused"]);
+    assert_eq!(second.get("/livez").status, 200);
     first.launch(true);
     first.wait_ready();
     wait_for_reason(&second, "add-node 2");

@@ -154,12 +154,12 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     let new = cluster.start_joining(Node::builder().node_id(3, "b"));
     wait_until_addable(&new);
     let recover = ["raft", "recover", "--dc", "b", "--yes"];
-    new.cli(&["raft", "status"])
-        .fails_naming(6, &["node 3 waits to be added"]);
-    new.cli(&recover)
-        .fails_naming(1, &["node 3 has not been added"]);
     let own = new.peer_address();
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
+    new.cli(&["raft", "status"])
+        .fails_naming(6, &["node 3 waits to be added", &add.join(" ")]);
+    new.cli(&recover)
+        .fails_naming(1, &["node 3 has not been added"]);
     let added = qiang(&cluster, 1, &add);
     assert!(added.ok().contains("node 3 serves and votes"), "{added}");
     cluster.adopt(new);
