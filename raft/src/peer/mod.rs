@@ -23,6 +23,7 @@ mod link;
 mod listener;
 mod peers;
 mod probe;
+mod rejection_log;
 mod resolver;
 pub mod rpc;
 mod serve;

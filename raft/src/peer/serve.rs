@@ -157,8 +157,15 @@ impl InboundState {
 }
 
 /// Serves one connection until it ends. An error is logged as one line, whatever the client sends.
+/// The retries of a rejected peer are logged only once a minute.
 pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: Arc<dyn Handler>) {
-    if let Err(error) = serve_connection(stream, credentials, handler).await {
+    let Err(error) = serve_connection(stream, credentials.clone(), handler).await else {
+        return;
+    };
+    let is_rejection = error.kind() == io::ErrorKind::PermissionDenied;
+    if is_rejection && !credentials.rejection_log().should_log(error.to_string()) {
+        tracing::debug!(%error, "a peer was rejected again");
+    } else {
         log_dropped(&error);
     }
 }

@@ -13,6 +13,7 @@ use qiang_storage::{Store, new_node_id, node_number};
 
 use super::{Exclusion, ForeignCall, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
 use crate::peer::TrafficClass;
+use crate::peer::rejection_log::RejectionLog;
 use crate::runtime::{blocking, random_u64, watch};
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
@@ -27,6 +28,7 @@ struct SharedCredentials {
     store: Option<Store>,
     /// The latest call from another cluster.
     foreign_call: watch::Sender<Option<ForeignCall>>,
+    rejection_log: RejectionLog,
 }
 
 struct CredentialsState {
@@ -105,6 +107,7 @@ impl Credentials {
             persist,
             store,
             foreign_call: watch::Sender::new(None),
+            rejection_log: RejectionLog::default(),
         }))
     }
 
@@ -232,6 +235,11 @@ impl Credentials {
     /// Subscribes to the latest call that a member of another cluster meant for one of its nodes.
     pub(crate) fn foreign_calls(&self) -> watch::Receiver<Option<ForeignCall>> {
         self.0.foreign_call.subscribe()
+    }
+
+    /// The rejections that this node has logged recently.
+    pub(in crate::peer) fn rejection_log(&self) -> &RejectionLog {
+        &self.0.rejection_log
     }
 
     pub(super) fn record_foreign_call(&self, call: ForeignCall) {

@@ -131,9 +131,16 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
 
     nodes[0].kill();
     std::fs::remove_dir_all(nodes[0].data_dir()).expect("deleted");
+    let logged_before = nodes[0].log().len();
     nodes[0].launch(false);
     wait_for_reason(&nodes[0], "may come back");
     assert_eq!(wait_for_cluster(&nodes), ids);
+    // The other nodes have called the former node for ten seconds.
+    let log = nodes[0].log().split_off(logged_before);
+    for peer in &ids[1..] {
+        let warning = format!("node {peer} was rejected: the node at this address has no data");
+        assert_eq!(log.matches(&warning).count(), 1, "{log}");
+    }
     nodes[0]
         .grab("o-1", "alice")
         .of("A", 1)
