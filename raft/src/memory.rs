@@ -41,6 +41,9 @@ const OVERHEAD_READINGS: usize = 50;
 /// The most that saving or loading the state buffers, besides the state itself.
 const ENCODING_BYTES_MAX: u64 = 256 << 20;
 
+/// The store's caches count for at most this share of the budget.
+const CACHES_PERCENT_MAX: u64 = 25;
+
 /// How often a copy that does not fit checks again.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -137,6 +140,7 @@ impl MemoryBudget {
             state.overheads.push_front(overhead);
         }
         let overhead = state.overheads.iter().min().copied().unwrap_or(0);
+        let caches_bytes = caches_bytes.min(share(budget_bytes, CACHES_PERCENT_MAX));
         let estimate = overhead + state.shards_bytes + state.copy_bytes() + caches_bytes;
         let needed_bytes = estimate.max(used_bytes);
         let was_full = state.status.is_some_and(|status| status.is_full);
@@ -187,9 +191,8 @@ impl Node {
     pub fn record_memory(&self, reading: MemoryReading) {
         let storage = &self.options().storage;
         // A snapshot fills the block cache, and a second memtable exists during a flush.
-        let caches_bytes = (storage.block_cache_bytes as u64)
-            .saturating_add(storage.memtable_bytes as u64)
-            .min(reading.budget_bytes / 4);
+        let caches_bytes =
+            (storage.block_cache_bytes as u64).saturating_add(storage.memtable_bytes as u64);
         self.groups().shards.memory.record(reading, caches_bytes);
         self.check_for_full_nodes();
     }
@@ -262,6 +265,22 @@ mod tests {
         assert_eq!(read(&budget, 250, 0), (900, true));
         assert_eq!(read(&budget, 234, 0), (852, true));
         assert_eq!(read(&budget, 233, 0), (849, false));
+    }
+
+    /// The examples in `docs/operations/capacity.md`.
+    #[test]
+    fn the_needed_memory_follows_the_documented_formula() {
+        const MIB: u64 = 1 << 20;
+        for (budget, shards, overhead, needed) in [(64, 1, 30, 49), (4_096, 1_000, 100, 2_420)] {
+            let memory = MemoryBudget::default();
+            memory.set_shards_bytes(shards * MIB);
+            let reading = MemoryReading {
+                used_bytes: (overhead + shards) * MIB,
+                budget_bytes: budget * MIB,
+            };
+            let status = memory.record(reading, 64 * MIB);
+            assert_eq!(status.needed_bytes.div_ceil(MIB), needed);
+        }
     }
 
     #[test]
