@@ -95,6 +95,16 @@ impl MetaState {
     }
 }
 
+/// Whether a client's request gets an entry. A repeated request that only raises the revision does
+/// not. A recovery always does, because it starts a new incarnation.
+pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Cluster) -> bool {
+    let unchanged = Cluster {
+        revision: after.revision,
+        ..before.clone()
+    };
+    *after != unchanged || matches!(request, ClusterChange::Recovered { .. })
+}
+
 /// `cluster` without its removed ids, and without the nodes that are the same in `other`.
 fn without_common_nodes(cluster: &Cluster, other: &Cluster) -> Box<Cluster> {
     let mut nodes: BTreeMap<u64, Member> = cluster.nodes.clone();

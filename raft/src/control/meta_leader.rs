@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::audit::Requester;
+use crate::cluster::audit::{Requester, is_audited};
 use crate::cluster::desired_state::{ClusterChange, ClusterRefusal};
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaCommand};
@@ -169,6 +169,7 @@ impl Node {
                         }
                         Err(refusal) => return MetaResponse::Refused(refusal.to_string()),
                     };
+                    let requester = requester.filter(|_| is_audited(&change, &cluster, &next));
                     if let ClusterChange::Add { node_id, .. } = &change
                         && let Some(why) = self.replacement_blocker(*node_id).await
                     {

@@ -1,10 +1,10 @@
 //! The audit trail in a cluster: forwarded changes keep their token's name, and all nodes have the
-//! same trail after a failover and a restart.
+//! same trail after a failover and a restart. A leader move, a removal and a recovery are recorded.
 
 use super::FAILS_OVER_WITHIN;
-use crate::http::audit::{entries, summary};
+use crate::http::audit::{changed, entries, summary};
 use crate::http::roles::token;
-use qiang_tests::{Client, Cluster, Node, wait_until};
+use qiang_tests::{Client, Cluster, Node, Response, wait_until};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -113,4 +113,67 @@ fn every_node_has_the_same_trail_after_forwarding_a_failover_and_a_restart() {
         cluster.node_mut(id).wait_ready();
         assert_eq!(current_trail(&client(&cluster, id)), after, "node {id}");
     }
+    check_operator_commands(&mut cluster, follower);
+}
+
+/// Moves the leader, removes the `drained` node, and recovers the cluster on the new leader alone.
+/// Each command adds its entries once, also if it is repeated.
+fn check_operator_commands(cluster: &mut Cluster, drained: u64) {
+    let status = |client: &Client| client.get("/v1/cluster").expect(200);
+    let planned = status(&client(cluster, drained))["shards"][0]["planned_leader"].as_u64();
+    let old = planned.expect("a planned leader");
+    let new = NODES.into_iter().find(|id| ![old, drained].contains(id));
+    let new = new.expect("a third node");
+    let (via_old, via_new) = (client(cluster, old), client(cluster, new));
+    let earlier = current_trail(&via_new).len();
+    let succeed = |what: &str, send: &dyn Fn() -> Response| {
+        wait_until(FAILS_OVER_WITHIN, what, || {
+            let response = send();
+            let is_done = response.status == 200;
+            is_done.then(|| response.json()).ok_or(response.to_string())
+        })
+    };
+
+    let lead = || via_old.post("/v1/cluster/shards/0/leader", &json!({"node_id": new}));
+    let moved = succeed("the leader is moved", &lead);
+    succeed("the move is repeated", &lead);
+    let remove = || via_old.delete(&format!("/v1/cluster/nodes/{drained}"));
+    let removed = succeed("the node is removed", &remove);
+    let repeated = remove();
+    assert!(matches!(repeated.status, 200 | 404), "{repeated}");
+    wait_until(FAILS_OVER_WITHIN, "the node has left", || {
+        let shown = status(&via_new);
+        let has_left = shown["removed"] == json!([drained]);
+        has_left.then_some(()).ok_or(shown.to_string())
+    });
+    for id in [old, drained] {
+        cluster.node_mut(id).kill();
+    }
+    let recover = json!({"dc": "a", "lost_nodes": [old]});
+    succeed("the cluster is recovered", &|| {
+        via_new.post("/v1/cluster/recover", &recover)
+    });
+
+    let mut found = current_trail(&via_new).split_off(earlier);
+    let revisions = [&moved, &removed].map(|response| response["revision"].clone());
+    for (entry, revision) in found.iter().zip(&revisions) {
+        assert_eq!(&entry["revision"], revision, "{entry}");
+    }
+    for entry in &mut found {
+        let fields = entry.as_object_mut().expect("an object");
+        fields.retain(|name, _| !["cursor", "at", "revision"].contains(&name.as_str()));
+    }
+    let (by_old, by_new) = (format!("via-{old}"), format!("via-{new}"));
+    let leaves = |id, duty| changed(&format!("nodes.{id}.duty"), duty, "leaving");
+    let remaining = [old.min(new), old.max(new)];
+    let expected = json!([
+        {"by": by_old, "action": "cluster.leader_moved", "node_id": new,
+         "changes": [changed("leader", old, new)]},
+        {"by": by_old, "action": "cluster.node_removed", "node_id": drained, "force": false,
+         "changes": [leaves(drained, "drained"), changed("voters", NODES, remaining)]},
+        {"by": by_new, "action": "cluster.recovered", "dc": "a", "changes": []},
+        {"by": by_new, "action": "cluster.node_removed", "node_id": old, "force": true,
+         "changes": [leaves(old, "serves"), changed("voters", remaining, [new])]},
+    ]);
+    assert_eq!(json!(found), expected);
 }

@@ -5,6 +5,7 @@
 //! The tests print their timings but do not assert them.
 
 use super::{FAILS_OVER_WITHIN, buyers, wait_for_failover};
+use crate::http::audit::{changed, entries};
 use qiang_tests::{
     Cluster, Gap, Random, RecordingClients, STEPS_MAX, Sale, check, id_on_shard, wait_until,
 };
@@ -114,6 +115,21 @@ fn recovery_from_a_lost_data_centre_keeps_every_acknowledged_grab() {
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
+    // The refused attempts are not in the audit trail.
+    let trail = entries(cluster.node(4), "action=cluster.recovered");
+    let [recovered] = trail.as_slice() else {
+        panic!("expected one entry: {trail:?}")
+    };
+    assert_eq!(recovered["dc"], "b");
+    let changes = recovered["changes"].as_array().expect("changes");
+    for expected in [
+        changed("nodes.1.dc", "a", Value::Null),
+        changed("nodes.2.dc", "a", Value::Null),
+        changed("preferred_dc", "a", "b"),
+        changed("voters", [1, 2, 3, 4], [3, 4]),
+    ] {
+        assert!(changes.contains(&expected), "{expected} in {recovered}");
+    }
     // A node from before the recovery is fenced off, and reports that.
     cluster.node_mut(1).launch(false);
     let node = cluster.node(1);

@@ -31,7 +31,7 @@ pub(crate) fn summary(entries: &[Value]) -> Vec<String> {
     entries.iter().map(line).collect()
 }
 
-fn changed(field: &str, old: impl Into<Value>, new: impl Into<Value>) -> Value {
+pub(crate) fn changed(field: &str, old: impl Into<Value>, new: impl Into<Value>) -> Value {
     json!({"field": field, "old": old.into(), "new": new.into()})
 }
 
