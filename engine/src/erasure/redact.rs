@@ -6,7 +6,7 @@
 use super::{ERASED_IP, ErasedPins, remove_keys};
 use crate::change::{ChangeEvent, OrderEvent, OrderEventKind};
 use crate::ids::Pin;
-use crate::record::FlowRecord;
+use crate::record::{FlowRecord, OrderReplaced};
 
 impl ErasedPins {
     /// Redacts the fields that the flow of a record shows. `index` is the record's log entry.
@@ -23,17 +23,7 @@ impl ErasedPins {
                     placed.keys.clear();
                 }
             }
-            FlowRecord::OrderReplaced(replaced) => {
-                for order in replaced.before.iter_mut().chain([&mut replaced.after]) {
-                    let granted_to = order.as_granted.as_deref().map(|granted| &granted.pin);
-                    let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
-                    let pins = granted_to.into_iter().chain(owner);
-                    let erased = pins.filter(|pin| self.covers(index, pin));
-                    for pin in erased.cloned().collect::<Vec<_>>() {
-                        *order = order.without(&pin);
-                    }
-                }
-            }
+            FlowRecord::OrderReplaced(replaced) => self.redact_replaced(index, replaced),
             FlowRecord::OrderChanged(changed) => {
                 if let Some((_, after)) = &mut changed.pin {
                     self.redact_pin(index, after);
@@ -55,6 +45,26 @@ impl ErasedPins {
             | FlowRecord::Told { .. }
             | FlowRecord::PinErased(_)
             | FlowRecord::Checkpoint { .. } => {}
+        }
+    }
+
+    fn redact_replaced(&self, index: u64, replaced: &mut OrderReplaced) {
+        let shown_keys: Vec<_> = replaced.new_keys().cloned().collect();
+        let mut is_redacted = false;
+        for order in replaced.before.iter_mut().chain([&mut replaced.after]) {
+            let granted_to = order.as_granted.as_deref().map(|granted| &granted.pin);
+            let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
+            let pins = granted_to.into_iter().chain(owner);
+            let erased = pins.filter(|pin| self.covers(index, pin));
+            for pin in erased.cloned().collect::<Vec<_>>() {
+                *order = order.without(&pin);
+                is_redacted = true;
+            }
+        }
+        // If the exchange handed the order over, `before` may have lost keys that `after` still
+        // has. Readers would see those as new.
+        if is_redacted && let Some(extras) = &mut replaced.after.extras {
+            extras.keys.retain(|key| shown_keys.contains(key));
         }
     }
 
