@@ -24,7 +24,7 @@ pub(super) fn column_arrays<'a>(
     let array = |(at, column): (usize, &SqlColumn)| {
         let values = rows.iter().map(|row| &row[at]);
         let array = match column.holds {
-            ColumnType::Id | ColumnType::Keyword | ColumnType::Title | ColumnType::Json => {
+            ColumnType::Id | ColumnType::Keyword | ColumnType::Title | ColumnType::LongText => {
                 array_of(values, Type::TEXT_ARRAY, text)
             }
             ColumnType::Time => array_of(values, Type::TIMESTAMPTZ_ARRAY, time),
