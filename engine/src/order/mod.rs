@@ -121,6 +121,13 @@ impl ReturnReason {
             ReturnReason::NotServed => "not_served",
         }
     }
+
+    /// Whether `unpaid_counts_cancels` counts a line of a held order that is returned for this
+    /// reason. A line without units counts on expiry too, or a buyer could empty it just before the
+    /// deadline.
+    pub fn abandons_line(self, has_units: bool) -> bool {
+        self == ReturnReason::User || self == ReturnReason::Expired && !has_units
+    }
 }
 
 /// The state of an order on one shard.

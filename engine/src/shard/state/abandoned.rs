@@ -14,12 +14,9 @@ use crate::shard::Shard;
 use crate::shard::state::orders::Line;
 
 impl Promotion {
-    /// Whether a held order that is returned with `units` of this promotion is marked for it. A
-    /// line without units is marked on expiry too, or a buyer could empty it just before the
-    /// deadline.
+    /// Whether a held order that is returned with `units` of this promotion is marked for it.
     pub(crate) fn is_abandoned_by(&self, reason: ReturnReason, units: u32) -> bool {
-        self.terms.limits.unpaid_counts_cancels
-            && (reason == ReturnReason::User || reason == ReturnReason::Expired && units == 0)
+        self.terms.limits.unpaid_counts_cancels && reason.abandons_line(units > 0)
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! Invariant: a line has either a whole row or deltas, never both.
 
-use super::rows::{LineRow, key_hashes, time};
+use super::rows::{LineRow, key_hashes, return_reason, time};
 use super::stocks::Stocks;
 use crate::sink::flow::{FlowItem, SinkFlow};
 
@@ -155,11 +155,8 @@ impl LineChanges {
 pub(super) fn counts_as_unpaid(flow: &SinkFlow, item: &FlowItem, stocks: &Stocks) -> bool {
     let stock = stocks.get(&item.promotion_id);
     stock.is_some_and(|stock| stock.unpaid_counts_cancels)
-        && match flow.reason.as_deref() {
-            Some("user") => true,
-            Some("expired") => item.quantity == 0,
-            _ => false,
-        }
+        && return_reason(flow.reason.as_deref())
+            .is_some_and(|reason| reason.abandons_line(item.quantity > 0))
 }
 
 /// The position of a promotion among an order's items.

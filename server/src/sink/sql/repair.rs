@@ -207,10 +207,7 @@ fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRo
     let Some((id, shard)) = only else {
         return Some(rows);
     };
-    rows.lines.retain(|line| {
-        let promotion_id = line.promotion_id.parse();
-        promotion_id.is_ok_and(|id| qiang_engine::routing::shard_of(&id).0 == *shard)
-    });
+    rows.lines.retain(|line| line.is_on(*shard));
     let is_cancelled = rows.order.cancelled_in_advance_of.as_ref() == Some(id);
     (is_cancelled || rows.lines.iter().any(|line| line.promotion_id == *id)).then_some(rows)
 }

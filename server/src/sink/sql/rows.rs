@@ -3,6 +3,8 @@
 //!
 //! Invariant: merging in memory gives the same result as the SQL statements in `dialect`.
 
+use qiang_engine::order::ReturnReason;
+use qiang_engine::routing::shard_of;
 use serde_json::Value;
 
 use super::database::{DatabaseError, ErrorCause, Param, ResultRow, RowParams};
@@ -379,6 +381,12 @@ impl LineRow {
             counts_as_unpaid: line.counts_as_unpaid,
         }
     }
+
+    /// Whether the line's promotion is on this shard.
+    pub(super) fn is_on(&self, shard: u16) -> bool {
+        let promotion_id = self.promotion_id.parse();
+        promotion_id.is_ok_and(|id| shard_of(&id).0 == shard)
+    }
 }
 
 /// The column `key_hashes` of a promotion's line.
@@ -388,6 +396,11 @@ pub(super) fn key_hashes(keys: &[StoredKey], promotion_id: &str) -> Option<Strin
         .map(|key| format!("{}={}", key.name, key.hash))
         .collect();
     (!hashes.is_empty()).then(|| hashes.join(" "))
+}
+
+/// Parses the `reason` of a returned order.
+pub(super) fn return_reason(name: Option<&str>) -> Option<ReturnReason> {
+    serde_json::from_value(name?.into()).ok()
 }
 
 /// Converts a ticket from hexadecimal.

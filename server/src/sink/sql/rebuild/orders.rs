@@ -14,7 +14,7 @@ use qiang_engine::{FlowRecord, Pin, Replica, ShardId};
 use super::extras::{extras_of, extras_on, unit_price};
 use super::{invalid, unix_ms};
 use crate::program::Failure;
-use crate::sink::sql::rows::OrderRow;
+use crate::sink::sql::rows::{OrderRow, return_reason};
 use crate::sink::sql::snapshot::OrderRows;
 
 /// Puts an order into its shards. The counters of its promotions must already include it.
@@ -171,13 +171,7 @@ fn state_of(row: &OrderRow) -> Result<OrderState, Failure> {
         },
         "returned" => OrderState::Returned {
             at: unix_ms(id, "returned_at", row.returned_at.as_deref())?,
-            reason: match row.reason.as_deref() {
-                Some("stock") => ReturnReason::Stock,
-                Some("downstream") => ReturnReason::Downstream,
-                Some("not_served") => ReturnReason::NotServed,
-                Some("expired") => ReturnReason::Expired,
-                _ => ReturnReason::User,
-            },
+            reason: return_reason(row.reason.as_deref()).unwrap_or(ReturnReason::User),
         },
         other => return Err(invalid(id, format_args!("{other:?} is not a state"))),
     })
