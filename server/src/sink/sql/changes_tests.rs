@@ -211,3 +211,20 @@ fn orders_of_a_purged_promotion_are_kept_but_not_counted() {
     flows.push(created(5));
     assert_eq!(apply(flows, None).new_promotions["A"].remaining, 10);
 }
+
+#[test]
+fn an_erasure_on_a_later_shard_keeps_the_keys_of_an_exchange_in_its_entry() {
+    let erased = |shard| SinkFlow {
+        shard,
+        ..flow(2, "orders_erased", r#""order_ids":["o"]"#)
+    };
+    let lines = r#""lines":[{"promotion_id":"A","quantity":2,"remaining":8}]"#;
+    let keys = r#""key_hashes":[{"hash":"ab","name":"card","promotion_id":"A"}]"#;
+    let fields = format!(r#""order_id":"o","pin":"bob",{lines},{keys}"#);
+    let exchanged = flow(2, "order_exchanged", &fields);
+    let own = qiang_engine::routing::shard_of(&"A".parse().unwrap()).0;
+    let keys_after = |flows| apply(flows, None).lines["o"].granted[0].key_hashes.clone();
+    let erased_first = vec![erased(own), exchanged.clone(), erased(own + 1)];
+    assert_eq!(keys_after(erased_first).as_deref(), Some("card=ab"));
+    assert_eq!(keys_after(vec![exchanged, erased(own)]), None);
+}

@@ -40,6 +40,7 @@ impl Changes {
                         erases_granted_pin: !flow.received_ids.contains(id),
                         erases_ip: true,
                     });
+                    self.erase_queued_keys(id, flow.shard);
                 }
             }
             // The order was handed over to an account that was erased later.
@@ -70,18 +71,22 @@ impl Changes {
             queued.granted_pin.take_if(|_| row.erases_granted_pin);
             queued.ip.take_if(|_| row.erases_ip);
         }
-        if let Some(queued) = self.lines.get_mut(&row.id).filter(|_| row.erases_ip) {
-            queued
-                .granted
-                .iter_mut()
-                .for_each(|line| line.key_hashes = None);
-        }
         if let Some(earlier) = self.erased.get(&row.id) {
             row.erases_pin |= earlier.erases_pin;
             row.erases_granted_pin |= earlier.erases_granted_pin;
             row.erases_ip |= earlier.erases_ip;
         }
         self.erased.insert(row.id.clone(), row);
+    }
+
+    /// Erases the keys in an order's queued lines on one shard. The flows of a log entry arrive
+    /// shard by shard, so other lines may already have keys that were added after the erasure.
+    fn erase_queued_keys(&mut self, order_id: &str, shard: u16) {
+        if let Some(queued) = self.lines.get_mut(order_id) {
+            for line in queued.granted.iter_mut().filter(|line| line.is_on(shard)) {
+                line.key_hashes = None;
+            }
+        }
     }
 }
 
