@@ -1,7 +1,7 @@
 //! Waiting lists, draws, pools, keys and exchanges reach the tables, and a rebuild restores them.
 
 use super::database::{Sink, WITHIN};
-use super::recovery::{assert_rebuilds_exactly, rebuild};
+use super::recovery::{assert_rebuilds_exactly, rebuild, whole_state};
 use qiang_tests::{Database, DatabaseKind, Node, Random, id_on_shard, wait_until};
 use serde_json::{Value, json};
 
@@ -75,6 +75,22 @@ fn shop(node: &Node, ids: &[String; 4], random: &mut Random, orders: std::ops::R
     }
 }
 
+/// Gives one line eight keys with the longest names, by changing which keys are limited.
+fn collect_keys(node: &Node) {
+    let keys = |prefix: &str, value: Value| -> Value {
+        let key = |number| (format!("{prefix}{number:063}"), value.clone());
+        Value::Object((0..4).map(key).collect())
+    };
+    let limits = |prefix| json!({"limits": {"per_key": keys(prefix, json!(9))}});
+    create(node, "keyed", 9, limits("a"));
+    let grab = node.grab("keyed", "kim").of("keyed", 1);
+    grab.with("keys", keys("a", json!("x"))).granted();
+    node.patch("/v1/promotions/keyed", &limits("b")).expect(200);
+    let take = json!([{"promotion_id": "keyed", "quantity": 2}]);
+    let change = json!({"take": take, "keys": keys("b", json!("x"))});
+    node.order("keyed").change(&change).expect(200);
+}
+
 fn restores_fair_sales(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
         return;
@@ -89,6 +105,7 @@ fn restores_fair_sales(kind: DatabaseKind) {
     }
     let now = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
     node.patch("/v1/promotions/drawn", &now).expect(200);
+    collect_keys(&node);
     // The sink reads these requests as one batch, and the later ones as they happen.
     shop(&node, &ids, &mut random, 0..80);
     let sink = Sink::start(&database, &node);
@@ -158,6 +175,67 @@ fn mariadb_keeps_and_restores_fair_sales() {
 }
 
 #[test]
+fn mysql_keeps_and_restores_fair_sales() {
+    restores_fair_sales(DatabaseKind::MySql);
+}
+
+#[test]
 fn postgresql_keeps_and_restores_fair_sales() {
     restores_fair_sales(DatabaseKind::Postgres);
+}
+
+#[test]
+fn a_rebuild_during_a_load_keeps_waiting_and_exchanged_orders() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    let [small, large, ..] = &open_sale(&node);
+    node.post("/v1/grabs", &grab("waits", "ann", small, 9))
+        .expect(202);
+    for (order, taken) in [("grown", small), ("spread", large)] {
+        node.post("/v1/grabs", &grab(order, "bob", small, 1))
+            .expect(200);
+        let take = json!([{"promotion_id": taken, "quantity": 2}]);
+        let change = json!({"take": take, "keys": {"card": "another"}});
+        node.order(order).change(&change).expect(200);
+    }
+    let sink = Sink::start(&database, &node);
+    assert_rebuilds_exactly(&database, &node);
+    drop(sink);
+    // An earlier load has rewritten the promotions, and another one has begun.
+    database.query(
+        "UPDATE promotions SET counted_from = (SELECT feed_cursor FROM sink_state); \
+         UPDATE sink_state SET pending_copy = 'all_orders'",
+    );
+    let rebuilt = rebuild(&database);
+    assert_eq!(whole_state(&rebuilt.node), whole_state(&node));
+    let warning = "does not store waiting lists";
+    assert!(rebuilt.report.contains(warning), "{}", rebuilt.report);
+
+    // The rebuild reads the flows in pages, so it may see a grant without the exchange.
+    database.query("DELETE FROM flows WHERE type = 'order_exchanged'");
+    assert_eq!(whole_state(&rebuild(&database).node), whole_state(&node));
+}
+
+#[test]
+fn erasing_a_former_owner_adds_no_keys_to_an_exchange() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    let [small, ..] = &open_sale(&node);
+    for (order, first_owner) in [("own", "zoe"), ("received", "ann")] {
+        node.post("/v1/grabs", &grab(order, first_owner, small, 1))
+            .expect(200);
+        node.order(order).change(&json!({"pin": "zoe"})).expect(200);
+        let take = json!([{"promotion_id": small, "quantity": 2}]);
+        let change = json!({"take": take, "pin": "bob"});
+        node.order(order).change(&change).expect(200);
+    }
+    node.post("/v1/pins/zoe/erase", &json!({})).expect(200);
+    let _sink = Sink::start(&database, &node);
+    assert_rebuilds_exactly(&database, &node);
+    let with_keys = "SELECT order_id, type FROM flows WHERE flow LIKE '%key_hashes%'";
+    assert_eq!(database.query(with_keys), [["received", "granted"]]);
 }

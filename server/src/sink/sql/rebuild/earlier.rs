@@ -29,6 +29,8 @@ pub(super) struct EarlierFacts {
     /// For each order whose grant is in the table, the promotions of all its items. Empty if the
     /// grant of the first shard is missing.
     item_orders: HashMap<String, Vec<String>>,
+    /// Whether any flow has facts that the earlier sink does not store.
+    has_fair_sales: bool,
 }
 
 impl EarlierFacts {
@@ -51,6 +53,7 @@ impl EarlierFacts {
                     let flow = SinkFlow::read(&row.flow);
                     let flow =
                         flow.map_err(|error| invalid(&row.flow_cursor.to_string(), error))?;
+                    facts.has_fair_sales |= is_of_fair_sale(&flow);
                     changes.apply(flow, false, &mut stocks);
                 }
                 facts.learn(changes, &mut by_id);
@@ -107,7 +110,8 @@ impl EarlierFacts {
             let Some(line) = stored.find(|line| line.promotion_id == granted.promotion_id) else {
                 continue;
             };
-            line.granted_quantity = granted.granted_quantity;
+            // After an exchange, only the flow of the first shard has it.
+            line.granted_quantity = granted.granted_quantity.or(line.granted_quantity);
             if granted.remaining_after.is_some() && line.remaining_after.is_none() {
                 *line = LineRow {
                     quantity: line.quantity,
@@ -130,6 +134,14 @@ impl EarlierFacts {
              or a sink was still loading them"
                 .to_owned(),
         );
+        if self.has_fair_sales {
+            warnings.push(
+                "the earlier sink does not store waiting lists, draws, pools, keys or exchanges, \
+                 but the cluster used some of them; if that sink wrote the tables, the new cluster \
+                 may oversell: correct those promotions before you accept grabs"
+                    .to_owned(),
+            );
+        }
         for (id, known) in self.promotions {
             let row = promotions.get_mut(&id);
             if let Some(row) = row.filter(|row| row.created_at == known.created_at) {
@@ -143,9 +155,10 @@ impl EarlierFacts {
             let granted_at = order.granted_at.as_deref().unwrap_or_default();
             lines.retain(|line| !is_former(&line.granted_at, granted_at));
             if let Some(all) = self.item_orders.get(&order.order_id) {
-                lines.sort_by_key(|line| item_index(all, &line.promotion_id));
+                // An exchange may have added lines after those of the grant.
+                lines.sort_by_key(|line| item_index(all, &line.promotion_id).or(line.item_index));
                 match order.state.as_str() {
-                    _ if all.len() == lines.len() => {}
+                    _ if (1..=lines.len()).contains(&all.len()) => {}
                     "held" => {
                         unpaid_parts.push(order.order_id.clone());
                         return false;
@@ -165,6 +178,13 @@ impl EarlierFacts {
         let what = "rebuilt with the current prices, because the tables lack the prices paid";
         warn_about(&repriced, what, warnings);
     }
+}
+
+/// Whether a flow is an exchange, or has keys, a waiting list or pools.
+fn is_of_fair_sale(flow: &SinkFlow) -> bool {
+    let fields = [r#""key_hashes":"#, r#""waiting_list":"#, r#""pools":"#];
+    matches!(flow.kind.as_str(), "waiting" | "order_exchanged")
+        || fields.iter().any(|field| flow.line.contains(field))
 }
 
 fn closed_at(order: &OrderRow) -> Option<&str> {
@@ -197,15 +217,16 @@ fn is_purged(
     promotions: &PromotionRows,
     now: UnixMs,
 ) -> bool {
-    let ms = |time: &Option<String>| unix_ms("", "", time.as_deref()).ok();
+    let ms = |time: Option<&str>| unix_ms("", "", time).ok();
     let retention_ms = ClusterConfig::default().order_retention_ms;
-    let is_old = ms(&order.returned_at).is_some_and(|at| at.plus_ms(retention_ms) < now);
+    let is_old = ms(order.returned_at.as_deref()).is_some_and(|at| at.plus_ms(retention_ms) < now);
     // A promotion is newer than the order if it comes later in the log, and was created at least
-    // the minimum retention after the grant.
+    // the minimum retention after the order began.
     let is_of_purged_promotion = |line: &LineRow| {
         promotions.get(&line.promotion_id).is_none_or(|promotion| {
-            let earliest = ms(&order.granted_at).map(|at| at.plus_ms(RETENTION_MS_MIN));
-            order.log_index < promotion.counted_from >> 16 && earliest <= ms(&promotion.created_at)
+            let earliest = ms(order.began_at()).map(|at| at.plus_ms(RETENTION_MS_MIN));
+            order.log_index < promotion.counted_from >> 16
+                && earliest <= ms(promotion.created_at.as_deref())
         })
     };
     order.order_purged_at.is_some()
