@@ -51,9 +51,10 @@ class Call:
 
 
 class Adapter:
-    def __init__(self, name: str, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, name: str, process: asyncio.subprocess.Process, log: IO[str]) -> None:
         self.name = name
         self._process = process
+        self._log = log
         self._calls: dict[int, Call] = {}
         self._reader = asyncio.create_task(self._read())
 
@@ -63,7 +64,7 @@ class Adapter:
         process = await asyncio.create_subprocess_exec(
             *shlex.split(command), stdin=pipe, stdout=pipe, stderr=log, env=env, limit=1 << 26
         )
-        return cls(name, process)
+        return cls(name, process, log)
 
     async def stop(self) -> None:
         if self._process.returncode is None:
@@ -87,6 +88,10 @@ class Adapter:
     async def _read(self) -> None:
         assert self._process.stdout
         async for line in self._process.stdout:
+            if not line.startswith(b"{"):
+                # A language's runtime may print a warning on stdout.
+                print(f"{self.name}: {line.decode(errors='replace')}", end="", file=self._log, flush=True)
+                continue
             outcome = json.loads(line)
             self._finish(outcome["call"], outcome)
         for number in list(self._calls):
