@@ -15,9 +15,9 @@ use super::known_keys::ShardFilters;
 use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::Item;
-use crate::promotion::Promotion;
+use crate::promotion::{Promotion, Terms};
 use crate::record::FlowRecord;
-use crate::shard::{Attempts, Shard, ip_bytes};
+use crate::shard::{Shard, ip_bytes};
 
 /// Commands or records whose memory is fetched together.
 pub const PREFETCH_MAX: usize = 16;
@@ -29,7 +29,8 @@ const GRAB_KEYS: usize = 3;
 #[derive(Debug, Default)]
 pub struct Prefetcher<'a> {
     searches: SmallVec<[Search<'a>; GRAB_KEYS * PREFETCH_MAX]>,
-    promotions: SmallVec<[(&'a Promotion, &'a Attempts); PREFETCH_MAX]>,
+    /// Each promotion by its shard and number.
+    promotions: SmallVec<[(&'a Shard, u32); PREFETCH_MAX]>,
     filters: SmallVec<[&'a AtomicU64; GRAB_KEYS * PREFETCH_MAX]>,
 }
 
@@ -77,22 +78,22 @@ impl<'a> Prefetcher<'a> {
         }
     }
 
-    /// Loads all collected locations. Index partitions come before their entries, because they
-    /// point to them.
+    /// Loads all collected locations. Index partitions and promotions come first, because they
+    /// point to the entries and the terms.
     pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
         let filters = self.filters.iter();
         let filters = filters.map(|word| word.load(Ordering::Relaxed));
         load_all(searches().map(Search::prefetch_partition).chain(filters));
-        load_all(self.promotions.iter().map(|(promotion, attempts)| {
-            // A promotion and its terms each span several cache lines.
-            let terms = &promotion.terms;
-            let of_terms = terms.payment_timeout_ms
-                ^ u64::from(terms.starts_at.is_some())
-                ^ u64::from(terms.limits.per_pin.is_some());
-            promotion.counters.remaining ^ promotion.version ^ of_terms ^ attempts.prefetch()
-        }));
+        let promotions = || {
+            let promotions = self.promotions.iter();
+            promotions.map(|(shard, number)| &shard.promotions[*number as usize])
+        };
+        let attempts = self.promotions.iter();
+        load_all(attempts.map(|(shard, number)| shard.attempts_of(*number).prefetch()));
+        load_all(promotions().map(load_promotion));
         load_all(searches().map(Search::prefetch_entries));
+        load_all(promotions().map(|promotion| load_terms(&promotion.terms)));
     }
 
     /// Adds the lookup of an order id on `shard`.
@@ -112,14 +113,14 @@ impl<'a> Prefetcher<'a> {
         self.order(shard, order_id);
         let (ip, bytes) = ip_bytes(ip);
         let ip = &ip[..bytes];
-        for number in promotions.filter_map(|id| shard.promotion_number(id)) {
+        // The ids are not compared, because that would be a cache miss. A wrong match is harmless.
+        let hashes = promotions.map(|id| shard.hasher.hash(id.as_bytes()));
+        for number in hashes.filter_map(|hash| shard.promotion_index.find(hash, |_| true)) {
             let pin = shard.pins.search(&shard.hasher, number, pin.as_bytes());
             let ip = shard.ips.search(&shard.hasher, number, ip);
             self.searches.push(pin);
             self.searches.push(ip);
-            let at = number as usize;
-            self.promotions
-                .push((&shard.promotions[at], shard.attempts_of(number)));
+            self.promotions.push((shard, number));
         }
         if let Some(ShardFilters { orders, buyers, .. }) = &shard.key_filters {
             let words = [
@@ -132,6 +133,24 @@ impl<'a> Prefetcher<'a> {
             }
         }
     }
+}
+
+/// Reads the fields that a grab reads. They span several cache lines.
+fn load_promotion(promotion: &Promotion) -> u64 {
+    promotion.id.as_bytes().len() as u64 ^ promotion.counters.remaining ^ promotion.version
+}
+
+/// Reads the terms that a grab reads. They span several cache lines.
+fn load_terms(terms: &Terms) -> u64 {
+    let is_set = terms.starts_at.is_some()
+        ^ terms.ends_at.is_some()
+        ^ terms.rate.is_some()
+        ^ terms.caller_rate.is_some()
+        ^ terms.price.is_some()
+        ^ terms.pools.is_empty()
+        ^ terms.limits.per_pin.is_some()
+        ^ terms.limits.per_key.is_empty();
+    terms.payment_timeout_ms ^ u64::from(is_set)
 }
 
 /// Forces the CPU to load all these words.
