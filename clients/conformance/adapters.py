@@ -87,15 +87,17 @@ class Adapter:
 
     async def _read(self) -> None:
         assert self._process.stdout
-        async for line in self._process.stdout:
-            if not line.startswith(b"{"):
-                # A language's runtime may print a warning on stdout.
-                print(f"{self.name}: {line.decode(errors='replace')}", end="", file=self._log, flush=True)
-                continue
-            outcome = json.loads(line)
-            self._finish(outcome["call"], outcome)
-        for number in list(self._calls):
-            self._finish(number, {"error": "other", "message": "the adapter has exited", "ms": 0})
+        try:
+            async for line in self._process.stdout:
+                if not line.startswith(b"{"):
+                    # A language's runtime may print a warning on stdout.
+                    print(f"{self.name}: {line.decode(errors='replace')}", end="", file=self._log, flush=True)
+                    continue
+                outcome = json.loads(line)
+                self._finish(outcome["call"], outcome)
+        finally:
+            for number in list(self._calls):
+                self._finish(number, {"error": "other", "message": "the adapter has exited", "ms": 0})
 
     def _finish(self, number: int, outcome: Json) -> None:
         future = self._calls.pop(number).outcome

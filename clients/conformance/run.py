@@ -61,8 +61,9 @@ class Report:
         self.skipped += 1
 
     def finish(self) -> int:
-        for name, error in self.failures.items():
-            print(f"\n---- {name} ----\n{''.join(traceback.format_exception(error))[-6000:]}")
+        # An error of the suite comes first, because it may have caused the others.
+        for name, error in sorted(self.failures.items(), key=lambda failure: failure[0] != "clients::suite"):
+            print(f"\n---- {name} ----\n{error!r:.300}\n{''.join(traceback.format_exception(error))[-6000:]}")
         if self.failures:
             print("failures:", *(f"    {name}" for name in self.failures), sep="\n")
         counts = f"{self.passed} passed; {len(self.failures)} failed; {self.skipped} ignored;"
@@ -121,7 +122,7 @@ async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Rep
                 report.add(name, error)
         if report.failures:
             log.seek(0)
-            print(f"\n---- stderr of the adapters ----\n{log.read()[-3000:]}")
+            print(f"\nstderr of the adapters:\n{log.read()[-3000:]}")
 
 
 def main() -> int:

@@ -106,6 +106,9 @@ fn restores_fair_sales(kind: DatabaseKind) {
     let now = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
     node.patch("/v1/promotions/drawn", &now).expect(200);
     collect_keys(&node);
+    node.post("/v1/grabs", &grab("abandoned", "amy", &ids[0], 1))
+        .expect(200);
+    node.order("abandoned").cancel("user").expect(200);
     // The sink reads these requests as one batch, and the later ones as they happen.
     shop(&node, &ids, &mut random, 0..80);
     let sink = Sink::start(&database, &node);
