@@ -2,25 +2,16 @@
 //!
 //! Invariant: exit code 0 means that the erasure is complete.
 
-use std::time::Duration;
-
 use clap::Args;
 use qiang_engine::Pin;
 use serde_json::json;
-use tokio::time::sleep;
 
 use super::output::Output;
+use super::stalls::Stalls;
 use super::values::Prompt;
 use crate::client::Client;
 use crate::client::url::url_encode;
 use crate::program::Failure;
-
-/// How many consecutive requests may fail or erase nothing. With a [`RETRY_PAUSE`] after each, the
-/// retries last longer than a leader election.
-const STALLS_MAX: u32 = 10;
-
-/// The pause after a request that failed or erased nothing.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Arguments of `qiang erase`.
 #[derive(Debug, Args)]
@@ -43,7 +34,7 @@ pub(crate) async fn run(
         "Erase the account {pin}, its IP addresses and its keys from all orders and changes? This cannot be undone."
     ))?;
     let path = format!("/v1/pins/{}/erase", url_encode(pin.as_str()));
-    let (mut orders, mut stalls) = (0, 0);
+    let (mut orders, mut stalls) = (0, Stalls::default());
     loop {
         let cause = match client.post(&path, None).await {
             Ok(response) => {
@@ -54,7 +45,7 @@ pub(crate) async fn run(
                     break;
                 }
                 if erased > 0 {
-                    stalls = 0;
+                    stalls.reset();
                     continue;
                 }
                 "the node made no progress".to_owned()
@@ -62,13 +53,11 @@ pub(crate) async fn run(
             Err(Failure::Server(cause)) => cause,
             Err(failure) => return Err(failure),
         };
-        stalls += 1;
-        if stalls == STALLS_MAX {
+        if !stalls.wait_for_retry().await {
             return Err(Failure::Server(format!(
                 "the erasure is unfinished, so repeat the command: {cause}"
             )));
         }
-        sleep(RETRY_PAUSE).await;
     }
     if out.is_json() {
         return out.json(&json!({"erased_orders": orders, "done": true}).to_string());

@@ -20,6 +20,7 @@ mod promo;
 mod raft;
 mod restore;
 mod sink;
+mod stalls;
 mod timeline;
 mod token;
 mod values;

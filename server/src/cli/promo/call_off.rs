@@ -6,21 +6,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 use super::PromotionArg;
 use crate::cli::progress::{Progress, Stage};
+use crate::cli::stalls::Stalls;
 use crate::cli::values::Prompt;
 use crate::client::url::url_encode;
 use crate::client::{Client, ClientResponse};
 use crate::program::Failure;
-
-/// How many consecutive requests may fail or release nothing. With a [`RETRY_PAUSE`] after each,
-/// the retries last longer than a leader election.
-const STALLS_MAX: u32 = 10;
-
-/// The pause after a request that failed or released nothing.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The time limit for counting the orders in one state for the confirmation prompt. If the time
 /// runs out, the prompt shows the count as "at least".
@@ -62,7 +55,7 @@ async fn release(
 ) -> Result<ClientResponse, Failure> {
     let path = args.promotion.path("/call-off");
     let body = json!({"refund": args.refund});
-    let (mut left, mut stalls) = (total, 0);
+    let (mut left, mut stalls) = (total, Stalls::default());
     loop {
         progress.show(&Stage::of(total - left, total));
         let cause = match client.post(&path, Some(&body)).await {
@@ -76,7 +69,7 @@ async fn release(
                     return Ok(response);
                 }
                 if left < before {
-                    stalls = 0;
+                    stalls.reset();
                     continue;
                 }
                 "the node released no further units; repeat the command to continue".to_owned()
@@ -84,13 +77,11 @@ async fn release(
             Err(Failure::Server(cause)) => cause,
             Err(failure) => return Err(failure),
         };
-        stalls += 1;
-        if stalls == STALLS_MAX {
+        if !stalls.wait_for_retry().await {
             return Err(Failure::Server(format!(
                 "the call-off is unfinished, with up to {left} units left: {cause}"
             )));
         }
-        sleep(RETRY_PAUSE).await;
     }
 }
 
