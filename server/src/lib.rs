@@ -13,7 +13,7 @@
 //! 9. `metrics`, then `timeline` (sales over time) and `sheets` (spreadsheets).
 //! 10. [`service`]: the operations of a node, independent of any protocol.
 //! 11. [`settings`], `program` (exit codes, terminal output, signals), `process` (memory and CPU
-//!     use) and `striped` (per-thread counters).
+//!     use), `striped` (per-thread counters) and `hex` (hexadecimal strings).
 
 // These macros panic on a closed pipe. `cli::Output` and `terminal::print_stderr` do not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -25,6 +25,7 @@ pub mod cli;
 mod client;
 mod demo;
 mod fast_path;
+mod hex;
 mod http;
 mod metrics;
 mod process;

@@ -3,10 +3,9 @@
 //!
 //! Invariant: an error never quotes the line, because any of its words may be a token.
 
-use std::fmt::Write as _;
-
 use super::Roles;
 use super::identity::{KnownToken, TokenHash, hash_token};
+use crate::hex::{parse_hex, to_hex};
 use crate::settings::tokens::check_token;
 
 /// The prefix that marks the hash of a token. A token cannot contain a colon.
@@ -73,27 +72,15 @@ pub(crate) fn generate_token(
     roles: Roles,
 ) -> Result<(String, String), ring::error::Unspecified> {
     let random: [u8; 32] = ring::rand::generate(&ring::rand::SystemRandom::new())?.expose();
-    let token = format!("{GENERATED_PREFIX}{}", hex(&random));
-    let hash = hex(&hash_token(token.as_bytes()));
+    let token = format!("{GENERATED_PREFIX}{}", to_hex(&random));
+    let hash = to_hex(&hash_token(token.as_bytes()));
     let line = format!("{name} {} {HASH_PREFIX}{hash}", roles.names().join(","));
     Ok((token, line))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 fn parse_hash(digits: &str) -> Option<TokenHash> {
-    let (pairs, []) = digits.as_bytes().as_chunks::<2>() else {
-        return None;
-    };
-    let value = |digit: u8| char::from(digit).to_digit(16);
-    let byte = |[high, low]: &[u8; 2]| u8::try_from(value(*high)? * 16 + value(*low)?).ok();
-    let bytes: Option<Vec<u8>> = pairs.iter().map(byte).collect();
-    bytes?.try_into().ok()
+    // `parse_hex` alone would accept a plus sign.
+    parse_hex(digits).filter(|_| !digits.contains('+'))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! Invariant: a published script never changes, because clients call it by its SHA-1. A new version
 //! is added as another script.
 
-use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use qiang_engine::command::{CallerLimits, Grab};
@@ -16,6 +15,7 @@ use crate::api::Problem;
 use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::request::keys::KeysBody;
+use crate::hex::to_hex;
 
 /// The number of Redis keys that each script takes. One key holds the sale's counters. The other
 /// three hold the units per pin (buyer account), per IP address and per order.
@@ -77,11 +77,7 @@ static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
 });
 
 fn sha_of(text: &str) -> String {
-    let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes());
-    digest.as_ref().iter().fold(String::new(), |mut sha, byte| {
-        let _ = write!(sha, "{byte:02x}");
-        sha
-    })
+    to_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()).as_ref())
 }
 
 impl Script {

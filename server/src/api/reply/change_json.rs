@@ -13,10 +13,10 @@ use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::{Serialize, Serializer};
 
 use super::flow_lines::{ChangedJson, CreatedJson, FlowCursor, changed_json, created};
-use super::hex::HexBytes;
 use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
 use super::order_view::AdditionJson;
 use super::time::Time;
+use crate::hex::HexBytes;
 
 #[derive(Serialize)]
 struct ChangeEventJson<'a> {

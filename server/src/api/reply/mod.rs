@@ -3,7 +3,6 @@
 pub(crate) mod audit_json;
 pub(crate) mod change_json;
 pub(crate) mod flow_lines;
-pub(crate) mod hex;
 mod order_extras;
 mod order_flows;
 pub(crate) mod order_view;

@@ -10,8 +10,8 @@ use qiang_engine::pool::PoolLink;
 use qiang_engine::waiting_list::Ticket;
 use serde::Serialize;
 
-use super::hex::HexBytes;
 use super::order_view::AdditionJson;
+use crate::hex::HexBytes;
 
 /// The units that an order's items take from one pool.
 #[derive(Debug, Serialize)]

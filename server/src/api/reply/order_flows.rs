@@ -9,9 +9,9 @@ use qiang_engine::{OrderId, Pin, UnixMs};
 use serde::Serialize;
 
 use super::flow_lines::{FlowItemJson, GrantedJson, granted_json};
-use super::hex::HexBytes;
 use super::order_extras::{KeyHashJson, LineJson, ticket_json};
 use super::time::Time;
+use crate::hex::HexBytes;
 
 /// A flow of the type `granted` or `waiting`.
 #[derive(Debug, Serialize)]

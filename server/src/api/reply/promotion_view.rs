@@ -11,8 +11,8 @@ use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::{Serialize, Serializer};
 
-use super::hex::HexBytes;
 use super::time::Time;
+use crate::hex::HexBytes;
 
 /// The terms of a promotion, as shown in promotions and in flows.
 #[derive(Debug, Serialize)]

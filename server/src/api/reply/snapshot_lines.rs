@@ -16,10 +16,10 @@ use qiang_engine::{OrderId, Pin, PromotionId, Shard, UnixMs};
 use serde::Serialize;
 
 use super::flow_lines::FlowCursor;
-use super::hex::HexBytes;
 use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
 use super::promotion_view::{PromotionJson, TermsJson};
 use super::time::Time;
+use crate::hex::HexBytes;
 
 /// The first line of a snapshot.
 #[derive(Debug, Serialize)]

@@ -3,10 +3,11 @@
 //! Invariant: this shares no code with the engine's draw, so a bug in one cannot hide in the other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::Write;
 
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
+
+use crate::hex::{from_hex, to_hex};
 
 /// An entry's place in the waiting list. The lowest is served first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,18 +150,6 @@ fn sha256(first: &[u8], second: &[u8]) -> [u8; 32] {
     hash.update(second);
     let hash = hash.finish();
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 #[cfg(test)]

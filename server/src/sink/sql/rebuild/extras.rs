@@ -11,7 +11,7 @@ use qiang_engine::{PromotionId, Replica, ShardId};
 use serde::Deserialize;
 
 use super::{invalid, unix_ms};
-use crate::api::reply::hex::parse_hex;
+use crate::hex::parse_hex;
 use crate::program::Failure;
 use crate::sink::sql::rows::time;
 use crate::sink::sql::snapshot::OrderRows;

@@ -10,8 +10,8 @@ use qiang_engine::waiting_list::{Bytes32, Draw};
 use serde_json::{Map, Value};
 
 use super::{invalid, unix_ms};
-use crate::api::reply::hex::parse_hex;
 use crate::api::request::promotion_body::read_offer;
+use crate::hex::parse_hex;
 use crate::program::Failure;
 use crate::service::import::Offer;
 use crate::sink::sql::rows::{PromotionRow, time};
