@@ -27,7 +27,7 @@ fn open_sale(node: &Node) -> [String; 4] {
     let ids =
         [("M", 9), ("L", 2), ("hall", 5), ("day", 9)].map(|(name, shard)| id_on_shard(name, shard));
     let [small, large, hall, day] = &ids;
-    let list = json!({"max": 50});
+    let list = json!({"max": 200});
     create(node, hall, 12, json!({"limits": {"per_key": {"card": 9}}}));
     let limits = json!({"unpaid_per_pin": 99, "unpaid_counts_cancels": true});
     create(node, day, 999, json!({"limits": limits}));
