@@ -4,6 +4,7 @@
 mod clock;
 mod divergence;
 mod erasure;
+mod protocol_gate;
 mod quiet;
 
 use std::collections::BTreeMap;

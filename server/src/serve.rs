@@ -3,6 +3,8 @@
 
 mod cluster_start;
 mod memory_monitor;
+#[cfg(test)]
+mod protocol_gate_tests;
 
 use std::io;
 use std::net::SocketAddr;

@@ -20,6 +20,7 @@ mod limits;
 mod model;
 mod multi_shard_orders;
 mod order_search;
+mod protocol_gate;
 mod records;
 mod replay;
 mod required_shards;

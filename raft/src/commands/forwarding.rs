@@ -177,3 +177,20 @@ fn encode_request(shard: u16, commands: &[Command], active: u16) -> Vec<u8> {
     let commands: Vec<&Command> = commands.iter().map(Command::inner).collect();
     codec::encode(&Forwarded { shard, commands })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_token_is_forwarded_only_after_the_switch_to_protocol_14() {
+        let promotion_id = "A".parse().unwrap();
+        let plain = Command::DeletePromotion { promotion_id };
+        let audited = plain.clone().audited(Some("admin"));
+        for (active, expected) in [(13, &plain), (14, &audited)] {
+            let request = encode_request(0, from_ref(&audited), active);
+            let sent: Forwarded<Vec<Command>> = codec::decode(&request).unwrap();
+            assert_eq!(sent.commands, from_ref(expected), "protocol {active}");
+        }
+    }
+}

@@ -15,6 +15,8 @@ mod meta_leader;
 mod new_history;
 mod node_numbers;
 mod node_replacement;
+#[cfg(test)]
+mod protocol_gate_tests;
 mod quorum_loss;
 pub mod reconcile;
 pub mod recover;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use qiang_engine::promotion::Terms;
-use qiang_engine::{ChangeSet, FlowRecord, codec, protocol};
+use qiang_engine::{ChangeSet, Command, FlowRecord, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
 
@@ -22,17 +22,24 @@ const _: () = assert!(
     "the constants below describe protocol 12"
 );
 
-/// The highest message kind, replica query kind and record tag that the older binary knows.
+/// The highest message kind, replica query kind, record tag and command tag that the older binary
+/// knows.
 const LAST_KIND: u8 = 13;
 const LAST_QUESTION: u8 = 6;
 const LAST_RECORD: u8 = 13;
+const LAST_COMMAND: u8 = 13;
+
+/// The tag of a request to the meta leader, and of a meta log entry, that names a token.
+const META_AUDITED: u8 = 3;
 
 /// The newest encoding of a change set that the older binary knows.
 const LAST_CHANGE_SET_VERSION: u8 = 2;
 
-/// The message kinds for log entries, forwarded client commands, and replica queries.
+/// The message kinds for log entries, forwarded client commands, requests to the meta leader, and
+/// replica queries.
 const APPEND: u8 = 1;
 const FORWARD: u8 = 7;
+const META: u8 = 8;
 const QUESTION: u8 = 11;
 
 const SALES_GROUP: GroupId = GroupId(0);
@@ -112,6 +119,13 @@ fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
         (QUESTION, [_, question, ..]) if *question > LAST_QUESTION => {
             Err(format!("a query of kind {question}"))
         }
+        (META, [_, META_AUDITED, ..]) => Err("a meta request with a token's name".to_owned()),
+        (FORWARD, _) => {
+            let (_, commands): (u16, Vec<Command>) =
+                codec::decode(payload).map_err(|error| error.to_string())?;
+            let unknown = commands.iter().find(|command| is_newer_command(command));
+            unknown.map_or(Ok(()), |command| Err(format!("the command {command:?}")))
+        }
         (APPEND, _) => {
             let append: Append = codec::decode(payload).map_err(|error| error.to_string())?;
             let (group, .., entries) = append;
@@ -141,7 +155,11 @@ pub fn check_log(store: &Store) -> Result<(), String> {
 
 fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     let (head, payload) = entry.split_at(ENTRY_HEAD_BYTES);
-    if group != SALES_GROUP || head.last() != Some(&1) {
+    let is_normal = head.last() == Some(&1);
+    if group != SALES_GROUP && is_normal && payload.get(1) == Some(&META_AUDITED) {
+        return Err("a meta entry with a token's name".to_owned());
+    }
+    if group != SALES_GROUP || !is_normal {
         // The entry is not a change set, so its payload is a versioned value or empty.
         return check_message(0, payload);
     }
@@ -157,6 +175,12 @@ fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
     })
 }
 
+/// Whether a command has a newer kind or newer terms. Other newer fields show in the version byte.
+fn is_newer_command(command: &Command) -> bool {
+    codec::encode(command)[1] > LAST_COMMAND
+        || matches!(command, Command::CreatePromotion { terms, .. } if is_newer(terms))
+}
+
 /// Whether an old kind of record holds terms that the older binary does not know.
 fn has_newer_terms(record: &FlowRecord) -> bool {
     let terms: Option<&Terms> = match record {
@@ -166,14 +190,16 @@ fn has_newer_terms(record: &FlowRecord) -> bool {
         }
         _ => None,
     };
-    terms.is_some_and(|terms| {
-        let limits = &terms.limits;
-        terms.waiting_list.is_some()
-            || terms.draw.is_some()
-            || !terms.pools.is_empty()
-            || terms.caller_rate.is_some()
-            || !limits.per_key.is_empty()
-            || limits.period_ms.is_some()
-            || limits.unpaid_counts_cancels
-    })
+    terms.is_some_and(is_newer)
+}
+
+fn is_newer(terms: &Terms) -> bool {
+    let limits = &terms.limits;
+    terms.waiting_list.is_some()
+        || terms.draw.is_some()
+        || !terms.pools.is_empty()
+        || terms.caller_rate.is_some()
+        || !limits.per_key.is_empty()
+        || limits.period_ms.is_some()
+        || limits.unpaid_counts_cancels
 }

@@ -1,0 +1,168 @@
+//! Until a cluster has switched to protocol 14, no command that uses it may be forwarded, and the
+//! leader writes nothing for it. Nodes of protocol 13 could read neither.
+
+use qiang_engine::codec::Since;
+use qiang_engine::command::{
+    Exchange, ExtraTermsChange, Grab, GrabOptions, OrderFilter, OrderSearch, OrderStage,
+    PromotionChange,
+};
+use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::order::Item;
+use qiang_engine::promotion::{CallerRate, Channel, Channels, Limits, Terms};
+use qiang_engine::waiting_list::{Draw, WaitingList};
+use qiang_engine::{Command, UnixMs, protocol};
+
+use crate::changes::{Leader, change, confirm, grab_of, refund};
+use crate::support::{grab, pin, promotion_id};
+
+const LIST: WaitingList = WaitingList { max: 9 };
+const CALLER_RATE: CallerRate = CallerRate {
+    window_ms: 1_000,
+    per_pin: Some(1),
+    per_ip: None,
+};
+
+fn with<T: Default>(set: impl FnOnce(&mut T)) -> T {
+    let mut value = T::default();
+    set(&mut value);
+    value
+}
+
+fn create(set: impl FnOnce(&mut Terms)) -> Command {
+    Command::CreatePromotion {
+        promotion_id: promotion_id("new"),
+        quantity: 1,
+        terms: Box::new(with(set)),
+    }
+}
+
+fn change_terms(set: impl FnOnce(&mut PromotionChange)) -> Command {
+    Command::ChangePromotion {
+        promotion_id: promotion_id("B"),
+        change: Box::new(with(set)),
+    }
+}
+
+fn change_extras(set: impl FnOnce(&mut ExtraTermsChange)) -> Command {
+    change_terms(|change| change.extras = Since(Some(with(set))))
+}
+
+fn grab_with(set: impl FnOnce(&mut Grab)) -> Command {
+    let mut grab = grab("o-2", "bob", "1.2.3.4", &[("A", 1)]);
+    set(&mut grab);
+    Command::Grab(grab)
+}
+
+fn find(state: OrderStage) -> Command {
+    Command::FindOrders(Box::new(OrderSearch {
+        filter: with(|filter: &mut OrderFilter| filter.state = Some(state)),
+        after: None,
+        from: None,
+        wanted: 1,
+    }))
+}
+
+fn kiosk() -> Channel {
+    "kiosk".parse().unwrap()
+}
+
+/// One command for each feature whose records need protocol 14.
+fn newer_writes() -> Vec<Command> {
+    let channels: Channels = [kiosk()].into_iter().collect();
+    let Command::ChangeOrder(mut exchange) = change("o-1", &[], true, None) else {
+        unreachable!("a change of an order")
+    };
+    let item = Item {
+        promotion_id: promotion_id("C"),
+        quantity: 1,
+    };
+    exchange.exchange = Since(Some(with(|it: &mut Exchange| it.take.push(item))));
+    let mut commands = vec![
+        create(|terms| terms.waiting_list = Some(LIST)),
+        create(|terms| {
+            terms.waiting_list = Some(LIST);
+            terms.draw = Some(Draw::new(UnixMs(1_760_000_000_000), [7; 32]));
+        }),
+        create(|terms| terms.pools = vec![promotion_id("A")]),
+        create(|terms| terms.caller_rate = Some(CALLER_RATE)),
+        create(|terms| terms.channels = channels.clone()),
+        change_extras(|extras| extras.waiting_list = Some(Some(LIST))),
+        change_extras(|extras| extras.pools = Some(vec![promotion_id("A")])),
+        change_extras(|extras| extras.caller_rate = Some(Some(CALLER_RATE))),
+        change_terms(|change| change.channels = Some(channels)),
+        Command::ChangeOrder(exchange),
+        Command::ErasePin {
+            pin: pin("alice"),
+            is_resumed: false,
+            may_complete: true,
+        },
+    ];
+    let card = KeyLimit {
+        name: "card".to_owned(),
+        units: 1,
+    };
+    for limits in [
+        with(|limits: &mut Limits| limits.per_key = vec![card]),
+        with(|limits: &mut Limits| limits.period_ms = Some(1_000)),
+        with(|limits: &mut Limits| limits.unpaid_counts_cancels = true),
+    ] {
+        commands.push(create(|terms| terms.limits = limits.clone()));
+        commands.push(change_terms(|change| change.limits = Some(limits)));
+    }
+    commands
+}
+
+/// Commands that need protocol 14 to be decoded, although they write no newer record by themselves.
+fn newer_messages() -> Vec<Command> {
+    let options = |options: GrabOptions| Since(Some(Box::new(options)));
+    let card = RequestKey {
+        name: "card".to_owned(),
+        value: "7".to_owned(),
+    };
+    vec![
+        grab_with(|grab| grab.options = options(with(|it: &mut GrabOptions| it.wait = true))),
+        grab_with(|grab| grab.options = options(with(|it: &mut GrabOptions| it.keys.push(card)))),
+        grab_with(|grab| grab.channel = kiosk()),
+        change_extras(|extras| extras.draw_at = Some(UnixMs(1))),
+        change_extras(|extras| extras.waiting_list = Some(None)),
+        find(OrderStage::Waiting),
+    ]
+}
+
+#[test]
+fn every_command_that_an_older_node_cannot_decode_needs_protocol_14() {
+    for command in [newer_writes(), newer_messages()].concat() {
+        assert_eq!(command.min_protocol_version(), 14, "{command:?}");
+        let audited = command.audited(Some("admin"));
+        assert_eq!(audited.min_protocol_version(), 14, "{audited:?}");
+    }
+}
+
+#[test]
+fn the_commands_of_older_nodes_need_no_newer_protocol() {
+    let limits = with(|limits: &mut Limits| limits.unpaid_per_pin = Some(1));
+    for command in [
+        create(|terms| terms.limits = limits.clone()),
+        change_terms(|change| change.limits = Some(limits)),
+        change_terms(|change| change.channels = Some(Channels::ALL)),
+        grab_with(|_| {}),
+        change("o-1", &[("A", 1)], false, Some("bob")),
+        refund("o-1").audited(Some("admin")),
+        find(OrderStage::Returned),
+    ] {
+        let needed = command.min_protocol_version();
+        assert_eq!(needed, protocol::OLDEST, "{command:?}");
+    }
+}
+
+#[test]
+fn the_leader_writes_newer_records_only_after_the_switch() {
+    for command in newer_writes() {
+        let mut leader = Leader::with_promotions(13);
+        leader.decide(&[grab_of("o-1", &[("A", 1)]), confirm("o-1")]);
+        let command = [command];
+        assert_eq!(leader.decide(&command), None, "{command:?}");
+        leader.context.protocol_version = 14;
+        assert!(leader.decide(&command).is_some(), "{command:?}");
+    }
+}

@@ -1,0 +1,107 @@
+//! The control plane uses the messages and fields of protocol 14 only after the switch to it.
+
+use std::time::Duration;
+
+use qiang_engine::protocol;
+use tempfile::TempDir;
+
+use crate::cluster::state::MetaCommand;
+use crate::log::group_id::META_GROUP;
+use crate::node::messages::MetaRequest;
+use crate::{
+    DiscoveryOptions, Environment, MemoryReading, Node, NodeInfo, NodeOptions, Policy, StartMode,
+    Timing,
+};
+
+/// Starts a single node that uses the protocol `newest`.
+async fn start(dir: &TempDir, newest: u16) -> Node {
+    let options = NodeOptions {
+        node_id: 1,
+        info: NodeInfo {
+            peer_address: "unused:1".to_owned(),
+            http_address: "unused:2".to_owned(),
+            dc: "a".to_owned(),
+            name: "node-1".to_owned(),
+        },
+        data_dir: dir.path().join(newest.to_string()),
+        start_mode: StartMode::Bootstrap,
+        discovery: DiscoveryOptions::default(),
+        snapshot_entries: 1_000,
+        entries_kept: 100,
+        shard_threads: 1,
+        timing: Timing {
+            election_ms_min: 2_000,
+        },
+        version: "test".to_owned(),
+        protocols: protocol::OLDEST..=newest,
+        storage: qiang_storage::Options {
+            wal_warm_bytes: 0,
+            ..qiang_storage::Options::default()
+        },
+    };
+    let policy = Policy {
+        default_rate: None,
+        rate_percent: 100,
+        order_retention_ms: u64::MAX / 2,
+        flow_retention_ms: u64::MAX / 2,
+    };
+    let node = Node::start(options, policy, Environment::default());
+    node.await.unwrap()
+}
+
+/// Asserts that `uses_it` is false with protocol 13 and true with protocol 14.
+async fn assert_needs_14(uses_it: impl AsyncFn(&Node) -> bool) {
+    let dir = tempfile::tempdir().unwrap();
+    for newest in [13, 14] {
+        let node = start(&dir, newest).await;
+        let is_used = uses_it(&node).await;
+        node.stop().await;
+        assert_eq!(is_used, newest == 14, "protocol {newest}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_reports_a_full_memory_only_after_the_switch() {
+    assert_needs_14(async |node| {
+        node.record_memory(MemoryReading {
+            used_bytes: 2 << 30,
+            budget_bytes: 1 << 30,
+        });
+        node.own_heartbeat().is_memory_full.0.is_some()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_to_the_meta_leader_names_its_token_only_after_the_switch() {
+    assert_needs_14(async |node| {
+        let request = MetaRequest::Number("other:1".to_owned());
+        let request = node.acting_for(Some("admin")).with_requester(request);
+        matches!(request, MetaRequest::Audited(..))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_meta_entry_names_its_token_only_after_the_switch() {
+    assert_needs_14(async |node| {
+        let (admin, protocol) = (node.acting_for(Some("admin")), protocol::OLDEST);
+        let command = MetaCommand::SetProtocol { protocol };
+        let command = node.audited(command, admin.requester.as_deref(), None);
+        matches!(command, MetaCommand::Audited(_))
+    })
+    .await;
+}
+
+/// A new history needs such a comparison too.
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_are_compared_only_after_the_switch() {
+    assert_needs_14(async |node| {
+        // A node without committed entries has nothing to compare.
+        node.put_config(0, "{}".to_owned()).await.unwrap();
+        // The other node has no address, so a request fails without being sent.
+        let found = node.find_contradiction(2, META_GROUP, u64::MAX, Duration::from_secs(1));
+        found.await.is_err()
+    })
+    .await;
+}

@@ -1,0 +1,263 @@
+//! The requests that a node refuses until its cluster has switched from protocol 13 to 14.
+//!
+//! The binary cannot be held at an older protocol, so these tests run a node in the process.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_engine::protocol;
+use qiang_raft::{DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+
+use crate::api::{ServerContext, ServerLimits, Workers};
+use crate::auth::Auth;
+use crate::fast_path::FastPath;
+use crate::service::{Service, initial_policy};
+use crate::settings::node_config::NodeConfig;
+use crate::timeline::Timeline;
+use crate::{http, redis};
+
+/// Only the check before forwarding gives this reason. The leader's own refusal has another.
+const REASON: &str = "needs peer protocol 14";
+
+/// Long enough for a loaded machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// A request is `METHOD PATH BODY`, or `REDIS` and a command. The method `MERGE` stands for a
+/// `PATCH` with a merge patch.
+fn request(target: &str, body: &Value) -> String {
+    format!("{target} {body}")
+}
+
+fn merged(mut object: Value, more: &Value) -> Value {
+    let fields = more.as_object().unwrap().clone();
+    object.as_object_mut().unwrap().extend(fields);
+    object
+}
+
+fn grab(order: &str, more: &Value) -> Value {
+    let grab = json!({"order_id": order, "pin": order, "ip": "192.0.2.1", "channel": "app",
+        "items": [{"promotion_id": "A", "quantity": 1}]});
+    merged(grab, more)
+}
+
+/// Creates what the other requests refer to.
+fn setup() -> Vec<String> {
+    let create = |id| json!({"promotion_id": id, "quantity": 99});
+    vec![
+        request("POST /v1/promotions", &create("A")),
+        request("POST /v1/promotions", &create("B")),
+        request("POST /v1/grabs", &grab("paid", &json!({}))),
+        request("POST /v1/grabs", &grab("held", &json!({}))),
+        "POST /v1/orders/paid/confirm ".to_owned(),
+    ]
+}
+
+/// Each feature of protocol 14, on each route and Redis command that accepts it.
+fn newer_requests() -> Vec<String> {
+    let mut requests = Vec::new();
+    let changeable = [
+        json!({"waiting_list": {"max": 9}}),
+        json!({"pools": ["A"]}),
+        json!({"rate": {"window_ms": 1000, "per_pin": 9}}),
+        json!({"rate": {"window_ms": 1000, "per_ip": 9}}),
+        json!({"limits": {"per_key": {"card": 1}}}),
+        json!({"limits": {"per_pin": 9, "period_ms": 1000}}),
+        json!({"limits": {"unpaid_per_pin": 9, "unpaid_counts_cancels": true}}),
+    ];
+    let draw = json!({"waiting_list": {"max": 9}, "draw": {"at": "2200-01-01T00:00:00Z"}});
+    for terms in changeable.iter().chain([&draw]) {
+        for target in ["POST /v1/promotions", "POST /v1/promotions/import"] {
+            let offer = json!({"promotion_id": format!("P{}", requests.len()), "quantity": 1});
+            requests.push(request(target, &merged(offer, terms)));
+        }
+    }
+    for terms in &changeable {
+        requests.push(request("PATCH /v1/promotions/B", terms));
+        requests.push(request("MERGE /v1/promotions/B", terms));
+    }
+    for options in [json!({"wait": true}), json!({"keys": {"card": "7"}})] {
+        let [single, batched, mixed] =
+            [0, 1, 2].map(|number| grab(&format!("o-{}", requests.len() + number), &options));
+        requests.extend([
+            request("POST /v1/grabs", &single),
+            request("POST /v1/grabs/batch", &json!({"grabs": [batched]})),
+            request("POST /v1/batch", &json!({"requests": [{"grab": mixed}]})),
+        ]);
+    }
+    let others = [
+        r#"PATCH /v1/orders/held {"take":[{"promotion_id":"A","quantity":2}]}"#,
+        "GET /v1/orders?state=waiting ",
+        "GET /v1/orders.csv?state=waiting ",
+        "POST /v1/pins/paid/erase ",
+        r#"PUT /v1/config {"version":0,"channels":["kiosk"]}"#,
+        "REDIS GRAB r-1 bob ::1 app A 1 WAIT",
+        "REDIS GRAB r-2 bob ::1 app A 1 KEY card 7",
+        "REDIS GRAB.TAKE held A 3",
+    ];
+    requests.extend(others.map(str::to_owned));
+    requests
+}
+
+/// Requests of protocol 13 that resemble newer ones, or that the audit trail records.
+fn older_requests() -> Vec<String> {
+    let rate = json!({"rate": {"window_ms": 1000, "attempts": 999}});
+    let limits = json!({"limits": {"per_pin": 9}});
+    let defaults = json!({"wait": false, "keys": {}});
+    vec![
+        request("PATCH /v1/promotions/B", &rate),
+        request("PATCH /v1/promotions/B", &json!({"rate": null})),
+        request("MERGE /v1/promotions/B", &rate),
+        request("MERGE /v1/promotions/B", &limits),
+        request("POST /v1/grabs", &grab("o-1", &defaults)),
+        request("PATCH /v1/orders/held", &json!({"pin": "bob"})),
+        r#"POST /v1/orders/paid/cancel {"reason":"user","refund":true}"#.to_owned(),
+        "GET /v1/orders?state=held ".to_owned(),
+        r#"PUT /v1/config {"version":0,"grab_concurrency":9000}"#.to_owned(),
+        "REDIS GRAB r-1 bob ::1 app A 1".to_owned(),
+    ]
+}
+
+async fn send_http(address: SocketAddr, request: &str) -> String {
+    let [method, path, body] = request.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+        panic!("not a request: {request}")
+    };
+    let (method, media) = match method {
+        "MERGE" => ("PATCH", "application/merge-patch+json"),
+        _ => (method, "application/json"),
+    };
+    let text = format!(
+        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+         Content-Type: {media}\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(text.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+/// Returns the first line of the reply.
+async fn send_redis(address: SocketAddr, command: &str) -> String {
+    let mut stream = BufReader::new(TcpStream::connect(address).await.unwrap());
+    let args = command.split(' ');
+    let args: Vec<_> = args
+        .map(|arg| format!("${}\r\n{arg}\r\n", arg.len()))
+        .collect();
+    let text = format!("*{}\r\n{}", args.len(), args.concat());
+    stream.write_all(text.as_bytes()).await.unwrap();
+    let mut reply = String::new();
+    stream.read_line(&mut reply).await.unwrap();
+    reply
+}
+
+/// Whether the request succeeded, and every element if it is a batch.
+fn is_success(response: &str) -> bool {
+    let has_failed_element = response.contains("\"status\":4") || response.contains("\"status\":5");
+    response.starts_with('$') || response.starts_with("HTTP/1.1 2") && !has_failed_element
+}
+
+/// Starts a node that supports the protocols up to `newest`, and sends the setup and the requests.
+/// Returns the response to each request.
+async fn responses(newest: u16, requests: &[String]) -> Vec<String> {
+    let (dir, config) = (tempfile::tempdir().unwrap(), NodeConfig::default());
+    let options = NodeOptions {
+        node_id: 1,
+        info: NodeInfo {
+            peer_address: "unused:1".to_owned(),
+            http_address: "unused:2".to_owned(),
+            dc: "a".to_owned(),
+            name: "node-1".to_owned(),
+        },
+        data_dir: dir.path().join("data"),
+        start_mode: StartMode::Bootstrap,
+        discovery: DiscoveryOptions::default(),
+        snapshot_entries: 1_000,
+        entries_kept: 100,
+        shard_threads: 1,
+        timing: Timing {
+            election_ms_min: config.peer.election_timeout_ms,
+        },
+        version: "test".to_owned(),
+        protocols: protocol::OLDEST..=newest,
+        storage: qiang_storage::Options {
+            wal_warm_bytes: 0,
+            ..qiang_storage::Options::default()
+        },
+    };
+    let node = Node::start(options, initial_policy(), Environment::default());
+    let node = node.await.unwrap();
+    assert_eq!(node.protocol_version(), newest);
+    let mut service = Service::new(node.clone(), REQUEST_TIMEOUT);
+    let (timeline, recording) = Timeline::start(&mut service).unwrap();
+    let auth = Arc::new(Auth::load(&config.http).unwrap());
+    let (limits, workers) = (ServerLimits::from(&config.http), [Handle::current()]);
+    let (context, phase) =
+        ServerContext::new(service, timeline, limits, auth, None, Workers::new(workers));
+    let fast_path = FastPath::start(&context).unwrap();
+    let http_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let redis_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [&http_listener, &redis_listener].map(|it| it.local_addr().unwrap());
+    let handle = fast_path.handle();
+    let serve_redis = move |stream, client, session| handle.serve_redis(stream, client, session);
+    tokio::spawn(redis::serve(
+        redis_listener,
+        context.clone(),
+        false,
+        serve_redis,
+    ));
+    let (setup, mut responses) = (setup(), Vec::new());
+    let send_all = async {
+        for request in setup.iter().chain(requests) {
+            responses.push(match request.strip_prefix("REDIS ") {
+                Some(command) => send_redis(addresses[1], command).await,
+                None => send_http(addresses[0], request).await,
+            });
+        }
+    };
+    let handle = fast_path.handle();
+    let serve_http = move |stream, client| handle.serve_http(stream, client);
+    // The node serves until all requests have their responses.
+    let mut sending = Box::pin(send_all);
+    let served = http::serve(http_listener, context, phase, serve_http, &mut sending).await;
+    drop((sending, fast_path));
+    recording.end().await;
+    node.stop().await;
+    served.unwrap();
+    for response in responses.drain(..setup.len()) {
+        assert!(is_success(&response), "{response}");
+    }
+    responses
+}
+
+/// Asserts that a node with the protocols up to `newest` responds to all requests as expected.
+async fn assert_all(newest: u16, requests: &[String], is_expected: fn(&str) -> bool) {
+    let responses = responses(newest, requests).await;
+    let mut wrong: Vec<_> = requests.iter().zip(&responses).collect();
+    wrong.retain(|(_, response)| !is_expected(response));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_requests_are_refused_before_the_switch() {
+    let is_refused = |response: &str| {
+        let has_code = response.contains("\"unavailable\"") || response.starts_with("-UNAVAILABLE");
+        has_code && response.contains(REASON)
+    };
+    assert_all(13, &newer_requests(), is_refused).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_requests_succeed_after_the_switch() {
+    assert_all(14, &newer_requests(), is_success).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_requests_succeed_before_the_switch() {
+    assert_all(13, &older_requests(), is_success).await;
+}
