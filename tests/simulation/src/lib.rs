@@ -31,7 +31,7 @@ mod workloads;
 
 use std::time::Duration;
 
-pub use trace::Trace;
+pub use trace::{DrawCounts, Trace};
 
 /// The same allocator as in the product.
 #[global_allocator]
@@ -146,6 +146,14 @@ pub fn run_full_disk(seed: u64) -> Result<bool, String> {
 /// The violated invariant.
 pub fn run_removed_leader(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::removed_leader::play(seed))
+}
+
+/// Runs the `large_draw` schedule. Returns whether the leader changed while winners were served.
+///
+/// # Errors
+/// The violated invariant.
+pub fn run_large_draw(seed: u64) -> Result<bool, String> {
+    simulated(seed, schedule::large_draw::play(seed))
 }
 
 /// Runs the `lost_voter` schedule.

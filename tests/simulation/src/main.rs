@@ -66,6 +66,7 @@ fn main() -> ExitCode {
     };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
+    let draws = AtomicU64::new(0);
     let began = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -78,6 +79,7 @@ fn main() -> ExitCode {
                     let played = play(seed);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
+                    draws.fetch_add(trace.draws().with_winners, Ordering::Relaxed);
                     events.fetch_add(trace.events() as u64, Ordering::Relaxed);
                     if arguments.verbose {
                         println!("{}", trace.lines().join("\n"));
@@ -107,10 +109,11 @@ fn main() -> ExitCode {
         "passed"
     };
     println!(
-        "{} seeds {verdict} in {:.1} s: {} orders granted, {} events",
+        "{} seeds {verdict} in {:.1} s: {} orders granted, {} draws with winners, {} events",
         arguments.seeds,
         began.elapsed().as_secs_f64(),
         granted.load(Ordering::Relaxed),
+        draws.load(Ordering::Relaxed),
         events.load(Ordering::Relaxed)
     );
     if failed.load(Ordering::Relaxed) {

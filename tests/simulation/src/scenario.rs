@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use qiang_engine::Command;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::SHARDS;
@@ -28,6 +28,7 @@ use crate::trace::Trace;
 use crate::workloads::backups;
 use crate::workloads::buyers::{self, ObservedOrder};
 use crate::workloads::concurrent_edits;
+use crate::workloads::draws;
 use crate::workloads::erasures;
 use crate::workloads::fair_sales;
 use crate::workloads::feed_reader;
@@ -132,6 +133,9 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
     users.push(tokio::spawn(backups::run(sim.clone())));
     users.push(tokio::spawn(ticket_sales::run(sim.clone())));
     users.push(tokio::spawn(erasures::run(sim.clone())));
+    users.extend(
+        (0..draws::OPERATORS).map(|operator| tokio::spawn(draws::run(sim.clone(), operator))),
+    );
     users.extend((0..restock::ADMINS).map(|admin| tokio::spawn(restock::run(sim.clone(), admin))));
     users.extend(
         (0..purchase_limits::BUYERS)
@@ -370,13 +374,18 @@ async fn resolve(sim: &Arc<Sim>) -> Result<(), String> {
     let mut orders: Vec<(String, ObservedOrder)> = sim.observations().into_iter().collect();
     orders.retain(|(_, observed)| observed.in_doubt && observed.granted.is_none());
     let began = Instant::now();
-    for some in orders.chunks(RESOLVED_AT_ONCE) {
+    // A retry may wait seconds for a machine outside the cluster. The other orders do not wait for
+    // it, because every simulated second costs CPU time, even on an idle cluster.
+    let resolve = |(order, _): (String, ObservedOrder)| async move {
         if began.elapsed() > OUTSIDERS_TRIED_FOR {
             switch_outsiders_off(sim);
         }
-        try_join_all(some.iter().map(|(order, _)| resolve_one(sim, order))).await?;
-    }
-    Ok(())
+        resolve_one(sim, &order).await
+    };
+    let orders = stream::iter(orders).map(Ok);
+    orders
+        .try_for_each_concurrent(RESOLVED_AT_ONCE, resolve)
+        .await
 }
 
 fn switch_outsiders_off(sim: &Sim) {

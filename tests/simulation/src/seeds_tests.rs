@@ -1,4 +1,4 @@
-//! Runs 40 seeds, and checks that the same seed gives the same trace.
+//! Runs 24 seeds, and checks that the same seed gives the same trace.
 //!
 //! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FROM` the first one. Use `./dev
 //! simulate` for longer runs.
@@ -6,7 +6,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{RunConfig, run};
+use crate::{DrawCounts, RunConfig, run};
+
+const SEEDS: u64 = 24;
 
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -21,23 +23,24 @@ fn variable(name: &str, default: u64) -> u64 {
 fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
     let (from, count) = (
         variable("SIMULATION_FROM", 1),
-        variable("SIMULATION_SEEDS", 24),
+        variable("SIMULATION_SEEDS", SEEDS),
     );
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
-    let failed: Vec<String> = std::thread::scope(|scope| {
+    let results: Vec<Result<DrawCounts, String>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..cores)
             .map(|_| {
                 scope.spawn(|| {
-                    let mut failed = Vec::new();
+                    let mut results = Vec::new();
                     loop {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
                         if seed >= from + count {
-                            return failed;
+                            return results;
                         }
-                        if let Err(trace) = run(seed, RunConfig::default()) {
-                            failed.push(trace.to_string());
-                        }
+                        results.push(match run(seed, RunConfig::default()) {
+                            Ok(trace) => Ok(trace.draws()),
+                            Err(trace) => Err(trace.to_string()),
+                        });
                     }
                 })
             })
@@ -47,11 +50,20 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
             .flat_map(|thread| thread.join().expect("a run does not panic"))
             .collect()
     });
+    let failed: Vec<String> = results.iter().cloned().filter_map(Result::err).collect();
     assert!(
         failed.is_empty(),
         "{} of {count} seeds failed:\n{}",
         failed.len(),
         failed.join("\n")
+    );
+    // A run that starts with the older binary may have no draw, so only many seeds are judged.
+    let draws: Vec<DrawCounts> = results.into_iter().flatten().collect();
+    let with_winners: u64 = draws.iter().map(|run| run.with_winners).sum();
+    let with_later_winners: u64 = draws.iter().map(|run| run.with_later_winners).sum();
+    assert!(
+        count < SEEDS || with_winners >= 2 * count && with_later_winners >= count,
+        "too few draws had winners during the faults: {draws:?}"
     );
 }
 

@@ -24,6 +24,7 @@ use crate::environment::retention::Retention;
 use crate::trace::Trace;
 use crate::workloads::buyers::{Observations, ObservedOrder};
 use crate::workloads::concurrent_edits::Histories;
+use crate::workloads::draws::DrawEntries;
 use crate::workloads::flow_readers::FlowsRead;
 use crate::workloads::restock::RestockResults;
 
@@ -59,6 +60,7 @@ pub struct Sim {
     stock: Mutex<StockBounds>,
     restock_results: Mutex<RestockResults>,
     histories: Mutex<Histories>,
+    draw_entries: Mutex<DrawEntries>,
     read: Mutex<FlowsRead>,
     /// Whether a data centre was lost. Flows that only it stored are then lost too.
     lost_centre: AtomicBool,
@@ -104,6 +106,7 @@ impl Sim {
             stock: Mutex::default(),
             restock_results: Mutex::default(),
             histories: Mutex::default(),
+            draw_entries: Mutex::default(),
             read: Mutex::default(),
             lost_centre: AtomicBool::new(false),
             last_backup: Mutex::default(),
@@ -276,6 +279,11 @@ impl Sim {
     /// The histories of the `concurrent_edits` workload.
     pub fn histories(&self) -> MutexGuard<'_, Histories> {
         lock(&self.histories)
+    }
+
+    /// The acknowledged entries of the `draws` workload.
+    pub fn draw_entries(&self) -> MutexGuard<'_, DrawEntries> {
+        lock(&self.draw_entries)
     }
 
     /// The flows that the readers have read.

@@ -24,6 +24,16 @@ struct Inner {
     hash: FxHasher,
     violation: Option<String>,
     granted: u64,
+    draws: DrawCounts,
+}
+
+/// The draws that were read from the change feed before the faults ended.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DrawCounts {
+    /// The draws that served at least one of their entries.
+    pub with_winners: u64,
+    /// The draws that served further entries in later log entries.
+    pub with_later_winners: u64,
 }
 
 impl Trace {
@@ -36,6 +46,7 @@ impl Trace {
             hash: FxHasher::default(),
             violation: None,
             granted: 0,
+            draws: DrawCounts::default(),
         })))
     }
 
@@ -55,6 +66,11 @@ impl Trace {
     /// Counts a granted order.
     pub(crate) fn count_grant(&self) {
         self.lock().granted += 1;
+    }
+
+    /// Records the draws so far.
+    pub(crate) fn set_draws(&self, draws: DrawCounts) {
+        self.lock().draws = draws;
     }
 
     /// Records a violation. Only the first is reported, because later ones may be its consequences.
@@ -78,6 +94,11 @@ impl Trace {
     /// The number of granted orders.
     pub fn granted(&self) -> u64 {
         self.lock().granted
+    }
+
+    /// The draws that took place during the faults.
+    pub fn draws(&self) -> DrawCounts {
+        self.lock().draws
     }
 
     /// The number of events.

@@ -17,7 +17,8 @@ use qiang_engine::{OrderId, PromotionId, Shard, UnixMs};
 
 use crate::workloads::fair_sales::is_fair_sale;
 
-/// The promotions of the `fair_sales` workload, as far as the change feed has described them.
+/// The promotions of the workloads `fair_sales` and `draws`, as far as the change feed has
+/// described them.
 #[derive(Default)]
 pub struct FairnessChecker {
     promotions: BTreeMap<PromotionId, FollowedPromotion>,

@@ -13,6 +13,7 @@ use qiang_engine::{FlowRecord, OrderId, PromotionId, ShardId};
 use qiang_raft::{Flow, FlowError, FlowQuery};
 use tokio::time::{Instant, sleep};
 
+use crate::checks::draws::check_entries;
 use crate::checks::fairness::check_pools;
 use crate::environment::machine::Process;
 use crate::sim::Sim;
@@ -119,6 +120,9 @@ pub async fn check_all(sim: &Arc<Sim>) {
         sim.trace.violate(why);
     }
     if let Err(why) = timed_sales::check(sim, &shards) {
+        sim.trace.violate(why);
+    }
+    if let Err(why) = check_entries(&shards, &sim.draw_entries()) {
         sim.trace.violate(why);
     }
     check_offers(sim, &shards, "in the end");

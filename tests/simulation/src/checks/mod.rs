@@ -1,5 +1,6 @@
 //! Invariants that are checked during a run and at its end.
 
+pub mod draws;
 pub mod fairness;
 pub mod invariants;
 pub mod restore;

@@ -2,6 +2,7 @@
 //! - a leader that does not know that it has been replaced;
 //! - a leader that falls silent while a grab is forwarded to it;
 //! - a reachable leader that cannot commit;
+//! - a leader that crashes while it serves the winners of a draw;
 //! - a leader that returns after its removal;
 //! - a slow network that loses packets between the data centres;
 //! - a voter that never returns;
@@ -14,6 +15,7 @@ pub mod delayed_acks;
 pub mod distant_centres;
 pub mod frozen_leader;
 pub mod full_disk;
+pub mod large_draw;
 pub mod leader_transfer;
 pub mod lost_voter;
 pub mod removed_leader;

@@ -3,7 +3,8 @@
 
 use crate::{
     run_delayed_acks, run_distant_centres, run_distant_failover, run_frozen_leader, run_full_disk,
-    run_leader_transfer, run_lost_voter, run_removed_leader, run_slow_clock, run_wrong_clock,
+    run_large_draw, run_leader_transfer, run_lost_voter, run_removed_leader, run_slow_clock,
+    run_wrong_clock,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -16,6 +17,7 @@ const SEEDS_DISTANT_CENTRES: u64 = 3;
 const SEEDS_DISTANT_FAILOVER: u64 = 10;
 const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
+const SEEDS_LARGE_DRAW: u64 = 4;
 const SEEDS_WRONG_CLOCK: u64 = 8;
 
 /// Runs a scenario and returns how many seeds reached the state that it tests.
@@ -79,6 +81,14 @@ fn removed_voters_do_not_reelect_a_removed_leader() {
     assert!(
         play(SEEDS_REMOVED_LEADER, run_removed_leader) > 0,
         "the old leader had always stepped down, so nothing was proved"
+    );
+}
+
+#[test]
+fn a_new_leader_continues_a_draw_in_the_order_of_its_seed() {
+    assert!(
+        play(SEEDS_LARGE_DRAW, run_large_draw) > 0,
+        "one leader served all winners in every seed, so nothing was proved"
     );
 }
 

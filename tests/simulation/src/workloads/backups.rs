@@ -10,6 +10,7 @@ use qiang_raft::runtime::Random;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
+use crate::checks::draws::check_entries;
 use crate::checks::invariants::check_backup;
 use crate::checks::restore::BackupFile;
 use crate::environment::machine::Process;
@@ -46,6 +47,7 @@ pub async fn run(sim: Arc<Sim>) {
             continue;
         };
         let before = sim.observations();
+        let draw_entries = sim.draw_entries().clone();
         let reads = concurrent_edits::begin_reads(&sim);
         let taken = timeout(TIMEOUT, take(&process)).await;
         let taken = taken.unwrap_or_else(|_| Err("no response".to_owned()));
@@ -58,6 +60,9 @@ pub async fn run(sim: Arc<Sim>) {
         match read(&file) {
             Ok(saved) => {
                 check_backup(&sim, &saved.shards, &before);
+                if let Err(why) = check_entries(&saved.shards, &draw_entries) {
+                    sim.trace.violate(format_args!("in a backup, {why}"));
+                }
                 concurrent_edits::end_reads(&sim, reads, &saved.shards);
                 sim.keep_backup(BackupFile { file, saved });
             }

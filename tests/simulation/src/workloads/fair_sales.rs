@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CallerLimits, Code, CommandResult, Exchange, ExtraTermsChange, Grab, GrabOptions, OrderChange,
-    PromotionChange,
+    CallerLimits, Code, CommandResult, Exchange, Grab, GrabOptions, OrderChange, PromotionChange,
 };
 use qiang_engine::keys::{KeyLimit, RequestKey};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
@@ -26,9 +25,10 @@ use tokio::time::sleep;
 
 use crate::sim::Sim;
 use crate::workloads::buyers::{call_any_node, order_id, promotion_command, short};
+use crate::workloads::draws::{DRAW_AFTER_MS, move_command};
 
-/// The prefix of this workload's promotion ids.
-const ID_PREFIX: &str = "fair/";
+/// The prefix of the promotion ids of this workload and of `draws`.
+pub const ID_PREFIX: &str = "fair/";
 
 /// The buyers of one sale, and how many batches of requests each of them sends.
 const BUYERS: u8 = 3;
@@ -52,10 +52,7 @@ const MEMBER_UNITS: [u64; 2] = [100, 3];
 const WAITING_MAX: u32 = 12;
 const PAYMENT_TIMEOUT_MS: u64 = 1_200;
 
-/// Longer than any run. The operator moves the draw forward once buyers have had time to enter.
-const DRAW_AFTER_MS: u64 = 24 * 3_600_000;
-
-/// Whether a promotion belongs to this workload.
+/// Whether a promotion belongs to this workload or to `draws`.
 pub fn is_fair_sale(promotion: &PromotionId) -> bool {
     promotion.as_bytes().starts_with(ID_PREFIX.as_bytes())
 }
@@ -212,18 +209,7 @@ impl FairSale {
 
     /// Moves the draw to the present. A sale without a draw refuses that.
     async fn draw(&self) -> Option<()> {
-        let now = self.sim.clocks().earliest();
-        let extras = ExtraTermsChange {
-            draw_at: Some(now),
-            ..ExtraTermsChange::default()
-        };
-        let draw = Command::ChangePromotion {
-            promotion_id: self.members[1].clone(),
-            change: Box::new(PromotionChange {
-                extras: Since(Some(extras)),
-                ..PromotionChange::default()
-            }),
-        };
+        let draw = move_command(&self.members[1], self.sim.clocks().earliest());
         while !self.is_decided(&self.members[1], &draw).await? {}
         Some(())
     }

@@ -1,5 +1,5 @@
 //! A workload that follows the change feed through random nodes, and gives each log entry to the
-//! fairness checks.
+//! checks of fairness and of draws.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,10 @@ use qiang_raft::{FeedEntry, FlowError};
 use rand::RngExt;
 use tokio::time::sleep;
 
+use crate::checks::draws::DrawChecker;
 use crate::checks::fairness::FairnessChecker;
 use crate::sim::Sim;
+use crate::trace::DrawCounts;
 use crate::workloads::buyers::call_any_node;
 use crate::workloads::flow_readers::BEGINNING;
 
@@ -19,7 +21,8 @@ const READ_EVERY_MS: u64 = 400;
 
 /// Reads the feed until the workloads stop and a node has no further entry.
 pub async fn follow(sim: Arc<Sim>) {
-    let (mut after, mut checker) = (BEGINNING, FairnessChecker::default());
+    let (mut after, mut checker) = (BEGINNING, Checkers::default());
+    let mut draws = DrawCounts::default();
     loop {
         let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(Random.random_range(1..READ_EVERY_MS))).await;
@@ -31,19 +34,22 @@ pub async fn follow(sim: Arc<Sim>) {
             Some(Ok(chunk)) => {
                 after = chunk.next;
                 for entry in &chunk.entries {
-                    if let Err(why) = check(entry, &mut checker) {
+                    if let Err(why) = checker.check(entry, &mut draws) {
                         let cursor = entry.end();
                         return sim
                             .trace
                             .violate(format_args!("before cursor {cursor}: {why}"));
                     }
                 }
+                if !sim.is_stopping() {
+                    sim.trace.set_draws(draws);
+                }
             }
             Some(Err(FlowError::Forgotten { oldest })) if sim.may_lack_flows() => {
                 sim.trace
                     .note("the reader of the change feed fell behind retention");
                 // The checks resume with the next sale.
-                (after, checker) = (oldest, FairnessChecker::default());
+                (after, checker) = (oldest, Checkers::default());
             }
             Some(Err(error @ FlowError::Forgotten { .. })) => {
                 return sim
@@ -56,7 +62,17 @@ pub async fn follow(sim: Arc<Sim>) {
     }
 }
 
-fn check(entry: &FeedEntry, checker: &mut FairnessChecker) -> Result<(), String> {
-    let events = entry.events().map_err(|error| error.to_string())?;
-    checker.check_entry(&events.map(|(_, (event, _))| event).collect::<Vec<_>>())
+#[derive(Default)]
+struct Checkers {
+    fairness: FairnessChecker,
+    draws: DrawChecker,
+}
+
+impl Checkers {
+    fn check(&mut self, entry: &FeedEntry, draws: &mut DrawCounts) -> Result<(), String> {
+        let events = entry.events().map_err(|error| error.to_string())?;
+        let events: Vec<_> = events.map(|(_, (event, _))| event).collect();
+        self.fairness.check_entry(&events)?;
+        self.draws.check_entry(&events, draws)
+    }
 }

@@ -4,6 +4,7 @@ pub mod arrivals;
 pub mod backups;
 pub mod buyers;
 pub mod concurrent_edits;
+pub mod draws;
 pub mod erasures;
 pub mod fair_sales;
 pub mod feed_reader;
