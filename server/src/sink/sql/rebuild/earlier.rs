@@ -157,8 +157,9 @@ impl EarlierFacts {
             if let Some(all) = self.item_orders.get(&order.order_id) {
                 // An exchange may have added lines after those of the grant.
                 lines.sort_by_key(|line| item_index(all, &line.promotion_id).or(line.item_index));
+                let has_line = |id: &String| lines.iter().any(|line| line.promotion_id == *id);
                 match order.state.as_str() {
-                    _ if (1..=lines.len()).contains(&all.len()) => {}
+                    _ if !all.is_empty() && all.iter().all(has_line) => {}
                     "held" => {
                         unpaid_parts.push(order.order_id.clone());
                         return false;
@@ -232,4 +233,55 @@ fn is_purged(
     order.order_purged_at.is_some()
         || is_old
         || order.state != "held" && lines.iter().any(is_of_purged_promotion)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sink::sql::rows::PromotionRow;
+
+    /// Completes one order with a line for each of `stored`. Returns whether the order is kept, and
+    /// whether a warning reports missing items.
+    fn complete(state: &str, granted: &[&str], stored: &[&str]) -> (bool, bool) {
+        let at = "2026-01-01 00:00:00.000";
+        let order = OrderRow {
+            order_id: "o-1".to_owned(),
+            state: state.to_owned(),
+            granted_at: Some(at.to_owned()),
+            ..OrderRow::default()
+        };
+        let (mut promotions, mut lines) = (PromotionRows::new(), Vec::new());
+        for &id in stored {
+            promotions.insert(id.to_owned(), PromotionRow::default());
+            lines.push(LineRow {
+                promotion_id: id.to_owned(),
+                granted_at: at.to_owned(),
+                ..LineRow::default()
+            });
+        }
+        let granted = granted.iter().map(ToString::to_string).collect();
+        let facts = EarlierFacts {
+            item_orders: HashMap::from([(order.order_id.clone(), granted)]),
+            ..EarlierFacts::default()
+        };
+        let (mut orders, mut warnings) = (vec![OrderRows { order, lines }], Vec::new());
+        let now = unix_ms("", "", Some(at)).unwrap();
+        facts.complete(&mut promotions, &mut orders, now, &mut warnings);
+        let is_reported = warnings.concat().contains("only some of the items: o-1");
+        (!orders.is_empty(), is_reported)
+    }
+
+    #[test]
+    fn an_order_is_complete_only_with_a_line_for_each_granted_promotion() {
+        let granted = ["A", "B"];
+        for (state, keeps_part) in [("held", false), ("confirmed", true)] {
+            assert_eq!(complete(state, &granted, &["B", "A"]), (true, false));
+            assert_eq!(complete(state, &granted, &["A", "B", "C"]), (true, false));
+            assert_eq!(complete(state, &granted, &["A"]), (keeps_part, true));
+            // A line that an exchange added does not replace a missing one.
+            assert_eq!(complete(state, &granted, &["A", "C"]), (keeps_part, true));
+            // The grant of the first shard is missing.
+            assert_eq!(complete(state, &[], &["B"]), (keeps_part, true));
+        }
+    }
 }
