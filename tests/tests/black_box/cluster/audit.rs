@@ -116,6 +116,28 @@ fn every_node_has_the_same_trail_after_forwarding_a_failover_and_a_restart() {
     check_operator_commands(&mut cluster, follower);
 }
 
+/// Sends a change of the cluster until it is applied. Returns the revision of the change, or `None`
+/// after a 504: that attempt may have committed, and a retry then gets a later revision. After a
+/// removal, the retry may instead find the node gone.
+#[track_caller]
+fn apply(what: &str, send: impl Fn() -> Response) -> Option<u64> {
+    let mut may_have_committed = false;
+    wait_until(FAILS_OVER_WITHIN, what, || {
+        let response = send();
+        may_have_committed |= response.status == 504;
+        match response.status {
+            200 | 404 if may_have_committed => Ok(None),
+            200 => Ok(Some(revision_of(&response.json()))),
+            _ => Err(response.to_string()),
+        }
+    })
+}
+
+#[track_caller]
+fn revision_of(value: &Value) -> u64 {
+    value["revision"].as_u64().expect("a revision")
+}
+
 /// Moves the leader, removes the `drained` node, and recovers the cluster on the new leader alone.
 /// Each command adds its entries once, also if it is repeated.
 fn check_operator_commands(cluster: &mut Cluster, drained: u64) {
@@ -126,21 +148,17 @@ fn check_operator_commands(cluster: &mut Cluster, drained: u64) {
     let new = new.expect("a third node");
     let (via_old, via_new) = (client(cluster, old), client(cluster, new));
     let earlier = current_trail(&via_new).len();
-    let succeed = |what: &str, send: &dyn Fn() -> Response| {
-        wait_until(FAILS_OVER_WITHIN, what, || {
-            let response = send();
-            let is_done = response.status == 200;
-            is_done.then(|| response.json()).ok_or(response.to_string())
-        })
-    };
 
     let lead = || via_old.post("/v1/cluster/shards/0/leader", &json!({"node_id": new}));
-    let moved = succeed("the leader is moved", &lead);
-    succeed("the move is repeated", &lead);
+    let moved = apply("the leader is moved", lead);
+    apply("the move is repeated", lead);
     let remove = || via_old.delete(&format!("/v1/cluster/nodes/{drained}"));
-    let removed = succeed("the node is removed", &remove);
-    let repeated = remove();
-    assert!(matches!(repeated.status, 200 | 404), "{repeated}");
+    let removed = apply("the node is removed", remove);
+    wait_until(FAILS_OVER_WITHIN, "the removal is repeated", || {
+        let response = remove();
+        let is_done = matches!(response.status, 200 | 404);
+        is_done.then_some(()).ok_or(response.to_string())
+    });
     wait_until(FAILS_OVER_WITHIN, "the node has left", || {
         let shown = status(&via_new);
         let has_left = shown["removed"] == json!([drained]);
@@ -150,14 +168,19 @@ fn check_operator_commands(cluster: &mut Cluster, drained: u64) {
         cluster.node_mut(id).kill();
     }
     let recover = json!({"dc": "a", "lost_nodes": [old]});
-    succeed("the cluster is recovered", &|| {
-        via_new.post("/v1/cluster/recover", &recover)
+    wait_until(FAILS_OVER_WITHIN, "the cluster is recovered", || {
+        let response = via_new.post("/v1/cluster/recover", &recover);
+        let is_done = response.status == 200;
+        is_done.then_some(()).ok_or(response.to_string())
     });
 
     let mut found = current_trail(&via_new).split_off(earlier);
-    let revisions = [&moved, &removed].map(|response| response["revision"].clone());
-    for (entry, revision) in found.iter().zip(&revisions) {
-        assert_eq!(&entry["revision"], revision, "{entry}");
+    let revisions: Vec<u64> = found.iter().map(revision_of).collect();
+    assert!(revisions.is_sorted_by(|a, b| a < b), "{found:?}");
+    for (recorded, returned) in revisions.into_iter().zip([moved, removed]) {
+        if let Some(returned) = returned {
+            assert_eq!(recorded, returned, "{found:?}");
+        }
     }
     for entry in &mut found {
         let fields = entry.as_object_mut().expect("an object");
