@@ -61,6 +61,5 @@ pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
 pub use options::{
-    DiscoveryOptions, Environment, JoinRetryCallback, NodeOptions, Policy, StartError, StartMode,
-    Timing,
+    DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,
 };

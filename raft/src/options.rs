@@ -145,12 +145,7 @@ pub struct Environment {
     pub clock: Clock,
     /// A store that is already open, instead of the one in the data directory.
     pub store: Option<Store>,
-    /// Receives the reasons why a node with [`StartMode::Join`] is still waiting.
-    pub on_join_retry: Option<JoinRetryCallback>,
 }
-
-/// Called with an address to join and its error, whenever that error changes.
-pub type JoinRetryCallback = Arc<dyn Fn(&str, &io::Error) + Send + Sync>;
 
 impl Environment {
     /// The real network, clock and disk, with TLS between nodes if it is configured.
@@ -174,7 +169,6 @@ impl Default for Environment {
             tls: None,
             clock: Clock::default(),
             store: None,
-            on_join_retry: None,
         }
     }
 }

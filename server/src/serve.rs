@@ -148,7 +148,7 @@ pub async fn run(
     let peers = bind(&mut config.peer.listen)?;
     let waits_to_join = start.waits_to_join(&config)?;
     let node = tokio::select! {
-        started = start.start(&mut config, &auth) => started?,
+        started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);

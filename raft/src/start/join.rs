@@ -183,9 +183,6 @@ impl<'a> Joiner<'a> {
             if last_logged != error.to_string() {
                 last_logged = error.to_string();
                 tracing::warn!(address, %error, "cannot reach the node to join; waiting for it");
-                if let Some(report) = &self.environment.on_join_retry {
-                    report(address, &error);
-                }
             }
             sleep(RETRY_PAUSE).await;
         }

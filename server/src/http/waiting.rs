@@ -2,17 +2,18 @@
 //! restart the node, and every other request fails with 503.
 //!
 //! Invariant: the reason for the wait names peer addresses, so only `/readyz` and `/v1/cluster`
-//! give it, and only to clients on this machine and to tokens that may read the cluster's status.
+//! give it, and only to clients that could read `/v1/cluster` on a running node.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
+use qiang_raft::WaitingNode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -37,32 +38,24 @@ const NO_CLUSTER: &str = "this node has no cluster yet";
 /// One client's view of the waiting node.
 struct WaitingView {
     auth: Arc<Auth>,
-    /// Whether the client is on this machine.
-    is_local: bool,
     /// Why the node waits.
     reason: String,
 }
 
-/// Serves `listener` until the future is dropped, which closes all connections. `reason` returns
-/// why the node is still waiting.
-pub(crate) async fn serve_waiting(
-    listener: TcpListener,
-    auth: Arc<Auth>,
-    reason: impl Fn() -> String,
-) {
+/// Serves `listener` until the future is dropped, which closes all connections.
+pub(crate) async fn serve_waiting(listener: TcpListener, auth: Arc<Auth>, node: WaitingNode) {
     let mut connections = JoinSet::new();
     loop {
         if connections.len() >= CONNECTIONS_MAX {
             connections.join_next().await;
         }
-        let Ok((stream, client)) = listener.accept().await else {
+        let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
         let view = WaitingView {
             auth: auth.clone(),
-            is_local: client.ip().to_canonical().is_loopback(),
-            reason: reason(),
+            reason: node.status(),
         };
         connections.spawn(timeout(CONNECTION_TIMEOUT, async move {
             let Some(tls) = view.auth.tls() else {
@@ -77,7 +70,7 @@ pub(crate) async fn serve_waiting(
 
 async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &WaitingView) {
     let respond = service_fn(|request: Request<Incoming>| {
-        let reply = view.reply(request.uri().path(), request.headers());
+        let reply = view.reply(&request);
         std::future::ready(Ok::<_, Infallible>(reply.into_response()))
     });
     let mut builder = http1::Builder::new();
@@ -94,20 +87,22 @@ async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &Waiti
 }
 
 impl WaitingView {
-    fn reply(&self, path: &str, headers: &HeaderMap) -> Reply {
-        match path {
+    fn reply<B>(&self, request: &Request<B>) -> Reply {
+        match request.uri().path() {
             "/livez" => livez(),
-            "/readyz" => Problem::not_ready(self.detail(headers), Vec::new()).into_reply(),
-            "/v1/cluster" => Problem::unavailable_because(self.detail(headers)).into_reply(),
+            "/readyz" => Problem::not_ready(self.detail(request), Vec::new()).into_reply(),
+            "/v1/cluster" => Problem::unavailable_because(self.detail(request)).into_reply(),
             _ => Problem::unavailable_because(NO_CLUSTER).into_reply(),
         }
     }
 
     /// The error's detail, with the reason if the client may see it.
-    fn detail(&self, headers: &HeaderMap) -> String {
-        let mut cache = TokenCache::default();
-        let identity = self.auth.identify(Caller::of(headers).token(), &mut cache);
-        if self.is_local || identity.may(Permission::ReadCluster) {
+    fn detail<B>(&self, request: &Request<B>) -> String {
+        let (caller, mut cache) = (Caller::of(request.headers()), TokenCache::default());
+        let identity = self.auth.identify(caller.token(), &mut cache);
+        // The exemption for proxied health checks does not cover peer addresses.
+        let checked = self.auth.check_local(request.method(), &caller, false);
+        if checked.is_ok() && identity.may(Permission::ReadCluster) {
             format!("{NO_CLUSTER}: {}", self.reason)
         } else {
             format!("{NO_CLUSTER}; its log gives the reason")
@@ -117,37 +112,55 @@ impl WaitingView {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::AUTHORIZATION;
-
     use super::*;
 
+    const PROXIED: (&str, &str) = ("x-forwarded-for", "203.0.113.9");
+    const DOMAIN: (&str, &str) = ("host", "shop.example");
+
+    /// Whether a node with these HTTP settings gives the reason to a request with these headers.
+    fn sees_reason(settings: &str, method: &str, headers: &[(&str, &str)]) -> bool {
+        let view = WaitingView {
+            auth: Arc::new(Auth::load(&toml::from_str(settings).unwrap()).unwrap()),
+            reason: "10.0.0.1:7500 is down".to_owned(),
+        };
+        let [readyz, cluster, other] = ["/readyz", "/v1/cluster", "/v1/promotions"].map(|path| {
+            let mut request = Request::builder().method(method).uri(path);
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            let reply = view.reply(&request.body(()).unwrap());
+            assert_eq!(reply.status, 503);
+            String::from_utf8_lossy(&reply.body).contains("10.0.0.1")
+        });
+        assert_eq!((cluster, other), (readyz, false), "{headers:?}");
+        readyz
+    }
+
     #[test]
-    fn a_remote_client_gets_the_reason_only_with_a_token_that_may_read_the_cluster() {
+    fn without_tokens_proxies_and_foreign_pages_do_not_get_the_reason() {
+        let own = ("host", "127.0.0.1:7400");
+        assert!(sees_reason("", "GET", &[own]));
+        assert!(!sees_reason("", "GET", &[own, PROXIED]));
+        assert!(!sees_reason("", "GET", &[DOMAIN]));
+        let origin = ("origin", "https://shop.example");
+        assert!(!sees_reason("", "POST", &[own, origin]));
+        let gateway = "gateway_authenticates = true";
+        assert!(sees_reason(gateway, "GET", &[own, PROXIED]));
+        assert!(!sees_reason(gateway, "GET", &[DOMAIN, PROXIED]));
+    }
+
+    #[test]
+    fn with_tokens_the_reason_needs_a_token_that_may_read_the_cluster() {
         let [monitor, checkout, unknown] = ["m", "c", "u"].map(|letter| letter.repeat(32));
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = format!("ops monitor {monitor}\nshop checkout {checkout}\n");
         std::fs::write(&file, lines).unwrap();
         let settings = format!("tokens = \"@{}\"", file.path().display());
-        let auth = Arc::new(Auth::load(&toml::from_str(&settings).unwrap()).unwrap());
-        let sees_reason = |is_local, token: Option<&String>, path| {
-            let view = WaitingView {
-                auth: auth.clone(),
-                is_local,
-                reason: "10.0.0.1:7500 is down".to_owned(),
-            };
-            let header = |token| (AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
-            let headers: HeaderMap = token.map(header).into_iter().collect();
-            let reply = view.reply(path, &headers);
-            assert_eq!(reply.status, 503);
-            String::from_utf8_lossy(&reply.body).contains("10.0.0.1")
-        };
-        for path in ["/readyz", "/v1/cluster"] {
-            assert!(sees_reason(true, None, path));
-            assert!(sees_reason(false, Some(&monitor), path));
-            for token in [None, Some(&checkout), Some(&unknown)] {
-                assert!(!sees_reason(false, token, path), "{path} {token:?}");
-            }
+        assert!(!sees_reason(&settings, "GET", &[]));
+        for (token, expected) in [(monitor, true), (checkout, false), (unknown, false)] {
+            let bearer = format!("Bearer {token}");
+            let headers = [("authorization", bearer.as_str()), PROXIED, DOMAIN];
+            assert_eq!(sees_reason(&settings, "GET", &headers), expected, "{token}");
         }
-        assert!(!sees_reason(true, Some(&monitor), "/v1/promotions"));
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! Invariant: a wait may be cancelled at any point, which leaves the same state as a crash.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use qiang_raft::peer::{PROTOCOLS, Tls};
@@ -12,7 +10,6 @@ use qiang_raft::{
     WaitingNode,
 };
 use qiang_storage::Identity;
-use tokio::sync::watch;
 
 use super::{ServeError, bind, listen};
 use crate::auth::Auth;
@@ -23,9 +20,6 @@ use crate::settings::node_config::NodeConfig;
 /// Log entries that Raft keeps before a snapshot for slightly lagging followers: a few seconds at
 /// full load.
 const ENTRIES_KEPT: u64 = 8192;
-
-/// The last error of each address of `--join` that the node is waiting for.
-type JoinErrors = BTreeMap<String, String>;
 
 /// What the start of a node needs besides its settings.
 pub(super) struct NodeStart {
@@ -76,7 +70,7 @@ impl NodeStart {
         let number = self.is_numbered.then_some(config.node.id);
         let node = WaitingNode::open(&options, number, &self.environment).await?;
         let serve = async {
-            let health = http::serve_waiting(callers, auth.clone(), || node.status());
+            let health = http::serve_waiting(callers, auth.clone(), node.clone());
             tokio::join!(node.serve_peers(peers), health);
             std::future::pending().await
         };
@@ -93,31 +87,8 @@ impl NodeStart {
         Ok(matches!(self.mode, StartMode::Join(_)) && !has_data(config)?)
     }
 
-    /// Starts the node, and sets its number in `config`. While it waits for a node to join, it
-    /// serves health checks.
-    pub async fn start(
-        mut self,
-        config: &mut NodeConfig,
-        auth: &Arc<Auth>,
-    ) -> Result<Node, StartError> {
-        let (sender, errors) = watch::channel(JoinErrors::new());
-        self.environment.on_join_retry = Some(Arc::new(move |address, error| {
-            sender.send_modify(|errors| {
-                errors.insert(address.to_owned(), error.to_string());
-            });
-        }));
-        let address = config.http.listen;
-        let serve = async {
-            serve_while_joining(address, auth.clone(), errors).await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            started = self.start_node(config) => started,
-            started = serve => started,
-        }
-    }
-
-    async fn start_node(self, config: &mut NodeConfig) -> Result<Node, StartError> {
+    /// Starts the node, and sets its number in `config`.
+    pub async fn start(self, config: &mut NodeConfig) -> Result<Node, StartError> {
         if !self.is_numbered {
             config.node.id = Node::find_number(&self.options(config), &self.environment).await?;
         }
@@ -146,30 +117,6 @@ impl NodeStart {
             protocols: PROTOCOLS,
             storage: config.storage_options(),
         }
-    }
-}
-
-/// Serves health checks from the first failed attempt to join. A node that joins at once does not
-/// open the port early, because scripts add a node as soon as it responds.
-async fn serve_while_joining(
-    mut address: SocketAddr,
-    auth: Arc<Auth>,
-    mut errors: watch::Receiver<JoinErrors>,
-) {
-    if errors.changed().await.is_err() {
-        return;
-    }
-    let reason = || {
-        let errors = errors.borrow();
-        let describe = |(address, error): (&String, &String)| format!("{address}: {error}");
-        let errors: Vec<String> = errors.iter().map(describe).collect();
-        let errors = errors.join("; ");
-        format!("it waits for a member at an address of --join; {errors}")
-    };
-    // The node's own socket has this address too. Linux allows that while only one of them listens.
-    match bind(&mut address).and_then(|socket| listen(socket, address)) {
-        Ok(listener) => http::serve_waiting(listener, auth, reason).await,
-        Err(error) => tracing::warn!(%error, "cannot serve health checks while waiting to join"),
     }
 }
 

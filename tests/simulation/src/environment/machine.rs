@@ -233,7 +233,6 @@ impl Machine {
             clock: self.clock.clone(),
             tls: None,
             store: Some(store),
-            on_join_retry: None,
         };
         let policy = policy_of(&self.retention.config());
         let starting = life.spawn(async move {

@@ -164,7 +164,6 @@ impl HostProcess {
             clock: self.site.clock.clone(),
             tls: None,
             store: None,
-            on_join_retry: None,
         };
         let identity = if let Some(identity) = Identity::read(&self.dir)? {
             identity

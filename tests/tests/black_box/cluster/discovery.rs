@@ -3,6 +3,7 @@
 //!
 //! Invariant: the nodes form exactly one cluster, and repair it without an operator.
 
+use crate::http::proxies::send;
 use qiang_tests::{ClusterPermit, Node, NodeBuilder, TestCa, binary, free_port, run, wait_until};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -85,6 +86,11 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
     wait_for_reason(&nodes[0], "2 of the 3 expected nodes have met");
     let status = nodes[0].cli(&["raft", "status"]);
     status.fails_naming(5, &["2 of the 3 expected nodes have met"]);
+    for request in ["GET /readyz", "GET /v1/cluster"] {
+        let proxied = send(&nodes[0], request, "X-Forwarded-For: 203.0.113.9", "");
+        let detail = "this node has no cluster yet; its log gives the reason";
+        assert_eq!(proxied.json()["detail"], detail, "{proxied}");
+    }
     assert_eq!(nodes[0].get("/livez").status, 200);
     assert_eq!(nodes[0].get("/v1/promotions").json()["code"], "unavailable");
     assert!(nodes[1].stop_gracefully().success());
@@ -236,12 +242,8 @@ fn join_waits_for_any_of_its_addresses_and_add_node_can_be_repeated() {
     assert!(second.stop_gracefully().success());
     second.launch(false);
     wait_for_log(&second, 4);
-    for address in addresses.split(',') {
-        wait_for_reason(&second, address);
-    }
-    let status = second.cli(&["raft", "status"]);
-    status.fails_naming(5, &["--join", &first.peer_address(), "refused"]);
-    assert_eq!(second.get("/livez").status, 200);
+    // Scripts add a node as soon as it is live, so it must not respond before it can be added.
+    assert!(second.try_get("/livez").is_err());
     first.launch(true);
     first.wait_ready();
     wait_for_reason(&second, "add-node 2");

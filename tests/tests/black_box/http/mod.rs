@@ -11,6 +11,6 @@ mod disconnects;
 mod fast_path;
 mod health;
 mod openapi;
-mod proxies;
+pub(crate) mod proxies;
 mod revocation;
 pub(crate) mod roles;

@@ -15,7 +15,7 @@ const PROXY_HEADERS: [&str; 4] = [
 ];
 
 /// Sends a request with exactly these headers besides `Host`, on a new connection.
-pub(super) fn send(node: &Node, request: &str, headers: &str, body: &str) -> Response {
+pub(crate) fn send(node: &Node, request: &str, headers: &str, body: &str) -> Response {
     let mut connection = RawConnection::connect(&node.http_address());
     let length = body.len();
     connection.send(format!(
