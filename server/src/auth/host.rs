@@ -41,10 +41,16 @@ pub(crate) fn is_valid(host: &[u8]) -> bool {
 
 /// Whether a `Host` is a domain name, which the domain's owner could point at any address.
 pub(super) fn is_public_name(host: &[u8]) -> bool {
-    let name = String::from_utf8_lossy(split(host).0).to_ascii_lowercase();
-    let name = name.trim_end_matches('.');
-    let is_address = name.parse::<Ipv4Addr>().is_ok() || name.starts_with('[');
-    !is_address && name.contains('.') && !name.ends_with(".localhost")
+    let mut name = split(host).0;
+    while let Some(rest) = name.strip_suffix(b".") {
+        name = rest;
+    }
+    let Some(last_dot) = name.iter().rposition(|byte| *byte == b'.') else {
+        return false;
+    };
+    let is_localhost = name[last_dot + 1..].eq_ignore_ascii_case(b"localhost");
+    let is_ipv4 = || str::from_utf8(name).is_ok_and(|name| name.parse::<Ipv4Addr>().is_ok());
+    !is_localhost && !name.starts_with(b"[") && !is_ipv4()
 }
 
 /// Whether `Origin` matches `Host`. Both schemes are accepted, because a gateway may terminate TLS
@@ -74,13 +80,11 @@ fn is_plain_name(mut name: &[u8]) -> bool {
     loop {
         name = match name {
             [] => return true,
+            [b'0'..=b'9' | b'a'..=b'z' | b'.', rest @ ..] => rest,
             [b'%', high, low, rest @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
                 rest
             }
-            [b'.', rest @ ..] => rest,
-            [byte, rest @ ..]
-                if byte.is_ascii_alphanumeric() || b"-_~!$&'()*+,;=".contains(byte) =>
-            {
+            [byte, rest @ ..] if byte.is_ascii_uppercase() || b"-_~!$&'()*+,;=".contains(byte) => {
                 rest
             }
             _ => return false,

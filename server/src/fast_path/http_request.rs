@@ -66,8 +66,8 @@ fn read(input: &[u8]) -> Option<HttpParse<'_>> {
         return Some(HttpParse::Incomplete);
     };
     let target = request.path.filter(|target| is_plain_target(target))?;
-    let (path, query) = match target.split_once('?') {
-        Some((path, query)) => (path, Some(query)),
+    let (path, query) = match target.bytes().position(|byte| byte == b'?') {
+        Some(at) => (&target[..at], Some(&target[at + 1..])),
         None => (target, None),
     };
     let route = Route::of(path);

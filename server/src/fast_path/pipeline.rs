@@ -115,24 +115,26 @@ impl<'a> Pipeline<'a> {
             in_flight.blocks_next = true;
             return false;
         }
-        let progress = command.and_then(|command| self.execute(command, submission));
+        let progress = match command {
+            Ok(command) => self.execute(command, submission),
+            Err(problem) => RequestProgress::Done(Err(problem)),
+        };
         self.requests.push_back(PendingRequest {
             started_at: submission.started_at,
             format,
-            progress: progress.unwrap_or_else(|problem| RequestProgress::Done(Err(problem))),
+            progress,
         });
         true
     }
 
-    /// Admits a command, and then answers it from the read view or adds it to the submission.
+    /// Answers a command from the read view, or admits it and adds it to the submission.
     fn execute(
         &mut self,
         command: Command,
         submission: &mut Submission<'a>,
-    ) -> Result<RequestProgress<'a>, Problem> {
+    ) -> RequestProgress<'a> {
         let kind = CommandKind::of(&command);
         let is_grab = kind == CommandKind::Grab;
-        let permit = is_grab.then(|| admit(self.context, 1)).transpose()?;
         // A read must not overtake the commands of its own connection. A refusal must not overtake
         // any command, because an earlier attempt of the grab may be on another connection.
         let overtakes = if is_grab {
@@ -140,9 +142,19 @@ impl<'a> Pipeline<'a> {
         } else {
             self.in_flight.is_some()
         };
-        if !overtakes && let Some(result) = self.context.service.answer_early(&command) {
-            return Ok(RequestProgress::Done(result.map_err(Problem::from)));
+        // An early refusal needs no permit, but a node at its limit refuses every grab with 429.
+        let service = &self.context.service;
+        let is_overloaded = is_grab && !self.context.admission.has_room(service.grabs_max());
+        if !overtakes
+            && !is_overloaded
+            && let Some(result) = service.answer_early(&command)
+        {
+            return RequestProgress::Done(result.map_err(Problem::from));
         }
+        let permit = match is_grab.then(|| admit(self.context, 1)).transpose() {
+            Ok(permit) => permit,
+            Err(problem) => return RequestProgress::Done(Err(problem)),
+        };
         let reply_to = ReplyTo {
             connection: self.connection,
             sequence: self.first_sequence + self.requests.len() as u64,
@@ -157,10 +169,10 @@ impl<'a> Pipeline<'a> {
         });
         in_flight.count += 1;
         in_flight.only_grabs &= is_grab;
-        Ok(RequestProgress::InFlight {
+        RequestProgress::InFlight {
             kind,
             _permit: permit,
-        })
+        }
     }
 
     /// Records that later requests go into another submission.

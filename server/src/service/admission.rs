@@ -33,42 +33,42 @@ impl AdmissionControl {
     /// Admits `grabs` grabs, or returns `None` if that would exceed `limit`. Part of the limit is
     /// reserved for batches, which single grabs would otherwise starve.
     pub(crate) fn try_acquire(&self, grabs: u64, limit: u64) -> Option<GrabPermit<'_>> {
-        let batch_reserve = BATCH_GRABS_MAX as u64;
-        let (counted, singles_limit) = match grabs {
-            1 => (
-                SINGLE_GRAB_WEIGHT + 1,
-                limit - batch_reserve.min(limit.saturating_sub(batch_reserve)),
-            ),
-            _ => (grabs, u64::MAX),
+        let counted = match grabs {
+            1 => SINGLE_GRAB_WEIGHT + 1,
+            _ => grabs,
         };
-        let mut now = self.in_flight.load(Ordering::Relaxed);
-        loop {
-            let (singles, all) = (now / SINGLE_GRAB_WEIGHT, now % SINGLE_GRAB_WEIGHT);
-            // With nothing in flight, any batch is admitted. Otherwise an oversized batch could
-            // never run.
-            if all > 0 && all + grabs > limit || singles >= singles_limit {
-                return None;
-            }
-            match self.in_flight.compare_exchange_weak(
-                now,
-                now + counted,
-                Ordering::Relaxed,
-                Ordering::Relaxed,
-            ) {
-                Ok(_) => break,
-                Err(seen) => now = seen,
-            }
-        }
+        let add = |now| fits(now, grabs, limit).then(|| now + counted);
+        self.in_flight
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .ok()?;
         Some(GrabPermit {
             in_flight: &self.in_flight,
             counted,
         })
     }
 
+    /// Whether a single grab would be admitted now. It only reads the counter, so threads that
+    /// refuse grabs at once do not contend for it.
+    pub(crate) fn has_room(&self, limit: u64) -> bool {
+        fits(self.in_flight.load(Ordering::Relaxed), 1, limit)
+    }
+
     /// The number of grabs in flight.
     pub(crate) fn in_flight(&self) -> u64 {
         self.in_flight.load(Ordering::Relaxed) % SINGLE_GRAB_WEIGHT
     }
+}
+
+/// Whether `grabs` more grabs are within the limit, given the value of the combined counter.
+fn fits(in_flight: u64, grabs: u64, limit: u64) -> bool {
+    let (singles, all) = (
+        in_flight / SINGLE_GRAB_WEIGHT,
+        in_flight % SINGLE_GRAB_WEIGHT,
+    );
+    let batch_reserve = BATCH_GRABS_MAX as u64;
+    let singles_limit = limit - batch_reserve.min(limit.saturating_sub(batch_reserve));
+    // With nothing in flight, any batch is admitted. Otherwise an oversized batch could never run.
+    (all == 0 || all + grabs <= limit) && (grabs != 1 || singles < singles_limit)
 }
 
 impl Drop for GrabPermit<'_> {
@@ -87,7 +87,9 @@ mod tests {
         let first = admission.try_acquire(1, 2).unwrap();
         let second = admission.try_acquire(1, 2).unwrap();
         assert!(admission.try_acquire(1, 2).is_none());
+        assert!(!admission.has_room(2));
         drop(first);
+        assert!(admission.has_room(2));
         let third = admission.try_acquire(1, 2).unwrap();
         assert_eq!(admission.in_flight(), 2);
         drop((second, third));

@@ -30,8 +30,12 @@ impl Query {
     ///
     /// # Errors
     /// 400 for an invalid escape or a duplicate parameter.
+    #[inline]
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
-        Self::parse_with_repeats(query, &[])
+        match query {
+            None => Ok(Query { left: Vec::new() }),
+            Some(_) => Self::parse_with_repeats(query, &[]),
+        }
     }
 
     /// Whether `query` has no parameters.

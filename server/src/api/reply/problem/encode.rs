@@ -105,9 +105,11 @@ fn write_string_field(name: &str, text: &str, out: &mut Vec<u8>) {
     {
         return write_json_field(name, &text, out);
     }
-    for part in [",\"", name, "\":\"", text, "\""] {
-        out.extend_from_slice(part.as_bytes());
-    }
+    out.extend_from_slice(b",\"");
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b"\":\"");
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
 }
 
 /// Appends a comma and a field whose value may need escaping.
