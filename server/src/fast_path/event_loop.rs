@@ -161,7 +161,7 @@ impl<'a> EventLoop<'a> {
     /// Reads and submits the requests of all ready connections, then sends the completed responses.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
-        self.submission.started_at = Instant::now();
+        self.submission.begin();
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
                 connection.read_requests(&mut self.submission, buffer);

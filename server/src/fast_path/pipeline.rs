@@ -147,7 +147,7 @@ impl<'a> Pipeline<'a> {
         let is_overloaded = is_grab && !self.context.admission.has_room(service.grabs_max());
         if !overtakes
             && !is_overloaded
-            && let Some(result) = service.answer_early(&command)
+            && let Some(result) = service.answer_early(&command, submission.agreed_time)
         {
             return RequestProgress::Done(result.map_err(Problem::from));
         }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use qiang_engine::Command;
+use qiang_engine::{Command, UnixMs};
 
 use super::inbox::{Inbox, Message, ReplyTo};
 use crate::api::ServerContext;
@@ -21,6 +21,8 @@ pub(super) struct Submission<'a> {
     inbox: &'a Arc<Inbox>,
     /// When the iteration started. This counts as the arrival time of its requests.
     pub(super) started_at: Instant,
+    /// The cluster's time at `started_at`. Reading it for each refusal would be costly.
+    pub(super) agreed_time: UnixMs,
     commands: Vec<Command>,
     recipients: Vec<ReplyTo>,
 }
@@ -31,9 +33,16 @@ impl<'a> Submission<'a> {
             context,
             inbox,
             started_at: Instant::now(),
+            agreed_time: context.service.now(),
             commands: Vec::new(),
             recipients: Vec::new(),
         }
+    }
+
+    /// Reads the clocks at the start of an iteration.
+    pub(super) fn begin(&mut self) {
+        self.started_at = Instant::now();
+        self.agreed_time = self.context.service.now();
     }
 
     pub(super) fn is_empty(&self) -> bool {

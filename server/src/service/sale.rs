@@ -8,7 +8,7 @@ use std::time::Instant;
 use std::vec;
 
 use qiang_engine::command::{Grab, Granted};
-use qiang_engine::{Answer, Command, Refusal};
+use qiang_engine::{Answer, Command, Refusal, UnixMs};
 use qiang_raft::{CommandResult, PerCommand, own_shard};
 
 use super::refusal_counter::RefusalCounter;
@@ -101,10 +101,16 @@ impl Service {
     }
 
     /// Answers from the read view, without the sequencer, if the result is certain. The answer
-    /// overtakes commands that the caller has not [submitted](Self::submit) yet.
-    pub(crate) fn answer_early(&self, command: &Command) -> Option<CommandResult> {
+    /// overtakes commands that the caller has not [submitted](Self::submit) yet. A refusal is
+    /// counted at `arrived_at`.
+    pub(crate) fn answer_early(
+        &self,
+        command: &Command,
+        arrived_at: UnixMs,
+    ) -> Option<CommandResult> {
         let result = self.node.answer_early(command)?;
-        Some(CommandKind::of(command).settle(result, self.refusal_counter()))
+        let refusals = self.refusal_counter().at(arrived_at);
+        Some(CommandKind::of(command).settle(result, refusals))
     }
 
     /// Executes a grab atomically: all items or none.

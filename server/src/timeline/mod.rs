@@ -46,8 +46,9 @@ pub(crate) struct Timeline {
 }
 
 impl RefusalObserver for Timeline {
-    fn on_refused(&self, refusal: &Refusal, grabs: u64) {
-        self.refusals.count(refusal, grabs, (self.clock)());
+    fn on_refused(&self, refusal: &Refusal, grabs: u64, at: Option<UnixMs>) {
+        self.refusals
+            .count(refusal, grabs, at.unwrap_or_else(&self.clock));
     }
 }
 
