@@ -125,12 +125,8 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
 /// Up to this many uncommitted changes, any queued command starts a new log entry. With more, the
 /// sequencer waits until the number of queued commands reaches half the number of uncommitted
-/// changes, or half the target size of a batch.
+/// changes.
 pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
-
-/// The smallest target size of a batch, in commands. From this size on, the fixed cost of a log
-/// entry is small.
-pub const BATCH_COMMANDS_TARGET_MIN: usize = 256;
 
 /// The number of commands that justifies waking one more thread, not counting those of the busiest
 /// shard. With fewer, waking the thread and moving shards between caches costs more than it saves.

@@ -7,8 +7,7 @@ use crate::change_set::{ChangeSet, ChangeSetId, ChangeSetSize};
 use crate::command::Refusal;
 use crate::details::{self, OrderDetails};
 use crate::limits::{
-    BATCH_COMMANDS_TARGET_MIN, CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX,
-    PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
+    CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
 use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Records};
@@ -24,25 +23,11 @@ impl<R> Sequencer<R> {
     ///
     /// Each log entry has a fixed cost on every replica, so commands are batched. While more than
     /// [`UNCOMMITTED_CHANGES_FEW`] changes are uncommitted, the sequencer waits until half as many
-    /// commands are queued, or half a [full batch](Sequencer::batch_target). Each commit lowers
-    /// that threshold, so the wait ends at the latest when the entries now in flight are resolved.
+    /// commands are queued. Each commit lowers that threshold, so the wait ends at the latest when
+    /// the entries now in flight are resolved.
     pub fn should_propose(&self, queued: usize) -> bool {
-        let uncommitted = self.uncommitted_changes();
-        let threshold = uncommitted.min(self.batch_target(queued));
-        uncommitted <= UNCOMMITTED_CHANGES_FEW || 2 * queued >= threshold
-    }
-
-    /// How many commands the next batch should take.
-    ///
-    /// If one batch took all requests in flight, the clients, the sequencer and the disk would work
-    /// in turns. So the requests are spread over the entries that may be in flight.
-    pub fn batch_target(&self, queued: usize) -> usize {
-        let share = (queued + self.uncommitted_changes()) / ENTRIES_IN_FLIGHT_MAX;
-        share.max(BATCH_COMMANDS_TARGET_MIN)
-    }
-
-    fn uncommitted_changes(&self) -> usize {
-        self.pending.iter().map(|pending| pending.changes).sum()
+        let uncommitted: usize = self.pending.iter().map(|pending| pending.changes).sum();
+        uncommitted <= UNCOMMITTED_CHANGES_FEW || 2 * queued >= uncommitted
     }
 
     /// Starts a batch.

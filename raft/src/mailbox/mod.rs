@@ -214,11 +214,6 @@ impl Mailbox {
         begun.next().inspect(|(chunk, _)| self.on_taken(chunk))
     }
 
-    /// Whether the next commands continue a list whose first commands were taken.
-    pub(crate) fn is_within_list(&self) -> bool {
-        self.begun().len() > 0
-    }
-
     /// Takes the oldest queued search.
     pub(crate) fn take_search(&self) -> Option<(CommandChunk, ReplySender)> {
         let search = self.0.searches.pop();
@@ -278,7 +273,7 @@ impl Mailbox {
     }
 
     pub(crate) fn idle(&self) -> bool {
-        let has_commands = !self.0.commands.is_empty() || self.is_within_list();
+        let has_commands = !self.0.commands.is_empty() || self.begun().len() > 0;
         !has_commands && self.0.searches.is_empty() && self.0.log.is_empty()
     }
 }

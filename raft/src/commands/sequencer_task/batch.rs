@@ -65,15 +65,12 @@ impl SequencerTask {
     /// Decides commands from the mailbox until it is empty or the batch is full. Commands that
     /// arrive while the actors are running still join this batch.
     fn decide_queued(&self, sequencer: &mut Sequencer<ReplySender>) -> Result<bool, Fatal> {
-        let mailbox = &self.group.mailbox;
-        let (mut commands, target) = (0, sequencer.batch_target(mailbox.depth()));
+        let mut commands = 0;
         loop {
             let before = commands;
-            // A list is finished even beyond the target, because its caller waits for all of it.
-            while (commands < target || mailbox.is_within_list())
-                && commands < self.events_max
+            while commands < self.events_max
                 && !sequencer.batch_full()
-                && let Some((chunk, reply)) = mailbox.take_commands()
+                && let Some((chunk, reply)) = self.group.mailbox.take_commands()
             {
                 commands += chunk.positions().len();
                 sequencer.submit(chunk, reply);

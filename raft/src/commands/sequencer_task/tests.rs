@@ -286,24 +286,6 @@ async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
 }
 
 #[tokio::test]
-async fn a_batch_takes_a_quarter_of_the_requests_in_flight_and_ends_with_a_list() {
-    for (lists, list_length, expected) in [(10, 10, 100), (10, 100, 300), (300, 10, 750)] {
-        let mut task = task();
-        let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
-        let read = Command::GetPromotion {
-            promotion_id: PromotionId::new("A0").expect("an id"),
-        };
-        let mailbox = task.group.mailbox.clone();
-        for _ in 0..lists {
-            let list = CommandList::new(vec![read.clone(); list_length]);
-            mailbox.put(ShardIndex(0), &list);
-        }
-        task.run_batch(&mut sequencer).expect("a batch");
-        assert_eq!(lists * list_length - mailbox.depth(), expected);
-    }
-}
-
-#[tokio::test]
 async fn a_batch_takes_one_search_and_all_other_queued_commands() {
     let mut task = task();
     let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
