@@ -143,7 +143,7 @@ impl DrawSale {
                 let result = results.next();
                 match result {
                     Some(Ok(Answer::Waiting(_))) => {
-                        self.acknowledge(*number, Acknowledged::Entered)
+                        self.acknowledge(*number, Acknowledged::Entered);
                     }
                     Some(Ok(_)) => self.acknowledge(*number, Acknowledged::Granted),
                     Some(Err(_)) | None => {}
