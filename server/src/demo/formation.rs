@@ -201,7 +201,8 @@ mod tests {
     fn cluster_view(shard: Value, second: &str) -> ClusterView {
         let node = |id: u64, state: &str| {
             json!({"id": id, "name": "n", "dc": "a", "state": state, "duty": "serves", "voter": true, "leads": 0,
-                   "replicas": 1, "http_address": "n:1", "commit_index": 0, "lag": 0, "fault": null, "fenced": null})
+                   "replicas": 1, "http_address": "n:1", "peer_address": "n:2", "commit_index": 0, "lag": 0,
+                   "fault": null, "fenced": null})
         };
         let mut shard = shard;
         shard["shard"] = json!(0);
