@@ -11,7 +11,9 @@ use serde_json::json;
 
 use super::DemoOptions;
 use super::home::DemoDir;
-use super::process::{DemoStartMode, NodeProcess, NodeSpec, check_free, free_port};
+use super::ports::check_free;
+use super::process::{DemoStartMode, NodeProcess, NodeSpec};
+use super::retry::retry;
 use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -36,21 +38,12 @@ pub(super) async fn begin(
         check_free(spec.http)?;
         check_free(spec.peer)?;
     }
-    // Use any free port for Redis clients, so that the demo can run beside a real Redis or another
-    // demo.
-    let spec = |number| -> Result<NodeSpec, Failure> {
-        let redis = Some(free_port()?);
-        Ok(NodeSpec {
-            redis,
-            ..spec(number)
-        })
-    };
-    let first = spec(1)?;
+    let first = spec(1);
     let join = DemoStartMode::Join(first.peer);
     nodes.push(NodeProcess::start(first, DemoStartMode::Bootstrap)?);
     let mut waited = false;
     for number in 2..=options.nodes {
-        let spec = spec(number)?;
+        let spec = spec(number);
         if !waited && !spec.data_dir.exists() {
             nodes[0].wait_alive().await?;
             waited = true;
@@ -68,7 +61,7 @@ pub(super) async fn begin(
 pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
     let deadline = Instant::now() + FORMATION_TIMEOUT;
     let mut quiet_until = Instant::now() + QUIET_FOR;
-    let mut added = AddedNodes::default();
+    let mut added = BTreeSet::new();
     let ids: Vec<u64> = nodes.iter().map(|node| node.spec.id).collect();
     loop {
         for node in nodes.iter_mut() {
@@ -77,7 +70,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
         let seen = fetch_cluster_view(nodes).await;
         let state = match &seen {
             Some((serving, view)) => {
-                added.add_missing(nodes, *serving, view).await?;
+                add_missing(nodes, *serving, view, &mut added).await?;
                 if is_formed(&ids, view) {
                     report_left_behind(&ids, view);
                     return Ok(*serving);
@@ -118,46 +111,26 @@ async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView
     None
 }
 
-/// The nodes that this demo has added.
-#[derive(Default)]
-struct AddedNodes {
-    confirmed: BTreeSet<u64>,
-    /// Nodes whose add request has an unknown outcome. If the retry is refused, the first attempt
-    /// succeeded.
-    unconfirmed: BTreeSet<u64>,
-}
-
-impl AddedNodes {
-    async fn add_missing(
-        &mut self,
-        nodes: &[NodeProcess],
-        serving: usize,
-        view: &ClusterView,
-    ) -> Result<(), Failure> {
-        let client = &nodes[serving].client;
-        for spec in nodes.iter().map(|node| &node.spec) {
-            let id = spec.id;
-            // The node's view may not yet include an addition that it has already acknowledged.
-            let is_known = view.node(id).is_some() || view.removed.contains(&id);
-            if is_known || self.confirmed.contains(&id) {
-                continue;
-            }
-            let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
-            match client.post("/v1/cluster/nodes", Some(&body)).await {
-                Ok(_) => {
-                    self.confirmed.insert(id);
-                }
-                Err(Failure::Server(_)) => {
-                    self.unconfirmed.insert(id);
-                }
-                Err(Failure::Refused(_)) if self.unconfirmed.contains(&id) => {
-                    self.confirmed.insert(id);
-                }
-                Err(failure) => return Err(failure),
-            }
+/// Adds the nodes that are neither in `view` nor in `added`, and records them in `added`.
+async fn add_missing(
+    nodes: &[NodeProcess],
+    serving: usize,
+    view: &ClusterView,
+    added: &mut BTreeSet<u64>,
+) -> Result<(), Failure> {
+    let client = &nodes[serving].client;
+    for spec in nodes.iter().map(|node| &node.spec) {
+        let id = spec.id;
+        // The node's view may not yet include an addition that it has already acknowledged.
+        if view.node(id).is_some() || view.removed.contains(&id) || added.contains(&id) {
+            continue;
         }
-        Ok(())
+        let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
+        // A refusal is retried too, because a new node that responds slowly is refused.
+        retry(async || client.post("/v1/cluster/nodes", Some(&body)).await).await?;
+        added.insert(id);
     }
+    Ok(())
 }
 
 /// Whether all demo nodes are up and every group has its planned voters and leader. If the planned

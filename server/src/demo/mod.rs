@@ -6,7 +6,9 @@
 mod formation;
 mod home;
 mod instructions;
+mod ports;
 mod process;
+mod retry;
 mod samples;
 mod traffic;
 
@@ -18,6 +20,7 @@ use serde::Serialize;
 use self::formation::{begin, form};
 use self::home::DemoDir;
 use self::process::{DemoNodeJson, NodeProcess};
+use self::retry::retry;
 use self::samples::create_samples;
 use crate::client::Client;
 use crate::client::address::ServerAddress;
@@ -115,9 +118,10 @@ async fn show_and_watch(
 ) -> Result<(), Failure> {
     begin(options, nodes, home).await?;
     let serving = form(nodes).await?;
-    create_samples(&nodes[serving].client).await?;
+    let client = &nodes[serving].client;
+    retry(async || create_samples(client).await).await?;
     if options.traffic {
-        traffic::create_promotion(&nodes[serving].client).await?;
+        retry(async || traffic::create_promotion(client).await).await?;
     }
     on_ready(Ready {
         nodes: nodes.iter().map(NodeProcess::to_json).collect(),

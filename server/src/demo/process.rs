@@ -3,7 +3,7 @@
 //! Invariant: a child process is stopped or killed before its handle is dropped.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::PEER_PORT_OFFSET;
 use super::home::DemoDir;
+use super::ports::ReservedPort;
 use crate::client::Client;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -128,10 +129,16 @@ pub(super) struct NodeProcess {
     pub(super) spec: NodeSpec,
     pub(super) client: Client,
     child: Child,
+    /// Also kept while the node is down, so that the printed restart command works.
+    _redis_port: ReservedPort,
 }
 
 impl NodeProcess {
-    pub(super) fn start(spec: NodeSpec, mode: DemoStartMode) -> Result<Self, Failure> {
+    /// Starts the node. It serves Redis clients on any free port, so that the demo can run beside a
+    /// real Redis or another demo.
+    pub(super) fn start(mut spec: NodeSpec, mode: DemoStartMode) -> Result<Self, Failure> {
+        let redis_port = ReservedPort::any()?;
+        spec.redis = Some(redis_port.address);
         let id = spec.id;
         let cannot =
             |error: std::io::Error| Failure::Server(format!("cannot start node {id}: {error}"));
@@ -164,6 +171,7 @@ impl NodeProcess {
             spec,
             client,
             child,
+            _redis_port: redis_port,
         })
     }
 
@@ -275,24 +283,5 @@ impl Drop for NodeProcess {
         if matches!(self.child.try_wait(), Ok(None)) {
             self.kill();
         }
-    }
-}
-
-/// A port that is free at this moment.
-pub(super) fn free_port() -> Result<SocketAddr, Failure> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    listener
-        .and_then(|listener| listener.local_addr())
-        .map_err(|error| Failure::Server(format!("cannot find a free port for the demo: {error}")))
-}
-
-/// Reports a port in use before a node fails on it. Another process may still take the port after
-/// this check.
-pub(super) fn check_free(address: SocketAddr) -> Result<(), Failure> {
-    match TcpListener::bind(address) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(Failure::Server(format!(
-            "the demo needs {address}: {error}; stop the process that listens there, or start a new demo on other ports with --base-port"
-        ))),
     }
 }
