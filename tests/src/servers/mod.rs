@@ -5,3 +5,4 @@ pub(crate) mod cluster;
 pub(crate) mod database;
 pub(crate) mod node;
 pub(crate) mod permit;
+pub(crate) mod ports;

@@ -3,14 +3,13 @@
 //! Invariant: a node never outlives the test that started it. If the test fails, the node's log is
 //! printed.
 
-use crate::{Client, Host, Run, TcpProxy, run, wait_until};
+use crate::{Client, Host, Run, TcpProxy, free_port, run, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, OpenOptions};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -44,44 +43,6 @@ pub fn binary() -> PathBuf {
         beside.display()
     );
     beside
-}
-
-/// Returns a port that is currently free.
-///
-/// Ports are below the ephemeral range, so an outgoing connection never takes the port of a node
-/// that is briefly down. All tests share one counter.
-pub fn free_port() -> u16 {
-    const FIRST: u16 = 20_000;
-    const COUNT: u16 = 12_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() * 61 % u32::from(COUNT)).expect("below COUNT");
-    for _ in 0..COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;
-        let port = FIRST + (start + step) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no free port between {FIRST} and {}", FIRST + COUNT);
-}
-
-/// Finds `count` consecutive free ports whose peer ports (100 higher) are free too, as a demo
-/// needs, and returns the first. Each call uses a different block of ports.
-pub fn free_port_range(count: u16) -> u16 {
-    const FIRST: u16 = 10_000;
-    const BLOCK: u16 = 200;
-    const BLOCKS: u16 = 50;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).expect("below BLOCKS");
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    for _ in 0..BLOCKS {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % BLOCKS;
-        let first = FIRST + (start + step) % BLOCKS * BLOCK;
-        if (first..first + count).all(|port| is_free(port) && is_free(port + 100)) {
-            return first;
-        }
-    }
-    panic!("no {count} neighbouring ports are free");
 }
 
 /// The settings for starting a node.

@@ -178,14 +178,17 @@ impl Reader {
             .map(|line| self.on_my_ports(line))
             .collect();
         printed.push("…".to_owned());
+        let child = self.serving.last_mut().expect("it was just started");
         wait_until(
             COMES_UP_WITHIN,
             &format!("the output at {}:{}", self.page, step.line),
             || {
+                let exited = child.try_wait().expect("a child can be waited for");
                 let seen = fs::read_to_string(&log).expect("its output");
+                assert!(exited.is_none(), "`{}` exited:\n{seen}", step.command);
                 matches_printed(&printed, &seen)
                     .then_some(())
-                    .ok_or(format!("expected\n{}\nprinted\n{seen}", printed.join("\n")))
+                    .ok_or(format!("printed\n{seen}\nexpected\n{}", printed.join("\n")))
             },
         );
     }
