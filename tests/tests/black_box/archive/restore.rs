@@ -101,9 +101,15 @@ fn overdue_holds_are_counted_and_expire_when_the_node_starts() {
     node.promotion("A").quantity(10).create();
     sell(&node, "early");
     sell(&node, "late");
-    let pay_by = rfc3339(2000);
-    let change = json!({"pay_by": pay_by});
-    node.order("early").change(&change).expect(200);
+    // The node rejects a deadline that has passed by the time that the request arrives.
+    let pay_by = wait_until(WITHIN, "the deadline is accepted", || {
+        let pay_by = rfc3339(2000);
+        let response = node.order("early").change(&json!({"pay_by": pay_by}));
+        if response.status == 200 {
+            return Ok(pay_by);
+        }
+        Err(response.invalid_field("pay_by").to_string())
+    });
     let mut changed = node.changes("");
     changed.retain(|change| change["type"] == "order.changed");
     archive.wait_for(&node);

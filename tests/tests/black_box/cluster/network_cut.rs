@@ -192,7 +192,8 @@ fn an_isolated_follower_serves_only_stale_reads_and_reports_their_age() {
     leading.grab("before", "alice").of("A", 1).granted();
     let (fresh, stale) = ("/v1/promotions/A", "/v1/promotions/A?consistency=stale");
     wait_until(FAILS_OVER_WITHIN, "the follower has the grab", || {
-        let view = follower.get(stale).expect(200);
+        // The response is a 404 until the follower has applied the promotion's creation.
+        let view = follower.get(stale).json();
         (view["remaining"] == 99)
             .then_some(())
             .ok_or_else(|| view.to_string())

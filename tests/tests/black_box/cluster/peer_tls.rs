@@ -38,18 +38,8 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
         node.grab(&order, "alice").of("A", 1).granted();
     }
 
-    let plain = failed_join(&cluster, Node::builder().node_id(5, "a"));
-    assert_ne!(plain.code, Some(0), "{}", plain.stderr);
-    let other = TestCa::new();
-    let stranger = with_certificate(&other, Node::builder().node_id(5, "a"));
-    let stranger = failed_join(&cluster, stranger);
-    assert_ne!(stranger.code, Some(0));
-    assert!(
-        stranger.stderr.contains("certificate"),
-        "{}",
-        stranger.stderr
-    );
-    // A plaintext connection is dropped with one log line.
+    // A plaintext connection is dropped with one log line. This comes before the failed joins,
+    // because their log lines may appear after the joining nodes have exited.
     let node = cluster.node(1);
     let dropped = || {
         let log = node.log();
@@ -65,6 +55,18 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
             .then_some(())
             .ok_or_else(|| node.log())
     });
+
+    let plain = failed_join(&cluster, Node::builder().node_id(5, "a"));
+    assert_ne!(plain.code, Some(0), "{}", plain.stderr);
+    let other = TestCa::new();
+    let stranger = with_certificate(&other, Node::builder().node_id(5, "a"));
+    let stranger = failed_join(&cluster, stranger);
+    assert_ne!(stranger.code, Some(0));
+    assert!(
+        stranger.stderr.contains("certificate"),
+        "{}",
+        stranger.stderr
+    );
     // The rejected connections did no harm.
     node.grab("o-5", "bob").of("A", 1).granted();
     assert_eq!(node.promotion_by_id("A").remaining(), 95);

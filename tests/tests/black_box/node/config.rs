@@ -3,10 +3,11 @@
 //!
 //! Invariant: the configuration in effect is always complete, and its version only increases.
 
-use qiang_tests::{Client, Node, audit, binary, wait_until};
+use qiang_tests::{Client, Node, audit, binary, run, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -65,9 +66,11 @@ fn later_version(folder: &Path) -> PathBuf {
     for at in offsets.collect::<Vec<usize>>() {
         program[at..at + KNOWN.len()].copy_from_slice(b"degraded_permill");
     }
-    let path = folder.join("qiang-later");
-    fs::copy(binary(), &path).expect("a copy, which may be run");
-    fs::write(&path, program).expect("written");
+    let (patched, path) = (folder.join("patched"), folder.join("qiang-later"));
+    fs::write(&patched, program).expect("written");
+    // Another process must write the executable. A child that another test is starting briefly
+    // holds this process's open files, and a file that is open for writing cannot run (ETXTBSY).
+    run(Command::new("install").arg(&patched).arg(&path)).ok();
     path
 }
 

@@ -182,20 +182,35 @@ fn a_directory_that_cannot_be_written_is_refused() {
     refused_naming(&node.serve_and_fail(true), &[path_str(blocked)]);
 }
 
+/// Grabs one unit of `A`, and kills the node after it has updated its sync watermark. Without that
+/// update, the node could not detect the loss of this grab.
+#[track_caller]
+fn kill_after_grab(node: &mut Node, order: &str) {
+    let file = node.data_dir().join("synced");
+    let watermark = || fs::read(&file).expect("a sync watermark");
+    let before = watermark();
+    node.grab(order, "alice").of("A", 1).granted();
+    wait_until(Duration::from_mins(1), "the watermark advances", || {
+        let has_advanced = watermark() != before;
+        has_advanced.then_some(()).ok_or("not yet".to_owned())
+    });
+    // In rare cases that update was for an earlier write. The next one follows within 50 ms.
+    std::thread::sleep(Duration::from_millis(300));
+    node.kill();
+}
+
 /// Kills a node that has some data, applies `damage` to its directory, and returns the node and its
 /// failed restart.
 #[track_caller]
 fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
     let mut node = Node::start();
     node.promotion("A").create();
-    for number in 0..50 {
+    for number in 0..49 {
         node.grab(&format!("o-{number}"), "alice")
             .of("A", 1)
             .granted();
     }
-    // The node records its synced log position within 50 ms.
-    std::thread::sleep(Duration::from_millis(300));
-    node.kill();
+    kill_after_grab(&mut node, "o-49");
     damage(node.data_dir());
     let before = data(node.data_dir());
     let run = node.serve_and_fail(false);
@@ -337,9 +352,7 @@ fn a_truncated_log_reports_the_last_cursor_and_the_missing_file() {
     // A restart opens a new write-ahead file.
     node.kill();
     node.restart();
-    node.grab("lost", "alice").of("A", 1).granted();
-    std::thread::sleep(Duration::from_millis(300));
-    node.kill();
+    kill_after_grab(&mut node, "lost");
     let log = newest_log(node.data_dir());
     fs::remove_file(&log).expect("deleted");
 

@@ -258,9 +258,9 @@ fn known_orders_and_buyers_take_precedence_over_sold_out_after_a_kill() {
     audit(&node);
 }
 
-#[test]
-fn a_graceful_shutdown_completes_in_flight_requests() {
-    let mut node = Node::start();
+/// Starts a node and sends it the start of a grab. Also returns the rest of the request's body.
+fn with_partial_request() -> (Node, RawConnection, String) {
+    let node = Node::start();
     node.promotion("A").create();
     let body = node.grab("o-1", "alice").of("A", 1).body().to_string();
     let (first, rest) = body.split_at(20);
@@ -271,15 +271,26 @@ fn a_graceful_shutdown_completes_in_flight_requests() {
     ));
     // Once a request on a second connection completes, the node has also read our partial request.
     node.grab("o-2", "bob").of("A", 1).granted();
+    (node, slow, rest.to_owned())
+}
 
-    node.send_sigterm();
+#[test]
+fn a_graceful_shutdown_completes_in_flight_requests() {
     let within = Duration::from_secs(10);
-    wait_until(within, "readyz reports the shutdown", || {
-        match node.try_get("/readyz") {
-            Ok(response) if response.status == 503 => Ok(()),
-            Ok(response) => Err(response.to_string()),
-            Err(error) => Err(error.to_string()),
-        }
+    // The node closes its port 300 ms after it becomes unready. If the test misses that period, it
+    // starts again with a new node.
+    let (mut node, mut slow, rest) = wait_until(3 * within, "readyz reports the shutdown", || {
+        let (node, slow, rest) = with_partial_request();
+        node.send_sigterm();
+        let unready = wait_until(within, "the node is no longer ready", || {
+            match node.try_get("/readyz") {
+                Ok(response) if response.status == 200 => Err(response.to_string()),
+                other => Ok(other),
+            }
+        });
+        let unready = unready.map_err(|error| error.to_string())?;
+        assert_eq!(unready.status, 503, "{unready}");
+        Ok((node, slow, rest))
     });
     slow.send(rest);
     let response = slow.read(within).response();
@@ -358,7 +369,7 @@ fn a_graceful_shutdown_under_load_loses_no_acknowledged_grab() {
 #[test]
 fn a_paused_node_resumes_and_expires_overdue_orders() {
     let node = Node::start();
-    node.promotion("A").payment_timeout_ms(1000).create();
+    let sale = node.promotion("A").payment_timeout_ms(1000).create();
     let granted = node.grab("o-1", "alice").of("A", 1).granted();
     let due = instant_at(parse_rfc3339_ms(
         granted["pay_by"].as_str().expect("a time"),
@@ -380,8 +391,11 @@ fn a_paused_node_resumes_and_expires_overdue_orders() {
         let state = node.order("o-1").state();
         (state == "returned").then_some(()).ok_or(state)
     });
+    // The next order must not expire before the stock is read.
+    sale.patch(&json!({"payment_timeout_ms": 600_000}))
+        .expect(200);
     node.grab("o-2", "alice").of("A", 1).granted();
-    assert_eq!(node.promotion_by_id("A").remaining(), 99);
+    assert_eq!(sale.remaining(), 99);
     audit(&node);
 }
 
