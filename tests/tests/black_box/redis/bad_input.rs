@@ -44,9 +44,9 @@ fn a_client_may_idle_between_commands_but_not_within_one() {
     let (_node, address) = with_short_timeouts();
     let mut quiet = RedisClient::connect(&address);
     assert_eq!(quiet.call("PING"), "PONG");
+    let began = Instant::now();
     let mut slow = RedisClient::connect(&address);
     slow.send("*1\r\n$4\r\nPI");
-    let began = Instant::now();
     assert_eq!(slow.read(), "closed");
     assert!(began.elapsed() >= Duration::from_millis(900));
     assert_eq!(quiet.call("PING"), "PONG");

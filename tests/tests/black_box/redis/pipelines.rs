@@ -80,7 +80,10 @@ fn a_follower_keeps_the_order_of_mixed_commands_through_a_leader_change() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
     cluster.add(3, "b");
-    let last = Node::builder().node_id(4, "b");
+    // The timeout of a command also covers the election and the commands queued before it.
+    let last = Node::builder()
+        .node_id(4, "b")
+        .env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "15000");
     cluster.add_with(last.env("QIANG_REDIS__LISTEN", &address));
     cluster.settle();
     let name = id_on_shard("P", 5);

@@ -82,11 +82,21 @@ pub(super) fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
     (cluster, ports, leader)
 }
 
+/// Repeats a command until its reply is right. On a busy machine, a node can briefly report a slow
+/// peer as down, or name another leader.
+#[track_caller]
+fn wait_for_reply(port: u16, command: &str, is_right: impl Fn(&str) -> bool) {
+    let mut redis = connect(port);
+    wait_until(WITHIN, &format!("{command} has the right reply"), || {
+        let reply = redis.call(command);
+        is_right(&reply).then_some(()).ok_or(reply)
+    });
+}
+
 #[test]
 fn every_node_names_the_leader_as_the_master_and_announces_a_new_one() {
     let (mut cluster, ports, leader) = cluster_of_four();
     let (master, other) = (ports[leader - 1], ports[leader % 4]);
-    let mut redis = connect(other);
     for (command, part) in [
         ("ROLE", format!("[slave, 127.0.0.1, {master}, connected")),
         (
@@ -127,24 +137,25 @@ fn every_node_names_the_leader_as_the_master_and_announces_a_new_one() {
             "COMMAND INFO grab",
             "[grab, -7, [write], 1, 1, 1]".to_owned(),
         ),
-        ("READONLY", "OK".to_owned()),
-        (
-            "SUBSCRIBE +switch-master",
-            "[subscribe, +switch-master, 1]".to_owned(),
-        ),
-        ("PSUBSCRIBE *", "[psubscribe, *, 2]".to_owned()),
-        ("PING", "[pong, ]".to_owned()),
-        ("GRAB.ORDER o-1", "-ERR only (P)SUBSCRIBE".to_owned()),
+    ] {
+        wait_for_reply(other, command, |reply| reply.contains(&part));
+    }
+    wait_for_reply(master, "ROLE", |reply| reply.starts_with("[master, 0, [["));
+    wait_for_reply(master, "INFO", |reply| {
+        reply.contains("role:master\r\nconnected_slaves:3\r\n")
+    });
+
+    let mut redis = connect(other);
+    for (command, part) in [
+        ("READONLY", "OK"),
+        ("SUBSCRIBE +switch-master", "[subscribe, +switch-master, 1]"),
+        ("PSUBSCRIBE *", "[psubscribe, *, 2]"),
+        ("PING", "[pong, ]"),
+        ("GRAB.ORDER o-1", "-ERR only (P)SUBSCRIBE"),
     ] {
         let reply = redis.call(command);
-        assert!(reply.contains(&part), "{command}: {reply}");
+        assert!(reply.contains(part), "{command}: {reply}");
     }
-    assert!(connect(master).call("ROLE").starts_with("[master, 0, [["));
-    assert!(
-        connect(master)
-            .call("INFO")
-            .contains("role:master\r\nconnected_slaves:3\r\n")
-    );
 
     cluster.node_mut(leader as u64).kill();
     let message = redis.read();

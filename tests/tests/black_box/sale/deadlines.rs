@@ -101,8 +101,19 @@ fn a_paid_order_does_not_expire() {
         .quantity(2)
         .payment_timeout_ms(2_000)
         .create();
-    node.grab("paid", "alice").of("A", 1).granted();
-    node.order("paid").confirm().expect(200);
+    // On a busy machine, an order can expire before its confirm arrives. Then try a new order.
+    let mut number = 0;
+    let paid = wait_until(TIMEOUT, "an order is paid before its deadline", || {
+        number += 1;
+        let order = format!("paid-{number}");
+        node.grab(&order, "alice").of("A", 1).granted();
+        let response = node.order(&order).confirm();
+        if response.status == 200 {
+            Ok(order)
+        } else {
+            Err(response.refused(409, "order_returned").to_string())
+        }
+    });
     node.grab("left", "bob").of("A", 1).granted();
     wait_until_by(
         Instant::now() + Duration::from_secs(10),
@@ -112,7 +123,7 @@ fn a_paid_order_does_not_expire() {
             (state == "returned").then_some(()).ok_or(state)
         },
     );
-    assert_eq!(node.order("paid").state(), "confirmed");
+    assert_eq!(node.order(&paid).state(), "confirmed");
     node.promotion_by_id("A").assert_balanced(0);
 }
 
@@ -177,17 +188,19 @@ fn a_promotion_starts_within_a_second_of_its_time_and_never_before() {
     let node = Node::start();
     let sale = node
         .promotion("A")
-        .starts_in_ms(1500)
+        .starts_in_ms(3_600_000)
         .price(200, 100)
         .create();
     let view = sale.view();
     assert_eq!(view["state"], "scheduled", "{view}");
-    let starts = instant_at(parse_rfc3339_ms(
-        view["starts_at"].as_str().expect("a time"),
-    ));
     node.grab("o-1", "alice")
         .of("A", 1)
         .refused(409, "not_started");
+    // Move the start close only now, so that it cannot pass during the checks above.
+    let view = sale.patch(&json!({"starts_at": rfc3339(1500)})).expect(200);
+    let starts = instant_at(parse_rfc3339_ms(
+        view["starts_at"].as_str().expect("a time"),
+    ));
     let mut sent_at = Instant::now();
     wait_until_by(starts + WITHIN, "a grab is granted", || {
         sent_at = Instant::now();
@@ -215,12 +228,13 @@ fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
     let node = Node::start();
     let sale = node
         .promotion("A")
-        .ends_in_ms(1500)
+        .ends_in_ms(3_600_000)
         .price(200, 100)
         .create();
-    let view = sale.view();
-    let ends = instant_at(parse_rfc3339_ms(view["ends_at"].as_str().expect("a time")));
     node.grab("held", "alice").of("A", 1).granted();
+    // Move the end close only now, so that it cannot pass before the grab above.
+    let view = sale.patch(&json!({"ends_at": rfc3339(1500)})).expect(200);
+    let ends = instant_at(parse_rfc3339_ms(view["ends_at"].as_str().expect("a time")));
     let mut number = 0;
     wait_until_by(ends + WITHIN, "a grab is refused as ended", || {
         number += 1;

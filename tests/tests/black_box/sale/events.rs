@@ -3,7 +3,7 @@
 //! Invariant: a subscriber learns the state of every promotion, even if it reconnects to another
 //! node.
 
-use qiang_tests::{Cluster, Node, total_stall_time};
+use qiang_tests::{Cluster, Node, instant_at, parse_rfc3339_ms, total_stall_time};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -29,13 +29,15 @@ fn a_subscriber_receives_every_state_change() {
 fn time_alone_starts_and_ends_a_promotion() {
     let node = Node::start();
     let mut listener = node.subscribe();
-    let begun = Instant::now();
     let sale = node.promotion("A").starts_in_ms(1_000).ends_in_ms(8_000);
+    let body = sale.body();
+    let time = |field: &str| instant_at(parse_rfc3339_ms(body[field].as_str().expect("a time")));
+    let (starts, ends) = (time("starts_at"), time("ends_at"));
     sale.create();
     listener.expect_event("active A");
-    assert!(begun.elapsed() >= Duration::from_secs(1));
+    assert!(Instant::now() >= starts, "started too early");
     listener.expect_event("ended A");
-    assert!(begun.elapsed() >= Duration::from_secs(8));
+    assert!(Instant::now() >= ends, "ended too early");
 }
 
 #[test]

@@ -102,30 +102,50 @@ fn units_returned_without_restock_are_not_sold_again() {
 fn a_hold_can_be_made_longer_and_shorter() {
     let node = Node::start();
     node.promotion("A").payment_timeout_ms(1_500).create();
-    node.grab("longer", "alice").of("A", 1).granted();
     let later = json!({"pay_by": rfc3339(60_000)});
-    let changed = node.order("longer").change(&later).expect(200);
+    // On a busy machine, an order can expire before its change arrives. Then try a new order.
+    let mut number = 0;
+    let (id, changed) = wait_until(TIMEOUT, "a hold is extended before its deadline", || {
+        number += 1;
+        let id = format!("longer-{number}");
+        node.grab(&id, "alice").of("A", 1).granted();
+        let response = node.order(&id).change(&later);
+        if response.status == 200 {
+            Ok((id, response.expect(200)))
+        } else {
+            Err(response.refused(409, "order_returned").to_string())
+        }
+    });
+    let longer = node.order(&id);
     assert_eq!(changed["pay_by"], later["pay_by"], "{changed}");
-    node.order("longer").change(&later).expect(200);
+    longer.change(&later).expect(200);
     node.promotion_by_id("A")
         .patch(&json!({"payment_timeout_ms": 60_000}))
         .expect(200);
     node.grab("shorter", "bob").of("A", 1).granted();
-    let soon = json!({"pay_by": rfc3339(1_800)});
-    node.order("shorter").change(&soon).expect(200);
+    // The node refuses a deadline that has passed by the time the request arrives.
+    wait_until(TIMEOUT, "the hold is shortened", || {
+        let soon = json!({"pay_by": rfc3339(1_800)});
+        let response = node.order("shorter").change(&soon);
+        if response.status == 200 {
+            Ok(())
+        } else {
+            Err(response.invalid_field("pay_by").to_string())
+        }
+    });
     wait_until(TIMEOUT, "the shorter one runs out", || {
         let state = node.order("shorter").state();
         (state == "returned").then_some(()).ok_or(state)
     });
-    assert_eq!(node.order("longer").state(), "held");
+    assert_eq!(longer.state(), "held");
     for wrong in [rfc3339(-1), rfc3339(31 * 24 * 3_600_000)] {
         let change = json!({"pay_by": wrong});
-        node.order("longer").change(&change).invalid_field("pay_by");
+        longer.change(&change).invalid_field("pay_by");
     }
     let granted_at = |view: &Value| parse_rfc3339_ms(view["granted_at"].as_str().expect("a time"));
-    let paid = node.order("longer").confirm().expect(200);
+    let paid = longer.confirm().expect(200);
     let without_effect = json!({"pay_by": rfc3339(120_000)});
-    let same = node.order("longer").change(&without_effect).expect(200);
+    let same = longer.change(&without_effect).expect(200);
     assert_eq!((granted_at(&same), &same), (granted_at(&paid), &paid));
     audit(&node);
 }
