@@ -184,8 +184,18 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     for metric in metrics.filter(|metric| !metric.starts_with("qiang_archive_")) {
         prometheus.wait_for_series(metric, f64::is_finite);
     }
-    let alerts = prometheus.data("alerts").expect("it answers").to_string();
-    assert!(!alerts.contains("critical"), "{alerts}");
+    // A scrape times out after one interval, which is only 200 ms here. `QiangNotSelling` is then
+    // pending until a scrape succeeds. Any other critical alert fails the test at once.
+    wait_until(WITHIN, "no critical alert is active", || {
+        let data = prometheus.data("alerts")?;
+        for alert in data["alerts"].as_array().expect("alerts") {
+            if alert["labels"]["severity"] == "critical" {
+                assert_eq!(alert["labels"]["alertname"], "QiangNotSelling", "{data}");
+            }
+        }
+        let alerts = data.to_string();
+        (!alerts.contains("critical")).then_some(()).ok_or(alerts)
+    });
 
     node.kill();
     panel_shows("Selling", 0);

@@ -374,7 +374,7 @@ fn a_single_node_demo_exits_when_its_node_dies_and_reports_it() {
 #[test]
 fn a_node_that_is_killed_does_not_end_a_demo_and_comes_back_by_the_printed_command() {
     let demo = Demo::start(4);
-    demo.client(1).grab("o-1", "alice").of("open", 1).granted();
+    demo.grab_until_granted(1, "o-1", "open");
     demo.kill(1);
     demo.grab_until_granted(2, "o-2", "open");
     demo.client(2).grab("o-1", "alice").of("open", 1).replayed();
@@ -400,7 +400,7 @@ fn a_node_that_is_killed_does_not_end_a_demo_and_comes_back_by_the_printed_comma
 #[test]
 fn a_demo_restarts_on_its_data_only_with_the_same_number_of_nodes() {
     let demo = Demo::start(2);
-    demo.client(2).grab("o-1", "alice").of("open", 1).granted();
+    demo.grab_until_granted(2, "o-1", "open");
     let revision = demo.cluster(1)["revision"].clone();
     let files = demo.stop();
 
@@ -547,7 +547,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
 #[test]
 fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     let demo = Demo::start(4);
-    demo.client(1).grab("o-1", "alice").of("open", 1).granted();
+    demo.grab_until_granted(1, "o-1", "open");
     demo.raft(3, &["recover", "--dc", "b", "--yes"])
         .fails_naming(1, &["recovery_refused"]);
     demo.kill(1);
@@ -588,11 +588,16 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
 #[test]
 fn a_stale_read_returns_the_replica_state_and_its_lag() {
     let demo = Demo::start(2);
-    demo.client(1).grab("o-1", "alice").of("open", 1).granted();
+    demo.grab_until_granted(1, "o-1", "open");
     let path = "/v1/promotions/open?consistency=stale";
     let client = demo.client(2);
     wait_until(FAILS_OVER_WITHIN, "the replica has the grab", || {
-        let view = client.get(path).expect(200);
+        let response = client.get(path);
+        // The replica may not have applied the promotion's creation yet.
+        if response.status == 404 {
+            return Err(response.to_string());
+        }
+        let view = response.expect(200);
         let stale = &view["stale"];
         assert!(
             stale["applied_index"].is_u64() && stale["lag_entries"].is_u64(),

@@ -156,7 +156,8 @@ fn without_tokens_public_availability_keeps_the_guards_of_other_routes() {
 fn every_replica_serves_the_same_etag_until_it_loses_the_leader() {
     let mut cluster = Cluster::of_four();
     cluster.node(1).promotion("A").quantity(5).create();
-    cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
+    let grab = cluster.node(1).grab("o-1", "alice").of("A", 1);
+    grab.granted_within(WITHIN);
     let first = wait_for_remaining(cluster.node(1), 4);
     for node in cluster.running() {
         let response = wait_for_remaining(node, 4);
@@ -186,7 +187,8 @@ fn a_restarted_replica_never_shows_the_stock_from_before_its_restart() {
     wait_for_remaining(cluster.node(4), 5);
     cluster.node_mut(4).kill();
     cluster.wait_for_leaders();
-    cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
+    let grab = cluster.node(1).grab("o-1", "alice").of("A", 1);
+    grab.granted_within(WITHIN);
     cluster.node_mut(4).launch(false);
     let shown = wait_until(WITHIN, "the node serves", || {
         match cluster.node(4).try_get(PATH) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// Long enough for any response that should be immediate.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
-/// Longer than the timeouts of [`with_short_timeouts`], but shorter than the sum of their defaults.
+/// Longer than the timeouts of [`with_short_timeout`], but shorter than the default header timeout.
 const CLOSED_WITHIN: Duration = Duration::from_secs(9);
 
 const GRAB: &str = r#"{"order_id":"o-1","pin":"alice","ip":"203.0.113.9","channel":"app","items":[{"promotion_id":"A","quantity":1}]}"#;
@@ -18,12 +18,10 @@ fn selling() -> Node {
     node
 }
 
-/// A node with timeouts of one and two seconds instead of about ten.
-fn with_short_timeouts() -> Node {
-    let node = Node::builder()
-        .env("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000")
-        .env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "2000")
-        .start();
+/// A node with one short timeout. The others keep their defaults, so that they do not end the
+/// test's own requests or close its pooled connection.
+fn with_short_timeout(variable: &str, ms: &str) -> Node {
+    let node = Node::builder().env(variable, ms).start();
     node.promotion("A").create();
     node
 }
@@ -76,7 +74,7 @@ fn bytes_that_are_not_utf8_are_refused() {
 
 #[test]
 fn headers_that_never_end_are_cut_off_in_time() {
-    let node = with_short_timeouts();
+    let node = with_short_timeout("QIANG_HTTP__HEADER_TIMEOUT_MS", "1000");
     let mut slow = RawConnection::connect(node.address());
     slow.send("POST /v1/grabs HTTP/1.1\r\nhost: te");
     let started = Instant::now();
@@ -93,7 +91,7 @@ fn headers_that_never_end_are_cut_off_in_time() {
 
 #[test]
 fn a_body_that_never_ends_is_cut_off_in_time() {
-    let node = with_short_timeouts();
+    let node = with_short_timeout("QIANG_HTTP__REQUEST_TIMEOUT_MS", "2000");
     let mut slow = RawConnection::connect(node.address());
     slow.send("POST /v1/grabs HTTP/1.1\r\nhost: test\r\ncontent-length: 200\r\n\r\n{\"order_id\"");
     let started = Instant::now();
