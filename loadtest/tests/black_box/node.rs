@@ -2,7 +2,7 @@
 //! test ends.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use loadtest::client::{AdminClient, Credentials};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// The startup timeout, long enough for a loaded machine.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -34,6 +35,9 @@ pub fn qiang() -> PathBuf {
 }
 
 /// A currently free port below the ephemeral range.
+///
+/// The probe binds but does not listen. A child process that another test is starting holds a copy
+/// of the socket for a moment, and a listening copy would block the port.
 fn free_port() -> u16 {
     const FIRST: u16 = 28_000;
     const COUNT: u16 = 4_000;
@@ -42,7 +46,9 @@ fn free_port() -> u16 {
     loop {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);
         let port = FIRST + (start.wrapping_add(step)) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        let probe = TcpSocket::new_v4().expect("a socket");
+        probe.set_reuseaddr(true).expect("a socket option");
+        if probe.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok() {
             return port;
         }
     }

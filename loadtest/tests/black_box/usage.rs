@@ -87,7 +87,7 @@ fn the_html_report_is_self_contained() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("report.html");
     let html = path.to_str().unwrap();
-    node.load("stampede", &["--duration-s", "1", "--html", html])
+    node.load("stampede", &["--count", "300", "--html", html])
         .clean();
     let page = std::fs::read_to_string(&path).unwrap();
     assert_eq!(page.matches("<svg").count(), 4, "four plots");

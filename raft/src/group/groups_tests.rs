@@ -123,13 +123,18 @@ async fn a_restarted_group_respects_the_lease_of_the_previous_instance() {
     lead(&groups).await;
     sleep(trust).await;
     assert!(!groups.lease_may_be_active(GROUP));
-    groups.stop_all().await;
-    groups.reopen().await;
-    groups.start(GROUP).await.expect("it starts again");
-    assert!(
-        groups.lease_may_be_active(GROUP),
-        "from the previous instance"
-    );
+    // On a busy machine, a restart can outlast the lease. It then proves nothing, and is repeated.
+    let may_be_active = loop {
+        let stopped_at = Instant::now();
+        groups.stop_all().await;
+        groups.reopen().await;
+        groups.start(GROUP).await.expect("it starts again");
+        let may_be_active = groups.lease_may_be_active(GROUP);
+        if stopped_at.elapsed() < trust {
+            break may_be_active;
+        }
+    };
+    assert!(may_be_active, "from the previous instance");
     sleep(trust).await;
     assert!(!groups.lease_may_be_active(GROUP));
 }

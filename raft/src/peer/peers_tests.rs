@@ -343,7 +343,7 @@ async fn a_connection_that_is_silent_with_outstanding_requests_is_closed() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reading_pauses_at_the_in_flight_limit_and_resumes_later() {
     /// Enough for the in-flight limit, one more frame, and some that must wait.
     const CROWD: usize = 15_000;

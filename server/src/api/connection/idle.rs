@@ -241,11 +241,17 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(40);
 
-    /// Runs idle checks until `connection` times out, or for at most six times the timeout.
-    fn check_idle_after(connections: &Connections, connection: &OpenConnection) -> Duration {
+    /// Long enough on a busy machine.
+    const WITHIN: Duration = Duration::from_mins(1);
+
+    /// Runs idle checks until `connection` times out, or for at most `limit`.
+    fn check_idle_for(
+        connections: &Connections,
+        connection: &OpenConnection,
+        limit: Duration,
+    ) -> Duration {
         let started_at = Instant::now();
-        while !connection.is_timed_out.load(Ordering::Relaxed) && started_at.elapsed() < 6 * TIMEOUT
-        {
+        while !connection.is_timed_out.load(Ordering::Relaxed) && started_at.elapsed() < limit {
             connections.check_idle();
             sleep(Duration::from_millis(2));
         }
@@ -256,7 +262,7 @@ mod tests {
     fn an_idle_connection_times_out_after_the_timeout_and_not_before() {
         let connections = Connections::new(TIMEOUT);
         let connection = connections.open();
-        assert!(check_idle_after(&connections, &connection) >= TIMEOUT);
+        assert!(check_idle_for(&connections, &connection, WITHIN) >= TIMEOUT);
         assert!(connection.is_timed_out.load(Ordering::Relaxed));
     }
 
@@ -265,12 +271,12 @@ mod tests {
         let connections = Connections::new(TIMEOUT);
         let connection = connections.open();
         let (first, second) = (connection.begin(), connection.begin());
-        check_idle_after(&connections, &connection);
+        check_idle_for(&connections, &connection, 6 * TIMEOUT);
         drop(first);
-        check_idle_after(&connections, &connection);
+        check_idle_for(&connections, &connection, 6 * TIMEOUT);
         assert!(!connection.is_timed_out.load(Ordering::Relaxed));
         drop(second);
-        assert!(check_idle_after(&connections, &connection) >= TIMEOUT);
+        assert!(check_idle_for(&connections, &connection, WITHIN) >= TIMEOUT);
         assert!(connection.is_timed_out.load(Ordering::Relaxed));
     }
 

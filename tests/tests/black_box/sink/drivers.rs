@@ -81,6 +81,13 @@ fn waits_for_a_failover(kind: DatabaseKind) {
     sink.wait_for("read-only");
     set_read_only(false);
     wait_for_all(&database, &node);
+    // If the cut dropped the response to the commit, that flow would count towards the lag too.
+    wait_until(WITHIN, "the sink has counted the first flow", || {
+        let page = Client::new(&metrics).try_get("/metrics");
+        let page = page.map_err(|error| error.to_string())?.text;
+        let is_counted = page.contains("qiang_sink_flows_total 1\n");
+        is_counted.then_some(()).ok_or(page)
+    });
     proxy.cut();
     for order in ["o-1", "o-2", "o-3"] {
         node.grab(order, "alice").of("A", 1).granted();
