@@ -1,7 +1,7 @@
 //! Slots addressed by 32-bit numbers, in chunks that never move: growing copies nothing, so no
 //! request waits for a large table to be copied.
 
-use super::chunk::Chunk;
+use super::chunk::Chunks;
 
 /// Slots of one chunk.
 const CHUNK_SLOTS: usize = 1024;
@@ -9,7 +9,7 @@ const CHUNK_SLOTS: usize = 1024;
 /// A slab of `T`. A freed slot is handed out again.
 #[derive(Debug, Clone)]
 pub(crate) struct Slab<T> {
-    chunks: Vec<Chunk<T>>,
+    chunks: Chunks<T>,
     /// What a free slot holds.
     nothing: T,
     used: u32,
@@ -20,7 +20,7 @@ impl<T: Copy + Default> Slab<T> {
     /// An empty slab.
     pub(crate) fn new() -> Self {
         Slab {
-            chunks: Vec::new(),
+            chunks: Chunks::default(),
             nothing: T::default(),
             used: 0,
             free: Vec::new(),
@@ -38,12 +38,13 @@ impl<T: Copy + Default> Slab<T> {
             slot
         } else {
             if self.used as usize == self.chunks.len() * CHUNK_SLOTS {
-                self.chunks.push(Chunk::default());
+                self.chunks.grow();
             }
             self.used += 1;
             self.used - 1
         };
-        self.chunks[slot as usize / CHUNK_SLOTS].take_slot(CHUNK_SLOTS);
+        self.chunks
+            .take_slot(slot as usize / CHUNK_SLOTS, CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot
     }
@@ -51,7 +52,7 @@ impl<T: Copy + Default> Slab<T> {
     /// Frees a slot; its content becomes the default.
     pub(crate) fn remove(&mut self, slot: u32) -> T {
         let value = std::mem::take(self.get_mut(slot));
-        self.chunks[slot as usize / CHUNK_SLOTS].free_slot();
+        self.chunks.free_slot(slot as usize / CHUNK_SLOTS);
         self.free.push(slot);
         value
     }
@@ -59,14 +60,14 @@ impl<T: Copy + Default> Slab<T> {
     /// The content of a slot.
     pub(crate) fn get(&self, slot: u32) -> &T {
         let slot = slot as usize;
-        let items = &self.chunks[slot / CHUNK_SLOTS].items;
+        let items = self.chunks.items(slot / CHUNK_SLOTS);
         items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
     }
 
     /// The content of a slot that is taken, to change.
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
         let slot = slot as usize;
-        &mut self.chunks[slot / CHUNK_SLOTS].items[slot % CHUNK_SLOTS]
+        &mut self.chunks.items_mut(slot / CHUNK_SLOTS)[slot % CHUNK_SLOTS]
     }
 
     /// One past the highest slot ever handed out.
@@ -85,17 +86,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chunk_is_freed_with_its_last_slot_and_allocated_again() {
+    fn an_empty_chunk_is_freed_and_allocated_again() {
         let mut slab = Slab::new();
         let slots: Vec<u32> = (0..3 * CHUNK_SLOTS).map(|_| slab.insert(7_u8)).collect();
         for slot in &slots[1..] {
             slab.remove(*slot);
         }
-        let lengths: Vec<usize> = slab.chunks.iter().map(|chunk| chunk.items.len()).collect();
-        assert_eq!(lengths, [CHUNK_SLOTS, 0, 0]);
-        assert_eq!((slab.get(0), slab.get(slab.end() - 1)), (&7, &0));
+        let lengths = [0, 1, 2].map(|number| slab.chunks.items(number).len());
+        assert_eq!(lengths, [CHUNK_SLOTS, 0, CHUNK_SLOTS], "one spare is kept");
+        let values = [0, CHUNK_SLOTS, 3 * CHUNK_SLOTS - 1].map(|at| *slab.get(slots[at]));
+        assert_eq!(values, [7, 0, 0]);
         let (next, again) = (slab.next_slot(), slab.insert(8));
         assert_eq!(next, again);
         assert_eq!((again, slab.get(again)), (slab.end() - 1, &8));
+        for _ in 2..slots.len() {
+            slab.insert(9);
+        }
+        assert_eq!(
+            (slab.get(slots[CHUNK_SLOTS]), slab.len()),
+            (&9, slots.len())
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! An arena for short byte strings, with size classes and 32-bit addresses. An id of 16 bytes takes
 //! 16 bytes.
 
-use super::chunk::Chunk;
+use super::chunk::Chunks;
 
 /// Most size classes are this many bytes apart, so a string has at most three bytes of padding.
 const STEP: usize = 4;
@@ -35,7 +35,7 @@ pub(crate) struct TextAddress(u32);
 
 #[derive(Debug, Clone)]
 struct Class {
-    chunks: Vec<Chunk<u8>>,
+    chunks: Chunks<u8>,
     used: u32,
     free: Vec<u32>,
 }
@@ -93,7 +93,7 @@ impl Texts {
 
     fn of_size(class_texts_max: usize) -> Self {
         let class = Class {
-            chunks: Vec::new(),
+            chunks: Chunks::default(),
             used: 0,
             free: Vec::new(),
         };
@@ -127,7 +127,7 @@ impl Texts {
         let class = &mut self.classes[number];
         let index = class.free.pop().unwrap_or_else(|| {
             if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
-                class.chunks.push(Chunk::default());
+                class.chunks.grow();
                 self.nearly_full |= class.chunks.len() * CHUNK_TEXTS >= self.class_texts_max;
             }
             assert!(
@@ -139,9 +139,10 @@ impl Texts {
         });
         let at = index as usize;
         let mut offset = at % CHUNK_TEXTS * width;
-        let chunk = &mut class.chunks[at / CHUNK_TEXTS];
-        chunk.take_slot(CHUNK_TEXTS * width);
-        let chunk = &mut chunk.items;
+        class
+            .chunks
+            .take_slot(at / CHUNK_TEXTS, CHUNK_TEXTS * width);
+        let chunk = class.chunks.items_mut(at / CHUNK_TEXTS);
         let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
             None => (number, width - bytes.len()),
             Some(long) => {
@@ -176,8 +177,8 @@ impl Texts {
         let class = text.class();
         let width = width_of(class);
         let offset = text.index() % CHUNK_TEXTS * width;
-        let chunk = &self.classes[class].chunks[text.index() / CHUNK_TEXTS];
-        let stored = &chunk.items[offset..][..width];
+        let chunk = self.classes[class].chunks.items(text.index() / CHUNK_TEXTS);
+        let stored = &chunk[offset..][..width];
         if class < SHORT_CLASSES {
             &stored[..width - text.padding()]
         } else {
@@ -189,7 +190,7 @@ impl Texts {
     pub(crate) fn remove(&mut self, text: TextAddress) {
         let index = u32::try_from(text.index()).expect("an index has 26 bits");
         let class = &mut self.classes[text.class()];
-        class.chunks[text.index() / CHUNK_TEXTS].free_slot();
+        class.chunks.free_slot(text.index() / CHUNK_TEXTS);
         class.free.push(index);
     }
 }
@@ -213,8 +214,17 @@ mod tests {
             texts.remove(text);
         }
         assert_eq!(texts.len(), 0);
-        let mut chunks = texts.classes.iter().flat_map(|class| &class.chunks);
-        assert!(chunks.all(|chunk| chunk.items.is_empty()));
+    }
+
+    #[test]
+    fn empty_chunks_are_freed_except_for_one_spare() {
+        let mut texts = Texts::new();
+        let kept: Vec<_> = (0..3 * CHUNK_TEXTS).map(|_| texts.insert(b"a")).collect();
+        for text in kept {
+            texts.remove(text);
+        }
+        let is_freed = [0, 1, 2].map(|number| texts.classes[0].chunks.items(number).is_empty());
+        assert_eq!(is_freed, [true, true, false]);
     }
 
     #[test]
