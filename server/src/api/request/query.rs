@@ -2,6 +2,7 @@
 //!
 //! Invariant: an unknown or duplicate parameter is rejected, and the error names it.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
@@ -21,17 +22,17 @@ const IDS_MAX: usize = 100;
 
 /// The query parameters that the route has not consumed yet.
 #[derive(Debug)]
-pub(crate) struct Query {
-    left: Vec<(String, String)>,
+pub(crate) struct Query<'a> {
+    left: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
-impl Query {
+impl<'a> Query<'a> {
     /// Parses `name=value&…`.
     ///
     /// # Errors
     /// 400 for an invalid escape or a duplicate parameter.
     #[inline]
-    pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
+    pub(crate) fn parse(query: Option<&'a str>) -> Result<Self, Problem> {
         match query {
             None => Ok(Query { left: Vec::new() }),
             Some(_) => Self::parse_with_repeats(query, &[]),
@@ -48,17 +49,25 @@ impl Query {
     /// # Errors
     /// 400 for an invalid escape, or if any other parameter is a duplicate.
     pub(crate) fn parse_with_repeats(
-        query: Option<&str>,
+        query: Option<&'a str>,
         repeatable: &[&str],
     ) -> Result<Self, Problem> {
-        let mut left: Vec<(String, String)> = Vec::new();
+        let mut left: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
         let mut repeated = Vec::new();
-        for pair in query.unwrap_or_default().split('&') {
+        let query = query.unwrap_or_default();
+        let is_encoded = query.bytes().any(|byte| matches!(byte, b'%' | b'+'));
+        let decoded = |text: &'a str| {
+            if is_encoded {
+                decode(&text.replace('+', " ")).map(Cow::Owned)
+            } else {
+                Some(Cow::Borrowed(text))
+            }
+        };
+        for pair in query.split('&') {
             if pair.is_empty() {
                 continue;
             }
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let decoded = |text: &str| decode(&text.replace('+', " "));
             let Some(name) = decoded(name) else {
                 return Err(Problem::invalid(name, "is not valid percent-encoded UTF-8"));
             };
@@ -74,7 +83,7 @@ impl Query {
             if left.iter().any(|(known, _)| *known == name) {
                 return Err(Problem::invalid(&name, "is given twice"));
             }
-            if repeatable.contains(&name.as_str()) {
+            if repeatable.contains(&&*name) {
                 repeated.push((name, value));
             } else {
                 left.push((name, value));
@@ -86,6 +95,10 @@ impl Query {
 
     /// Takes the parameter `name`, if it was given.
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
+        self.take_text(name).map(Cow::into_owned)
+    }
+
+    fn take_text(&mut self, name: &str) -> Option<Cow<'a, str>> {
         let at = self.left.iter().position(|(given, _)| given == name)?;
         Some(self.left.swap_remove(at).1)
     }
@@ -103,7 +116,7 @@ impl Query {
         &mut self,
         name: &str,
     ) -> Result<Option<T>, Problem> {
-        let Some(text) = self.take(name) else {
+        let Some(text) = self.take_text(name) else {
             return Ok(None);
         };
         let id = text.parse().map_err(|error: IdError| {

@@ -55,7 +55,7 @@ pub(crate) async fn orders(context: &ServerContext, query: Option<&str>) -> ApiR
 
 async fn download(
     context: &ServerContext,
-    mut query: Query,
+    mut query: Query<'_>,
     table: CsvTable,
     all: DownloadPosition,
 ) -> ApiResult {

@@ -54,7 +54,7 @@ impl From<ListRefusal> for Problem {
 }
 
 /// Takes the order filter from the query.
-pub(super) fn take_filter(query: &mut Query) -> Result<OrderFilter, Problem> {
+pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem> {
     let state = |name: String| {
         let mut known = OrderStage::ALL.into_iter();
         let known = known.find(|known| known.as_str() == name);

@@ -288,7 +288,7 @@ fn parse_stale_read(id: &str, query: Option<&str>) -> Result<PromotionId, Proble
 }
 
 /// Takes the `state` filter from the query.
-pub(super) fn take_state(query: &mut Query) -> Result<Option<PromotionState>, Problem> {
+pub(super) fn take_state(query: &mut Query<'_>) -> Result<Option<PromotionState>, Problem> {
     let state = |text: String| {
         let known = STATES.into_iter().find(|state| state.as_str() == text);
         let states = STATES.map(PromotionState::as_str).join(", ");

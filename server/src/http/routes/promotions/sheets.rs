@@ -83,7 +83,7 @@ fn parse_query(query: Option<&str>, channels: Vec<Channel>) -> Result<SheetOptio
     Ok(options)
 }
 
-fn take_mapping(query: &mut Query) -> Result<Mapping, Problem> {
+fn take_mapping(query: &mut Query<'_>) -> Result<Mapping, Problem> {
     let columns = query.take_all("column");
     let columns = columns.iter().map(|text| Assignment::parse(text));
     let columns = columns.collect::<Result<_, _>>();
@@ -96,7 +96,7 @@ fn take_mapping(query: &mut Query) -> Result<Mapping, Problem> {
 
 /// Takes the `time_zone` parameter. A space in it is read as `+`, because an unescaped `+` is
 /// decoded as a space and no time zone contains one.
-pub(crate) fn take_zone(query: &mut Query) -> Result<Option<jiff::tz::TimeZone>, Problem> {
+pub(crate) fn take_zone(query: &mut Query<'_>) -> Result<Option<jiff::tz::TimeZone>, Problem> {
     let zone = query.take("time_zone");
     let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
     zone.transpose()
