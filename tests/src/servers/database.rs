@@ -278,6 +278,12 @@ impl Database {
         server.process_group(0);
         self.child = Some(server.spawn().expect("the server starts"));
         wait_until(START_WITHIN, "the database accepts queries", || {
+            // PostgreSQL refuses to start while a child of the killed server is still running.
+            let child = self.child.as_mut().expect("it was started");
+            if let Ok(Some(status)) = child.try_wait() {
+                *child = server.spawn().expect("the server starts");
+                return Err(format!("the server exited: {status}"));
+            }
             self.try_query_as_root("", "SELECT 1").map(drop)
         });
     }

@@ -311,8 +311,15 @@ impl Node {
     }
 
     /// Pauses the process with SIGSTOP until [`Self::resume`].
+    #[track_caller]
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+        // The process keeps running until one of its threads is scheduled and handles the signal.
+        let file = format!("/proc/{}/status", self.pid());
+        wait_until(STOP_WITHIN, "the node is paused", || {
+            let status = fs::read_to_string(&file).expect("a child has a status");
+            status.contains("T (stopped)").then_some(()).ok_or(status)
+        });
     }
 
     /// Resumes a paused process with SIGCONT.

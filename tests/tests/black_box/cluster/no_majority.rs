@@ -1,22 +1,9 @@
 //! Half of the replicas become unavailable and then return.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY};
-use qiang_tests::{Cluster, Node, wait_until};
+use qiang_tests::{Cluster, wait_until};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-
-/// Pauses a node and waits until it has stopped. Its other threads keep running until one thread is
-/// scheduled and handles the signal.
-#[track_caller]
-fn pause_and_wait(node: &Node) {
-    node.pause();
-    let file = format!("/proc/{}/status", node.pid());
-    wait_until(FAILS_OVER_WITHIN, "the node has stopped", || {
-        let status = std::fs::read_to_string(&file).expect("Linux");
-        let has_stopped = status.contains("T (stopped)");
-        has_stopped.then_some(()).ok_or(status)
-    });
-}
 
 #[test]
 fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
@@ -24,7 +11,7 @@ fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
     let node = cluster.node(1);
     node.promotion("W").quantity(QUANTITY).create();
     for id in [3, 4] {
-        pause_and_wait(cluster.node(id));
+        cluster.node(id).pause();
     }
     let order = |number: usize| {
         json!({
