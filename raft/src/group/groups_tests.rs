@@ -124,7 +124,10 @@ async fn a_restarted_group_respects_the_lease_of_the_previous_instance() {
     sleep(trust).await;
     assert!(!groups.lease_may_be_active(GROUP));
     // On a busy machine, a restart can outlast the lease. It then proves nothing, and is repeated.
+    let mut restarts = 0;
     let may_be_active = loop {
+        restarts += 1;
+        assert!(restarts <= 50, "every restart outlasts the lease");
         let stopped_at = Instant::now();
         groups.stop_all().await;
         groups.reopen().await;

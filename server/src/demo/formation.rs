@@ -13,7 +13,6 @@ use super::DemoOptions;
 use super::home::DemoDir;
 use super::ports::check_free;
 use super::process::{DemoStartMode, NodeProcess, NodeSpec};
-use super::retry::retry;
 use crate::client::{ClusterView, GroupView};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
@@ -26,6 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The delay before the first progress message, and between later ones.
 const QUIET_FOR: Duration = Duration::from_secs(5);
+
+/// The demo fails when this many requests to add a node were refused. A refusal is retried, because
+/// a new node that responds slowly is refused too.
+const REFUSALS_MAX: u32 = 10;
 
 /// Starts every node. Nodes without data join through the first node, so it must be running first.
 pub(super) async fn begin(
@@ -61,7 +64,7 @@ pub(super) async fn begin(
 pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
     let deadline = Instant::now() + FORMATION_TIMEOUT;
     let mut quiet_until = Instant::now() + QUIET_FOR;
-    let mut added = BTreeSet::new();
+    let mut added = AddedNodes::default();
     let ids: Vec<u64> = nodes.iter().map(|node| node.spec.id).collect();
     loop {
         for node in nodes.iter_mut() {
@@ -70,7 +73,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
         let seen = fetch_cluster_view(nodes).await;
         let state = match &seen {
             Some((serving, view)) => {
-                add_missing(nodes, *serving, view, &mut added).await?;
+                added.add_missing(nodes, *serving, view).await?;
                 if is_formed(&ids, view) {
                     report_left_behind(&ids, view);
                     return Ok(*serving);
@@ -111,26 +114,48 @@ async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView
     None
 }
 
-/// Adds the nodes that are neither in `view` nor in `added`, and records them in `added`.
-async fn add_missing(
-    nodes: &[NodeProcess],
-    serving: usize,
-    view: &ClusterView,
-    added: &mut BTreeSet<u64>,
-) -> Result<(), Failure> {
-    let client = &nodes[serving].client;
-    for spec in nodes.iter().map(|node| &node.spec) {
-        let id = spec.id;
-        // The node's view may not yet include an addition that it has already acknowledged.
-        if view.node(id).is_some() || view.removed.contains(&id) || added.contains(&id) {
-            continue;
+/// The nodes that this demo has added.
+#[derive(Default)]
+struct AddedNodes {
+    confirmed: BTreeSet<u64>,
+    refusals: u32,
+}
+
+impl AddedNodes {
+    /// Sends one request for each missing node. The next call retries those that failed.
+    async fn add_missing(
+        &mut self,
+        nodes: &[NodeProcess],
+        serving: usize,
+        view: &ClusterView,
+    ) -> Result<(), Failure> {
+        let client = &nodes[serving].client;
+        for spec in nodes.iter().map(|node| &node.spec) {
+            let id = spec.id;
+            // The node's view may not yet include an addition that it has already acknowledged.
+            let is_known = view.node(id).is_some() || view.removed.contains(&id);
+            if is_known || self.confirmed.contains(&id) {
+                continue;
+            }
+            let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
+            let response = client.post("/v1/cluster/nodes", Some(&body)).await;
+            self.on_response(id, response.map(drop))?;
         }
-        let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
-        // A refusal is retried too, because a new node that responds slowly is refused.
-        retry(async || client.post("/v1/cluster/nodes", Some(&body)).await).await?;
-        added.insert(id);
+        Ok(())
     }
-    Ok(())
+
+    /// Returns the failure if the request must not be retried.
+    fn on_response(&mut self, id: u64, response: Result<(), Failure>) -> Result<(), Failure> {
+        match response {
+            Ok(()) => {
+                self.confirmed.insert(id);
+            }
+            Err(Failure::Server(_)) => {}
+            Err(Failure::Refused(_)) if self.refusals + 1 < REFUSALS_MAX => self.refusals += 1,
+            Err(failure) => return Err(failure),
+        }
+        Ok(())
+    }
 }
 
 /// Whether all demo nodes are up and every group has its planned voters and leader. If the planned
@@ -210,6 +235,17 @@ mod tests {
         let mut changing = group(Some(2), 2);
         changing["changing"] = json!(true);
         assert!(!is_formed(&[1, 2], &cluster_view(changing, "ready")));
+    }
+
+    #[test]
+    fn a_refused_addition_is_retried_a_limited_number_of_times() {
+        let refused = || Err(Failure::Refused("no node answers".to_owned()));
+        let mut added = AddedNodes::default();
+        for _ in 1..REFUSALS_MAX {
+            assert!(added.on_response(2, refused()).is_ok());
+        }
+        assert!(added.confirmed.is_empty());
+        assert!(added.on_response(2, refused()).is_err());
     }
 
     #[test]

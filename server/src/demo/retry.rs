@@ -1,11 +1,11 @@
-//! Retries the steps of a demo's set-up. On a busy machine a request can time out, or the leader
-//! can change, although nothing is broken.
+//! Retries the creation of the demo's promotions. On a busy machine a request can time out, or the
+//! leader can change, although nothing is broken.
 
 use std::time::Duration;
 
 use crate::program::Failure;
 
-const ATTEMPTS: u32 = 10;
+const ATTEMPTS: u32 = 5;
 const DELAY: Duration = Duration::from_millis(500);
 
 /// Runs an idempotent step until it succeeds. Returns the failure of the last attempt.
@@ -41,6 +41,6 @@ mod tests {
     async fn a_step_is_retried_until_it_succeeds_or_the_attempts_are_used_up() {
         assert_eq!(succeed_at(ATTEMPTS).await.unwrap(), ATTEMPTS);
         let failure = succeed_at(ATTEMPTS + 1).await.unwrap_err();
-        assert_eq!(failure.to_string(), "attempt 10");
+        assert_eq!(failure.to_string(), "attempt 5");
     }
 }

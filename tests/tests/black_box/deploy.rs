@@ -191,6 +191,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         for alert in data["alerts"].as_array().expect("alerts") {
             if alert["labels"]["severity"] == "critical" {
                 assert_eq!(alert["labels"]["alertname"], "QiangNotSelling", "{data}");
+                assert_eq!(alert["state"], "pending", "{data}");
             }
         }
         let alerts = data.to_string();
