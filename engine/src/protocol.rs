@@ -8,7 +8,10 @@
 pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 14;
+pub const NEWEST: u16 = 15;
 
 /// The protocol that added waiting lists, draws, pools, exchanges and the limits by key and period.
 pub const FAIR_SALES: u16 = 14;
+
+/// The protocol that added times of payment, refunded amounts and revenue.
+pub const EXACT_MONEY: u16 = 15;

@@ -15,7 +15,7 @@ use crate::{OldLogs, OpenError, node_number};
 ///
 /// A version above [`FIRST_START_FORMAT`] equals the number of the peer protocol whose records and
 /// fields the directory may contain. Only [`crate::Store::raise_format`] sets such a version.
-pub const FORMAT_VERSION: u64 = 14;
+pub const FORMAT_VERSION: u64 = 15;
 
 /// The format of a new directory, and of an older directory after its first start. Opening never
 /// raises the format further, so a rollback to the previous binary stays possible.
