@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 // The request path allocates and frees small things on many threads; see
-// docs/internals/decisions/0008-mimalloc.md.
+// docs/internals/decisions.md#libraries.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -3,7 +3,7 @@
 //! cluster, repair it without an operator, and found no other after losing most of their volumes.
 //!
 //! Invariant: two clusters are never founded (`host.rs` checks it). The faults stay within the
-//! assumptions of decision 48.
+//! assumptions in docs/internals/decisions.md#automatic-founding.
 
 mod host;
 
