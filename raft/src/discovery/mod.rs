@@ -1,5 +1,6 @@
 //! Discovery: how nodes that know only a list of addresses found a cluster, join one, and find each
-//! other after their addresses have changed. Decision 48 explains the design.
+//! other after their addresses have changed. docs/internals/decisions.md#automatic-founding
+//! explains the design.
 //!
 //! | module | purpose |
 //! |---|---|
