@@ -46,6 +46,7 @@ pub use database::encoding::{GROUPS_MAX, GroupId};
 #[cfg(feature = "simulation")]
 pub use database::{DiskImage, SimulatedDisk};
 pub use directory::chown::chown_to_directory_owner;
+pub use directory::classify::holds_no_data;
 pub use directory::founding::FoundingFile;
 pub use error::{IdentityError, OpenError, ReadError, SnapshotError, WriteError};
 pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity};

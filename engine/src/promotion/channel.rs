@@ -155,17 +155,28 @@ impl Channels {
 
     /// The default for a new promotion: the built-in channels and those declared at present.
     pub fn by_default(declared: &[Channel]) -> Self {
-        let mut all: Channels = Channel::ALL.iter().chain(declared).copied().collect();
-        if all.has_declared() {
-            all.bits |= BY_DEFAULT;
+        let all: Channels = Channel::ALL.iter().chain(declared).copied().collect();
+        all.into_default()
+    }
+
+    /// The same set, as the default for a request that named no channels.
+    #[must_use]
+    pub fn into_default(mut self) -> Self {
+        if self.has_declared() {
+            self.bits |= BY_DEFAULT;
         }
-        all
+        self
+    }
+
+    /// Whether the set has declared channels only because the request named no channels.
+    pub fn is_declared_by_default(&self) -> bool {
+        self.bits & BY_DEFAULT != 0
     }
 
     /// Whether two requests asked for the same channels. The default is the same request, whichever
     /// channels were declared at the time.
     pub(crate) fn is_same_request(&self, other: &Channels) -> bool {
-        let is_default = |set: &Channels| set.bits & BY_DEFAULT != 0 || *set == Channels::ALL;
+        let is_default = |set: &Channels| set.is_declared_by_default() || *set == Channels::ALL;
         is_default(self) && is_default(other) || self.iter().eq(other.iter())
     }
 

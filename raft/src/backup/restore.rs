@@ -77,6 +77,14 @@ pub enum RestoreError {
         /// One of its entries.
         found: String,
     },
+    /// A node runs on the data directory.
+    #[error(
+        "{} is in use by a node that waits for its cluster, or by another restore: stop that process, then run the restore again", .dir.display()
+    )]
+    InUse {
+        /// The data directory.
+        dir: PathBuf,
+    },
     /// The disk of the data directory is full.
     #[error(
         "no space left for {}: nothing was restored. Free some space or choose a data directory on another disk, then run the restore again", .dir.display()
@@ -109,6 +117,14 @@ pub enum RestoreError {
 }
 
 impl RestoreError {
+    /// Whether the options are at fault, rather than the backup or the machine.
+    pub fn is_usage_error(&self) -> bool {
+        matches!(
+            self,
+            Self::Dc(_) | Self::Witness | Self::NotEmpty { .. } | Self::InUse { .. }
+        )
+    }
+
     /// Replaces an error about a full disk. The store's own advice is to restart the node, but a
     /// failed restore leaves no node.
     fn or_no_space(self, dir: &Path) -> Self {
@@ -146,7 +162,7 @@ pub(super) fn restore_state(
 ) -> Result<String, RestoreError> {
     options.check()?;
     create(options, |store| {
-        raise_format(store, meta)?;
+        raise_format(store)?;
         write_shards(store, replica, &sales_cut, options)?;
         write_meta(store, meta, &meta_cut, options)
     })
@@ -223,7 +239,7 @@ fn fill_store(
     if *reader.header() != contents.header {
         return Err(changed().into());
     }
-    raise_format(store, &contents.meta)?;
+    raise_format(store)?;
     let mut of_old_logs = Vec::new();
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
@@ -247,12 +263,9 @@ fn fill_store(
     Ok(())
 }
 
-/// Sets the store's format to the protocol that the cluster uses.
-fn raise_format(store: &Store, meta: &MetaState) -> Result<(), RestoreError> {
-    if meta.protocol <= protocol::OLDEST {
-        return Ok(());
-    }
-    let raised = store.raise_format(meta.protocol.into());
+/// Sets the store's format to the newest protocol.
+fn raise_format(store: &Store) -> Result<(), RestoreError> {
+    let raised = store.raise_format(protocol::NEWEST.into());
     raised.map_err(|error| RestoreError::System {
         doing: "set the format of",
         path: store.dir().to_path_buf(),
@@ -317,7 +330,9 @@ fn single_node_state(state: &MetaState, node_id: u64, info: &NodeInfo) -> MetaSt
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
-        protocol: state.protocol,
+        // The new cluster has no older node. With an older protocol, its first decisions would
+        // lack facts, such as the buyers of the orders that expire at once.
+        protocol: protocol::NEWEST,
         audit: state.audit.clone(),
     }
 }

@@ -6,13 +6,14 @@
 //!
 //! Invariants:
 //! - A target directory that is not empty is left unchanged.
+//! - The target's lock is held throughout, so no node runs on it meanwhile.
 //! - A failed restore removes everything that it created.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use qiang_storage::chown_to_directory_owner;
+use qiang_storage::{FoundingFile, OpenError, chown_to_directory_owner, holds_no_data};
 
 use super::restore::RestoreError;
 
@@ -22,22 +23,26 @@ const UNFINISHED: &str = "restoring";
 /// The file that is moved last. A node accepts a directory only if this file is in it.
 const IDENTITY: &str = "identity.json";
 
-/// The only entry of an empty, dedicated file system.
-const LOST_AND_FOUND: &str = "lost+found";
+/// The lock file of a data directory. The target keeps its own, because replacing the file would
+/// release the lock.
+const LOCK: &str = "lock";
 
 /// A data directory under construction. Dropping it unfinished removes everything that it created.
 pub(super) struct StagingDir {
     dir: PathBuf,
     /// Directories that did not exist before, the innermost first.
     made: Vec<PathBuf>,
-    /// Paths that were already moved up.
-    moved: Vec<PathBuf>,
+    /// The paths that this restore has created in `dir`, in order.
+    created: Vec<PathBuf>,
+    /// Holds the lock of `dir`.
+    lock: Option<FoundingFile>,
     finished: bool,
 }
 
 impl StagingDir {
     /// Starts building the directory `dir`, which must be absent or empty.
     pub(super) fn make(dir: &Path) -> Result<Self, RestoreError> {
+        check_empty(dir)?;
         let absent = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let mut staging = StagingDir {
             dir: dir.to_owned(),
@@ -46,20 +51,19 @@ impl StagingDir {
                 .take_while(absent)
                 .map(Path::to_owned)
                 .collect(),
-            moved: Vec::new(),
+            created: Vec::new(),
+            lock: None,
             finished: false,
         };
-        fs::create_dir_all(dir).map_err(system("create", dir))?;
+        let new_lock = Some(dir.join(LOCK)).filter(|lock| !lock.exists());
+        staging.lock = Some(FoundingFile::acquire(dir).map_err(|error| match error {
+            OpenError::InUse { dir } => RestoreError::InUse { dir },
+            error => error.into(),
+        })?);
+        staging.created.extend(new_lock);
         let unfinished = staging.unfinished();
-        // `create_dir` fails if a concurrent restore has created the subdirectory. It then belongs
-        // to that restore and must not be removed.
-        let made = check_empty(dir)
-            .and_then(|()| fs::create_dir(&unfinished).map_err(system("create", &unfinished)));
-        if let Err(error) = made {
-            staging.finished = true;
-            remove_empty(&staging.made);
-            return Err(error);
-        }
+        fs::create_dir(&unfinished).map_err(system("create", &unfinished))?;
+        staging.created.push(unfinished);
         Ok(staging)
     }
 
@@ -84,11 +88,11 @@ impl StagingDir {
         for entry in fs::read_dir(&unfinished)? {
             names.push(entry?.file_name());
         }
-        names.retain(|name| name != IDENTITY);
+        names.retain(|name| name != IDENTITY && name != LOCK);
         for name in names {
             let target = self.dir.join(&name);
             fs::rename(unfinished.join(&name), &target)?;
-            self.moved.push(target);
+            self.created.push(target);
         }
         for made in &self.made {
             match made.parent() {
@@ -98,15 +102,14 @@ impl StagingDir {
         }
         sync(&self.dir)?;
         fs::rename(unfinished.join(IDENTITY), self.dir.join(IDENTITY))?;
-        self.moved.push(self.dir.join(IDENTITY));
-        fs::remove_dir(&unfinished)?;
+        self.created.push(self.dir.join(IDENTITY));
+        fs::remove_dir_all(&unfinished)?;
         sync(&self.dir)
     }
 
     fn remove(&self) -> io::Result<()> {
-        let unfinished = self.unfinished();
         // Remove the identity file first: without it no node accepts the rest.
-        for path in self.moved.iter().rev().chain([&unfinished]) {
+        for path in self.created.iter().rev() {
             let removed = if path.is_dir() {
                 fs::remove_dir_all(path)
             } else {
@@ -151,7 +154,7 @@ pub(super) fn check_empty(dir: &Path) -> Result<(), RestoreError> {
     };
     for entry in entries {
         let found = entry.map_err(system("list", dir))?.file_name();
-        if found != LOST_AND_FOUND {
+        if !found.to_str().is_some_and(holds_no_data) {
             return Err(RestoreError::NotEmpty {
                 dir: dir.to_owned(),
                 found: found.to_string_lossy().into_owned(),
@@ -172,4 +175,28 @@ fn system(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Restore
 
 fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directory_of_a_waiting_node_is_accepted_once_the_node_has_stopped() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = FoundingFile::acquire(dir.path()).unwrap();
+        node.write(b"a promise").unwrap();
+        let refused = StagingDir::make(dir.path());
+        assert!(matches!(refused, Err(RestoreError::InUse { .. })));
+        drop(node);
+
+        let staging = StagingDir::make(dir.path()).unwrap();
+        for name in [IDENTITY, LOCK] {
+            fs::write(staging.unfinished().join(name), "staged").unwrap();
+        }
+        staging.finish().unwrap();
+        assert_eq!(fs::read(dir.path().join(IDENTITY)).unwrap(), b"staged");
+        assert_eq!(fs::read(dir.path().join(LOCK)).unwrap(), b"");
+        assert!(!dir.path().join(UNFINISHED).exists());
+    }
 }

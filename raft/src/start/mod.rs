@@ -234,6 +234,9 @@ async fn start_groups(
         let doing = "record the format of the data directory";
         active.map_err(|source| StartError::System { doing, source })?;
     }
+    // The shards may decide as soon as their group runs, for example to expire overdue orders.
+    let protocol = groups.peers.credentials().active_protocol();
+    groups.shards.upgrade_protocol(protocol);
     if let Some(founding) = founding {
         let written = write_first_entries(&groups.store, founding).await;
         let doing = "write the first log entries";

@@ -172,10 +172,9 @@ fn with_advice(problem: Failure, last_index: u64) -> Failure {
 }
 
 fn failure_of(error: &RestoreError) -> Failure {
-    match error {
-        RestoreError::Dc(_) | RestoreError::Witness | RestoreError::NotEmpty { .. } => {
-            Failure::Usage(error.to_string())
-        }
-        _ => Failure::Server(error.to_string()),
+    if error.is_usage_error() {
+        Failure::Usage(error.to_string())
+    } else {
+        Failure::Server(error.to_string())
     }
 }

@@ -224,6 +224,7 @@ pub(crate) fn backup_of(
         "read from the database: promotions: {}, orders: {}",
         found.promotions, found.orders
     ));
+    print_stderr("the audit trail is not restored, because the tables do not hold it");
     for warning in found.warnings {
         print_stderr(format_args!("warning: {warning}"));
     }

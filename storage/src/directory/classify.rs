@@ -39,6 +39,12 @@ pub(super) enum DirectoryState {
     Complete,
 }
 
+/// Whether a directory that has this entry still counts as empty. A node that waits for its cluster
+/// creates such files, and a dedicated file system has `lost+found`.
+pub fn holds_no_data(name: &str) -> bool {
+    matches!(name, LOCK | FOUNDING | FOUNDING_NEXT | "lost+found")
+}
+
 /// Classifies a directory by its file names. An unrelated directory is refused before anything is
 /// written to it.
 pub(super) fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
@@ -51,7 +57,7 @@ pub(super) fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
         match entry.file_name().to_str() {
             Some(IDENTITY) => return Ok(DirectoryState::Complete),
             Some(IDENTITY_NEW) => half_created = true,
-            Some(LOCK | FOUNDING | FOUNDING_NEXT | "lost+found") => {}
+            Some(name) if holds_no_data(name) => {}
             _ => foreign_entry = Some(entry.file_name()),
         }
     }

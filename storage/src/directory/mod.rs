@@ -16,7 +16,7 @@
 //! - The incarnation and the format version never decrease.
 
 pub(crate) mod chown;
-mod classify;
+pub(crate) mod classify;
 pub(crate) mod founding;
 mod identity_updates;
 mod lock;

@@ -16,7 +16,7 @@ use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
 
 use super::order_flows::{ExchangedJson, PlacedJson};
-use super::promotion_view::TermsJson;
+use super::promotion_view::{CreatedTermsJson, TermsJson};
 use super::time::Time;
 
 /// Width of a cursor: the number of digits in 2⁶⁴.
@@ -121,7 +121,7 @@ pub(super) struct CreatedJson<'a> {
     promotion_id: &'a PromotionId,
     quantity: u64,
     #[serde(flatten)]
-    terms: TermsJson<'a>,
+    terms: CreatedTermsJson<'a>,
 }
 
 #[derive(Debug, Serialize)]

@@ -35,6 +35,24 @@ pub(crate) struct TermsJson<'a> {
     pools: &'a [PromotionId],
 }
 
+/// The terms with which a promotion was created. A retry of that request is compared with them.
+#[derive(Debug, Serialize)]
+pub(crate) struct CreatedTermsJson<'a> {
+    #[serde(flatten)]
+    terms: TermsJson<'a>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    default_channels: bool,
+}
+
+impl<'a> From<&'a Terms> for CreatedTermsJson<'a> {
+    fn from(terms: &'a Terms) -> Self {
+        CreatedTermsJson {
+            terms: terms.into(),
+            default_channels: terms.channels.is_declared_by_default(),
+        }
+    }
+}
+
 #[derive(Debug, Serialize)]
 struct DrawJson {
     at: Time,

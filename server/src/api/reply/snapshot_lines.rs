@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::flow_lines::FlowCursor;
 use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
-use super::promotion_view::{PromotionJson, TermsJson};
+use super::promotion_view::{CreatedTermsJson, PromotionJson};
 use super::time::Time;
 use crate::hex::HexBytes;
 
@@ -40,7 +40,7 @@ struct SnapshotPromotionJson<'a> {
     stopped: bool,
     closed: Option<CloseReason>,
     closed_at: Option<Time>,
-    created_terms: TermsJson<'a>,
+    created_terms: CreatedTermsJson<'a>,
 }
 
 #[derive(Serialize)]

@@ -281,9 +281,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     let options = args.node.options()?;
     let restored = restore(&args.file, &options).map_err(|error| match &error {
         RestoreError::Backup(error) => unusable(&args.file, error),
-        RestoreError::Dc(_) | RestoreError::Witness | RestoreError::NotEmpty { .. } => {
-            Failure::Usage(error.to_string())
-        }
+        _ if error.is_usage_error() => Failure::Usage(error.to_string()),
         _ => Failure::Server(error.to_string()),
     })?;
     if out.is_json() {

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::dialect::FORMER_AFTER_S;
 use super::erasure::ErasedHashes;
 use super::line_changes::{LineChanges, counts_as_unpaid};
-use super::rows::{ErasureRow, FlowRow, OrderRow, PromotionRow, ticket, time};
+use super::rows::{ErasureRow, FlowRow, OrderRow, PromotionRow, created_terms, ticket, time};
 use super::stocks::{PromotionStock, Stocks};
 use crate::sink::flow::SinkFlow;
 
@@ -206,7 +206,9 @@ impl Changes {
             created_at: Some(at.to_owned()),
             counted_from: flow.cursor,
             version: Some(1),
-            created_terms: terms.terms.clone(),
+            created_terms: serde_json::from_str(&flow.line)
+                .ok()
+                .and_then(created_terms),
             ..terms
         };
         // The id may have been reused. Discard what is still queued for the earlier promotion.

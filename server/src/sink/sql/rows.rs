@@ -307,6 +307,16 @@ const TERMS: [&str; 13] = [
     "pools",
 ];
 
+/// The field that only `created_terms` has: whether the request named no channels.
+pub(super) const DEFAULT_CHANNELS: &str = "default_channels";
+
+/// The column `created_terms`, from the fields of an object.
+pub(super) fn created_terms(mut terms: Value) -> Option<String> {
+    let fields = terms.as_object_mut()?;
+    fields.retain(|name, _| TERMS.contains(&name.as_str()) || name == DEFAULT_CHANNELS);
+    Some(terms.to_string())
+}
+
 /// Converts an RFC 3339 time in UTC to the format that both databases accept.
 pub(super) fn time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)

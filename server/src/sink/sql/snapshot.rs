@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::rows::{LineRow, OrderRow, PromotionRow, ticket, time};
+use super::rows::{LineRow, OrderRow, PromotionRow, created_terms, ticket, time};
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::program::Failure;
@@ -153,7 +153,7 @@ fn promotion_row(line: &Value, cursor: u64) -> Option<PromotionRow> {
         created_at: Some(time(line["created_at"].as_str()?)),
         counted_from: cursor,
         version: Some(line["version"].as_u64()?),
-        created_terms: PromotionRow::of_terms(line["created_terms"].clone()).terms,
+        created_terms: created_terms(line["created_terms"].clone()),
         ..PromotionRow::of_terms(line.clone())
     })
 }

@@ -349,3 +349,36 @@ fn tables_of_one_promotion_are_not_rebuilt_until_a_run_without_the_filter_comple
     has_everything(&database, &node, &ids);
     assert_rebuilds_exactly(&database, &node);
 }
+
+#[test]
+fn a_rebuilt_node_is_complete_from_its_first_decision() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    let declare = |node: &Node, version: u64, channels: Value| {
+        let config = json!({"version": version, "channels": channels});
+        node.put("/v1/config", &config).expect(200);
+    };
+    declare(&node, 0, json!(["kiosk"]));
+    let price = json!({"original_cents": 900, "promotion_cents": 500, "currency": "CNY"});
+    let create = json!({"promotion_id": "A", "quantity": 5, "price": price});
+    let created = node.post("/v1/promotions", &create).expect(201);
+    assert_eq!(created["channels"][4], "kiosk");
+    declare(&node, 1, json!(["kiosk", "phone"]));
+    node.grab("paid", "alice").of("A", 1).granted();
+    node.order("paid").confirm().expect(200);
+    let _sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+
+    let RebuiltNode { node, report, .. } = &rebuild(&database);
+    assert!(report.contains("audit trail is not restored"), "{report}");
+    let refund = json!({"reason": "user", "refund": true});
+    node.order("paid").cancel_with(&refund).expect(200);
+    let returned = &node.changes("")[0];
+    assert_eq!(returned["pin"], "alice");
+    assert_eq!(returned["items"][0]["price_cents"], 500);
+    let audit = node.get("/v1/audit?order_id=paid").expect(200);
+    assert_eq!(audit["entries"][0]["action"], "order.refunded");
+    node.post("/v1/promotions", &create).expect(200);
+}

@@ -14,7 +14,7 @@ use crate::api::request::promotion_body::read_offer;
 use crate::hex::parse_hex;
 use crate::program::Failure;
 use crate::service::import::Offer;
-use crate::sink::sql::rows::{PromotionRow, time};
+use crate::sink::sql::rows::{DEFAULT_CHANNELS, PromotionRow, time};
 use crate::sink::sql::snapshot::OrderRows;
 
 /// For each promotion, the units in held orders and in confirmed orders.
@@ -47,12 +47,16 @@ pub(super) fn promotion(
 ) -> Result<Promotion, Failure> {
     let id = &row.promotion_id;
     let seed = seed_of(row, warnings)?;
-    let current = offer(id, row.terms.as_deref(), seed)?;
+    let mut current = offer(id, row.terms.as_deref(), seed)?;
     let created = offer(
         id,
         row.created_terms.as_deref().or(row.terms.as_deref()),
         seed,
     )?;
+    let channels = &created.terms.channels;
+    if channels.iter().eq(current.terms.channels.iter()) {
+        current.terms.channels = channels.clone();
+    }
     let created_at = unix_ms(id, "created_at", row.created_at.as_deref())?;
     let reason = row.closed.as_deref().map(|reason| match reason {
         "deleted" => CloseReason::Deleted,
@@ -78,10 +82,14 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
     let terms: Option<Map<String, Value>> = terms.and_then(|text| serde_json::from_str(text).ok());
     let mut terms = terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
     let draw = terms.remove("draw");
+    let has_default_channels = terms.remove(DEFAULT_CHANNELS) == Some(true.into());
     let mut body = Value::Object(terms);
     body["promotion_id"] = id.into();
     body["quantity"] = 1.into();
     let mut offer = read_offer(body.to_string().as_bytes()).map_err(|why| invalid(id, why))?;
+    if has_default_channels {
+        offer.terms.channels = offer.terms.channels.clone().into_default();
+    }
     if let Some(stored) = draw {
         let at = stored["at"].as_str().map(time);
         let mut draw = Draw::new(unix_ms(id, "draw.at", at.as_deref())?, seed);
