@@ -4,7 +4,7 @@
 //!
 //! Invariant: the scan reports the same values as [`ChangeSet::decode`].
 
-use crate::change_set::{ChangeSet, sections_in};
+use crate::change_set::{ChangeSet, details_of, sections_in};
 use crate::codec::{self, DecodeError};
 use crate::ids::{PromotionId, UnixMs};
 use crate::order::Item;
@@ -26,25 +26,41 @@ pub enum ScannedRecord<'a> {
     Record(&'a FlowRecord),
 }
 
-/// Calls `visit` for each record of an encoded change set.
+/// Calls `visit` for each record of an encoded change set. Returns whether a record is about an
+/// order with pools.
 pub fn scan_change_set(
     change_set: &[u8],
     mut visit: impl FnMut(ScannedRecord<'_>),
-) -> Result<(), DecodeError> {
+) -> Result<bool, DecodeError> {
     ChangeSet::peek(change_set)?;
+    let mut has_pools = false;
     for section in sections_in(change_set) {
-        let (_, mut bytes) = section?;
+        let (shard, mut bytes) = section?;
+        let mut needs_details = false;
         for _ in 0..codec::take::<usize>(&mut bytes)? {
             let mut rest = ByteReader(bytes);
             if let Some((item, at)) = rest.take_grant() {
                 bytes = rest.0;
                 visit(ScannedRecord::Grant(&item, at));
-            } else {
-                visit(ScannedRecord::Record(&codec::take(&mut bytes)?));
+                continue;
             }
+            let record = codec::take(&mut bytes)?;
+            match &record {
+                FlowRecord::Placed(placed) => has_pools |= !placed.pools.is_empty(),
+                FlowRecord::OrderReplaced(replaced) => {
+                    has_pools |= !replaced.after.extras().pools.is_empty();
+                }
+                _ => needs_details = true,
+            }
+            visit(ScannedRecord::Record(&record));
+        }
+        if needs_details && !has_pools {
+            let details = details_of(shard, change_set)?;
+            let mut extras = details.iter().filter_map(|(_, details)| details.extras());
+            has_pools = extras.any(|extras| !extras.pools.is_empty());
         }
     }
-    Ok(())
+    Ok(has_pools)
 }
 
 /// Bytes that are still to be read.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Answer, Command};
 use crate::ids::Pin;
-use crate::order::{Items, OrderExtras, Prices, ReturnReason, items_of};
+use crate::order::{Items, OrderExtras, OrderLine, Prices, ReturnReason, listed_prices};
 use crate::record::FlowRecord;
 
 /// The protocol that a cluster must use before details may be written.
@@ -86,16 +86,15 @@ impl OrderDetails {
                     first,
                     FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_)
                 );
-                let items = if is_change || order.cart.is_some() || order.extras.is_some() {
-                    items_of(order.all_items())
-                } else {
-                    Items::new()
-                };
+                let record_lists_all = order.extras.is_none()
+                    && matches!(first, FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. }
+                        if lines.len() == order.items.len());
+                let items = order.items.iter().filter(|_| !record_lists_all);
                 let release = command.filter(|_| is_change).and_then(release_of);
                 Some(OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
-                    items,
-                    prices: order.prices.clone(),
+                    items: items.map(OrderLine::to_item).collect(),
+                    prices: listed_prices(order.items.iter().map(|item| item.price)),
                     more: match &order.extras {
                         Some(extras) => MoreDetails::WithExtras(release, extras.clone()),
                         None => release.map_or(MoreDetails::Nothing, MoreDetails::Release),

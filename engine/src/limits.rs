@@ -15,6 +15,10 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// part of the API.
 pub const ITEMS_MAX: usize = 32;
 
+/// The most lines and links to pools that an order stores. The limit leaves room for the items of
+/// the grab, for the present items, and for one emptied line on each shard.
+pub const ORDER_LINES_MAX: usize = 4 * ITEMS_MAX;
+
 /// Longest name of a declared channel, in bytes. Every grab has space for such a name.
 pub const CHANNEL_BYTES_MAX: usize = 32;
 
@@ -154,7 +158,10 @@ pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
 
 /// The most items in the records of one command. The worst case is an exchange, whose records hold
 /// the whole order twice.
-pub const COMMAND_ITEMS_MAX: usize = 16 * ITEMS_MAX;
+pub const COMMAND_ITEMS_MAX: usize = 14 * ORDER_LINES_MAX;
+
+/// A chunk ends before the items that its commands can add would exceed this number.
+pub const CHUNK_ITEMS_MAX: usize = 8_192;
 
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
@@ -196,23 +203,19 @@ const DETAILS_BYTES_MAX: usize = ID_BYTES_MAX + 16;
 /// that [`ENTRY_BYTES_MAX`] reserves for each item.
 pub const AUDIT_BYTES_PER_ITEM: usize = 3 * ITEM_BYTES_MAX;
 
-/// The most bytes of audit marks in one chunk, which may overfill a batch.
-const AUDIT_BYTES_MAX: usize = TERMS_BYTES_MAX
-    + CHUNK_COMMANDS_MAX * (COMMAND_ITEMS_MAX / 3 + 1 + COMMAND_RECORDS_MAX) * AUDIT_BYTES_PER_ITEM;
-
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
 /// shard's list, in the first shard's list of the whole order, and in the original grant. The last
 /// order may have a sub-order on every shard.
-const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET + SHARDS as usize) * ITEMS_MAX;
+const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET * ITEMS_MAX + SHARDS as usize * ORDER_LINES_MAX);
 
 /// The largest log entry in bytes. It must fit into one message between nodes. The record on an
 /// order's first shard lists the order's items twice, and its details list them again.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
-    + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ITEMS_MAX) * ITEM_BYTES_MAX
-    + 3 * ((CHUNK_COMMANDS_MAX + 1) * COMMAND_ITEMS_MAX + WAITING_BUDGET) * ITEM_BYTES_MAX
+    + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ORDER_LINES_MAX)
+        * ITEM_BYTES_MAX
+    + 3 * (CHUNK_ITEMS_MAX + COMMAND_ITEMS_MAX + WAITING_BUDGET) * ITEM_BYTES_MAX
     + ENTRY_RECORDS_MAX * DETAILS_BYTES_MAX
-    + AUDIT_BYTES_MAX
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 
@@ -230,8 +233,8 @@ pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
 /// follows it.
 pub const CLOCK_PAUSE_MS_MAX: u64 = 5_000;
 
-const _: () =
-    assert!(ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX <= CHUNK_COMMANDS_MAX * COMMAND_ITEMS_MAX);
+// One command fits into a chunk, also with its audit marks.
+const _: () = assert!(2 * (ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX) <= CHUNK_ITEMS_MAX);
 const _: () = assert!(PAYMENT_TIMEOUT_MS_MAX < u32::MAX as u64);
 const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);
 const _: () = assert!(TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX < 1 << 48);

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::PromotionId;
-use crate::order::{GrantedItem, GrantedItems, Item, Items, Prices};
+use crate::order::{GrantedItem, GrantedItems, Item, Items};
 
 /// One of an order's items takes units from this pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,43 +52,19 @@ pub fn with_pools(requested: &[Item], links: &[PoolLink]) -> Items {
     lines
 }
 
-/// The units of a line that the buyer requested. `None` for a line that only serves as a pool.
-/// `all` is the lines of the whole order.
-fn requested_units(line: &GrantedItem, all: &[GrantedItem], links: &[PoolLink]) -> Option<u32> {
+/// The lines of a grant, without the units that its items take from pools.
+pub(crate) fn without_pools(lines: &[GrantedItem], links: &[PoolLink]) -> GrantedItems {
     let units_of = |member: &PromotionId| {
-        let item = all.iter().find(|item| item.promotion_id == *member);
+        let item = lines.iter().find(|item| item.promotion_id == *member);
         item.map_or(0, |item| item.quantity)
     };
-    let is_pool = links.iter().any(|link| link.pool == line.promotion_id);
-    let pooled = units_from(links, &line.promotion_id, units_of);
-    let requested = line.quantity.saturating_sub(pooled);
-    (!is_pool || requested > 0).then_some(requested)
-}
-
-/// Some lines of an order, without the units that members take from pools. `all` is the lines of
-/// the whole order.
-pub(crate) fn without_pools(
-    lines: &[GrantedItem],
-    all: &[GrantedItem],
-    links: &[PoolLink],
-) -> GrantedItems {
     let requested = |line: &GrantedItem| {
-        let quantity = requested_units(line, all, links)?;
-        Some(GrantedItem {
+        let pooled = units_from(links, &line.promotion_id, units_of);
+        let quantity = line.quantity.saturating_sub(pooled);
+        (quantity > 0).then(|| GrantedItem {
             quantity,
             ..line.clone()
         })
     };
     lines.iter().filter_map(requested).collect()
-}
-
-/// The prices of the lines that [`without_pools`] keeps of a whole order.
-pub(crate) fn prices_without_pools(
-    prices: &Prices,
-    all: &[GrantedItem],
-    links: &[PoolLink],
-) -> Prices {
-    let priced = all.iter().zip(prices);
-    let kept = priced.filter(|(line, _)| requested_units(line, all, links).is_some());
-    crate::order::listed_prices(kept.map(|(_, price)| *price))
 }

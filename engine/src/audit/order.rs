@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Command, OrderStage};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{GrantedItem, Item, Order, OrderState, ReturnReason, UnitPrice};
+use crate::order::{Item, Order, OrderLine, OrderState, ReturnReason, UnitPrice};
 use crate::record::{FlowRecord, OrderReplaced, ReturnedFrom};
 
 /// A change of an order.
@@ -141,17 +141,16 @@ impl AuditedOrder {
                 price,
             }
         };
-        let listed = |(position, line): (usize, &GrantedItem)| {
+        let listed = |line: &OrderLine| {
             // A returned order lists the quantities that it last had.
             let after = if returned.is_some() { 0 } else { line.quantity };
-            let price = order.prices.get(position).copied().flatten();
-            item(&line.promotion_id, after, price)
+            item(&line.promotion_id, after, line.price)
         };
-        let mut items: Vec<_> = order.all_items().iter().enumerate().map(listed).collect();
+        let mut items: Vec<_> = order.items.iter().map(listed).collect();
         let mut pools: Vec<PromotionId> = links.iter().map(|link| link.pool.clone()).collect();
         pools.sort_unstable();
         pools.dedup();
-        // The order no longer lists a pool whose directly requested units were all released.
+        // The order no longer lists a pool whose units an exchange added and this change released.
         for emptied in pools.iter().map(|pool| item(pool, 0, None)) {
             let is_same = |item: &AuditedItem| item.promotion_id == emptied.promotion_id;
             if emptied.before > 0 && !items.iter().any(is_same) {

@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 use super::decisions::StoredRecord;
 use super::order_event::{EventItem, OrderEvent, OrderEventKind, pools_of};
 use crate::details::OrderDetails;
-use crate::ids::PromotionId;
 use crate::order::{
-    CartRole, GrantedItem, GrantedItems, Order, OrderExtras, OrderState, SubOrderLink, items_of,
+    CartRole, GrantedItem, GrantedItems, Order, OrderExtras, OrderLine, OrderState, SubOrder,
+    SubOrderLink, line_of,
 };
-use crate::pool::{units_in, without_pools};
+use crate::pool::without_pools;
 use crate::record::{FlowRecord, OrderReplaced};
 
 /// The event of a decision whose records are [`FlowRecord::Placed`].
@@ -19,9 +19,13 @@ pub(super) fn placed(all: &[&StoredRecord], details: Option<&OrderDetails>) -> O
         FlowRecord::Placed(placed) => Some(&**placed),
         _ => None,
     });
-    let first = records
-        .clone()
-        .find(|placed| is_first(placed.grant.cart.as_deref()))?;
+    let first = records.clone().find(|placed| {
+        placed
+            .grant
+            .cart
+            .as_deref()
+            .is_none_or(SubOrderLink::is_first)
+    })?;
     let grant = &first.grant;
     let lines: GrantedItems = match grant.cart.as_deref().map(|cart| &cart.role) {
         Some(CartRole::First { items, .. }) => items.clone(),
@@ -33,7 +37,7 @@ pub(super) fn placed(all: &[&StoredRecord], details: Option<&OrderDetails>) -> O
             })
             .collect(),
     };
-    let requested = without_pools(&lines, &lines, &first.pools);
+    let requested = without_pools(&lines, &first.pools);
     let item = |(position, item): (usize, GrantedItem)| {
         let price = details.and_then(|details| *details.prices.get(position)?);
         EventItem::of(item.promotion_id, item.quantity, price)
@@ -76,34 +80,25 @@ pub(super) fn replaced(
         FlowRecord::OrderReplaced(replaced) => Some(&**replaced),
         _ => None,
     });
-    let first = records
-        .clone()
-        .find(|replaced| is_first(replaced.after.cart.as_deref()))?;
-    let (before, after) = (
-        first.before.clone()?.as_requested(),
-        first.after.clone().as_requested(),
-    );
-    // Each shard knows the prices of its own lines.
-    let price = |id: &PromotionId| {
-        let orders = records.clone().map(|replaced| &replaced.after);
-        let mut prices = orders.flat_map(|order| order.all_items().iter().zip(&order.prices));
-        prices.find_map(|(line, price)| price.filter(|_| line.promotion_id == *id))
-    };
-    let (had, has) = (items_of(before.all_items()), items_of(after.all_items()));
+    let first = records.clone().find(|replaced| replaced.after.is_first())?;
+    let others = records.clone().filter(|other| !other.after.is_first());
+    let before = Order::join(first.before.clone()?, []);
+    let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
     let is_returned = !after.state.live();
-    let item = |line: &GrantedItem| {
+    let item = |line: &OrderLine| {
         let id = &line.promotion_id;
-        let (had, has) = (units_in(&had, id), units_in(&has, id));
+        let units = |order: &Order| line_of(&order.items, id).map_or(0, |item| item.quantity);
+        let (had, has) = (units(&before), units(&after));
         (had > 0 || has > 0).then(|| EventItem {
             released: had.saturating_sub(has),
             taken: has.saturating_sub(had),
-            ..EventItem::of(id.clone(), if is_returned { had } else { has }, price(id))
+            ..EventItem::of(id.clone(), if is_returned { had } else { has }, line.price)
         })
     };
-    let items: SmallVec<_> = first.after.all_items().iter().filter_map(item).collect();
+    let items: SmallVec<_> = after.lines().iter().filter_map(item).collect();
     let extras = OrderExtras {
         keys: records.flat_map(OrderReplaced::new_keys).cloned().collect(),
-        additions: first.after.extras().additions.clone(),
+        abandoned: Vec::new(),
         ..after.extras().clone()
     };
     Some(OrderEvent {
@@ -123,7 +118,7 @@ fn kind_of(
     details: Option<&OrderDetails>,
 ) -> Option<OrderEventKind> {
     let (before, after) = (replaced.before.as_ref()?, &replaced.after);
-    let pin_of = |order: &Order| order.buyer.as_ref().map(|buyer| buyer.pin.clone());
+    let pin_of = |order: &SubOrder| order.buyer.as_ref().map(|buyer| buyer.pin.clone());
     let paid = matches!(before.state, OrderState::Confirmed { .. });
     let release = details.and_then(OrderDetails::release);
     Some(if replaced.is_grant() {
@@ -148,8 +143,4 @@ fn kind_of(
             previous_pin: pin_of(before).filter(|_| pin_of(before) != pin_of(after)),
         }
     })
-}
-
-fn is_first(cart: Option<&SubOrderLink>) -> bool {
-    cart.is_none_or(|cart| matches!(cart.role, CartRole::First { .. }))
 }

@@ -198,7 +198,7 @@ pub enum Code {
     NestedPool,
     /// The draw would have no waiting list, or the change moves a draw that is not pending.
     InvalidDraw,
-    /// The order would have too many items, counting their pools and earlier exchanges.
+    /// The order would have too many items, counting their pools, or too many different prices.
     TooManyItems,
     /// The account cannot be erased, because it has orders that are not closed.
     OpenOrders,

@@ -13,8 +13,9 @@ use super::{Answer, Command, Refusal};
 use crate::change_set::ChangeSetSize;
 use crate::ids::ShardIndex;
 use crate::limits::{
-    AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, COMMAND_ITEMS_MAX, COMMAND_RECORDS_MAX,
-    ERASURE_ITEMS_MAX, ITEMS_MAX, KEYS_MAX, POOLS_MAX, SHARDS, TERMS_BYTES_MAX,
+    AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, CHUNK_ITEMS_MAX, COMMAND_ITEMS_MAX,
+    COMMAND_RECORDS_MAX, ERASURE_ITEMS_MAX, ITEMS_MAX, KEYS_MAX, ORDER_LINES_MAX, POOLS_MAX,
+    SHARDS, TERMS_BYTES_MAX,
 };
 
 /// The result of one command.
@@ -58,11 +59,13 @@ impl CommandChunk {
             for command in commands[first..].iter().take(CHUNK_COMMANDS_MAX) {
                 // An erasure is as large as several other commands, so it gets its own chunk.
                 let is_erasure = matches!(command.inner(), Command::ErasePin { .. });
-                if next > first && (is_erasure || !may_share(&commands[next - 1], command)) {
+                let size = size_max_of(command);
+                let is_too_large = is_erasure || size_max.items + size.items > CHUNK_ITEMS_MAX;
+                if next > first && (is_too_large || !may_share(&commands[next - 1], command)) {
                     break;
                 }
                 next += 1;
-                size_max += size_max_of(command);
+                size_max += size;
                 // End the chunk here, because a promotion's terms can be large and a search takes
                 // long.
                 if is_erasure
@@ -134,7 +137,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         // One record for each shard, plus one if the former two-phase commit created the order.
         // The order's pools and additions count as further items.
         Command::Confirm { .. } | Command::Cancel { .. } => {
-            (usize::from(SHARDS) + 1, 3 * ITEMS_MAX + 1, 0)
+            (usize::from(SHARDS) + 1, ORDER_LINES_MAX + ITEMS_MAX + 1, 0)
         }
         Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         Command::ErasePin { .. } => {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::erased_pins::{ErasedPins, PinHash};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
-use crate::order::{Order, OrderExtras};
+use crate::order::{OrderExtras, SubOrder};
 
 /// The protocol that a cluster must use before a buyer may be erased.
 pub const PROTOCOL: u16 = 14;
@@ -53,7 +53,7 @@ pub struct OrdersErased {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasedOrder {
     /// The sub-order before the erasure.
-    pub before: Order,
+    pub before: SubOrder,
     /// Whether the order was granted to the erased account. Only its first shard stores that.
     pub was_granted_to_pin: bool,
 }
@@ -147,13 +147,13 @@ impl ErasedOrder {
     }
 }
 
-impl Order {
+impl SubOrder {
     pub(crate) fn is_owned_by(&self, pin: &Pin) -> bool {
         self.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin)
     }
 
     /// This sub-order without the account `pin`, and without its IP address and its keys.
-    pub(crate) fn without(&self, pin: &Pin) -> Order {
+    pub(crate) fn without(&self, pin: &Pin) -> SubOrder {
         let mut order = self.clone();
         remove_keys(&mut order.extras);
         let Some(buyer) = &mut order.buyer else {

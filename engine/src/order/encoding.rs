@@ -1,10 +1,12 @@
-//! The stored form of an order.
+//! The encoded forms of a stored sub-order, and of an order in a response to another node.
 //!
 //! Invariant: an order is written with the oldest variant that can hold it.
 
 use serde::{Deserialize, Serialize};
 
-use super::{AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrderLink};
+use super::{
+    AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder, SubOrderLink,
+};
 use crate::ids::{OrderId, UnixMs};
 
 #[derive(Serialize, Deserialize)]
@@ -38,8 +40,8 @@ enum MoreFields {
     },
 }
 
-impl From<Order> for EncodedOrder {
-    fn from(order: Order) -> Self {
+impl From<SubOrder> for EncodedOrder {
+    fn from(order: SubOrder) -> Self {
         EncodedOrder {
             order_id: order.order_id,
             buyer: order.buyer,
@@ -67,7 +69,7 @@ impl From<Order> for EncodedOrder {
     }
 }
 
-impl From<EncodedOrder> for Order {
+impl From<EncodedOrder> for SubOrder {
     fn from(stored: EncodedOrder) -> Self {
         let (cart, as_granted, prices, extras) = match stored.more {
             MoreFields::Nothing => (None, None, Prices::new(), None),
@@ -85,7 +87,7 @@ impl From<EncodedOrder> for Order {
                 extras,
             } => (cart, as_granted, prices, Some(extras)),
         };
-        Order {
+        SubOrder {
             order_id: stored.order_id,
             buyer: stored.buyer,
             items: stored.items,
@@ -97,5 +99,27 @@ impl From<EncodedOrder> for Order {
             prices,
             extras,
         }
+    }
+}
+
+/// An order in a response. It is encoded like a first sub-order without the lines of its pools.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct OrderResponse(SubOrder);
+
+impl From<Order> for OrderResponse {
+    fn from(order: Order) -> Self {
+        let position = order.extras().position;
+        OrderResponse(order.into_response(|| position).on_one_shard())
+    }
+}
+
+impl From<OrderResponse> for Order {
+    fn from(OrderResponse(mut first): OrderResponse) -> Self {
+        // The links are set last, because no units of pools must be subtracted from these lines.
+        let extras = first.extras.take();
+        let mut order = Order::join(first, []);
+        order.extras = extras;
+        order
     }
 }

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CartRole, Order, UnitPrice};
+use super::{SubOrder, UnitPrice};
 use crate::ids::{PromotionId, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
-use crate::pool::{PoolLink, prices_without_pools, without_pools};
+use crate::pool::PoolLink;
 use crate::waiting_list::Listing;
 
 /// The optional parts of an order. An order without any has no such value.
@@ -41,7 +41,7 @@ pub struct Addition {
     pub at: UnixMs,
 }
 
-static NO_EXTRAS: OrderExtras = OrderExtras {
+pub(super) static NO_EXTRAS: OrderExtras = OrderExtras {
     listing: None,
     position: None,
     pools: Vec::new(),
@@ -51,9 +51,14 @@ static NO_EXTRAS: OrderExtras = OrderExtras {
 };
 
 impl OrderExtras {
-    /// The value for [`Order::extras`]: `None` if nothing is set.
+    /// The value for [`SubOrder::extras`]: `None` if nothing is set.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != NO_EXTRAS).then(|| Box::new(self))
+    }
+
+    /// Whether an item of the order takes units from this promotion.
+    pub fn is_pool(&self, id: &PromotionId) -> bool {
+        self.pools.iter().any(|link| link.pool == *id)
     }
 
     /// The number of order items that take as many bytes, for estimating the size of a record.
@@ -62,7 +67,7 @@ impl OrderExtras {
     }
 }
 
-impl Order {
+impl SubOrder {
     /// The optional parts, which are empty if the order has none.
     pub fn extras(&self) -> &OrderExtras {
         self.extras.as_deref().unwrap_or(&NO_EXTRAS)
@@ -73,33 +78,6 @@ impl Order {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }
 
-    /// The order as its buyer sees it: without keys, and without the units that its items take from
-    /// pools. `self` must be a first sub-order.
-    #[must_use]
-    pub fn as_requested(mut self) -> Order {
-        let Some(mut extras) = self.extras.take() else {
-            return self;
-        };
-        let (all, links) = (self.all_items().clone(), &extras.pools);
-        let requested = without_pools(&all, &all, links);
-        self.items = without_pools(&self.items, &all, links);
-        self.prices = prices_without_pools(&self.prices, &all, links);
-        if let Some(granted) = &mut self.as_granted {
-            granted.items = without_pools(&granted.items, &granted.items, links);
-        }
-        let is_member = |id: &PromotionId| links.iter().all(|link| link.pool != *id);
-        extras
-            .additions
-            .retain(|added| is_member(&added.promotion_id));
-        if let Some(CartRole::First { items, .. }) = self.cart.as_mut().map(|cart| &mut cart.role) {
-            *items = requested;
-        }
-        extras.keys.clear();
-        extras.abandoned.clear();
-        self.extras = extras.boxed();
-        self
-    }
-
     /// The number of order items that take as many bytes, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
         2 + self.all_items().len() + self.extras().item_count()
@@ -107,6 +85,7 @@ impl Order {
 
     /// How many sub-orders this one counts as in the budget of a purge.
     pub(crate) fn purge_weight(&self) -> usize {
-        1 + self.extras().item_count() / (ITEMS_MAX / 2)
+        let lines = self.all_items().len().div_ceil(ITEMS_MAX);
+        lines + self.extras().item_count() / (ITEMS_MAX / 2)
     }
 }

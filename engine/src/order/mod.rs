@@ -1,7 +1,13 @@
 //! Orders: the buyer, the granted items and the state. An order id is granted at most once.
+//!
+//! Readers see an [`Order`]. Shards and records store it as one [`SubOrder`] for each shard of its
+//! promotions. `split` converts between the two.
 
 mod encoding;
 mod extras;
+mod history;
+mod split;
+mod whole;
 
 use std::net::IpAddr;
 
@@ -10,6 +16,8 @@ use smallvec::SmallVec;
 
 use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
+pub(crate) use self::whole::line_of;
+pub use self::whole::{Order, OrderLine, OrderLines};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::promotion::{Channel, Price};
 use crate::waiting_list::Ticket;
@@ -219,6 +227,13 @@ pub struct SubOrderLink {
     pub role: CartRole,
 }
 
+impl SubOrderLink {
+    /// Whether it belongs to the first sub-order.
+    pub fn is_first(&self) -> bool {
+        matches!(self.role, CartRole::First { .. })
+    }
+}
+
 /// Legacy two-phase commit: the latest outcome that all other shards of an order have acknowledged.
 /// Other orders have [`Told::Nothing`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,18 +278,16 @@ pub struct AsGranted {
 /// Everything a shard knows about one order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedOrder", into = "EncodedOrder")]
-pub struct Order {
+pub struct SubOrder {
     /// Its id.
     pub order_id: OrderId,
-    /// The buyer. `None` for a *tombstone*: an order that was cancelled before its grab arrived.
+    /// See [`Order::buyer`].
     pub buyer: Option<Buyer>,
-    /// The items on this shard. A tombstone lists its promotion with a quantity of 0. An item whose
-    /// units were all returned also has a quantity of 0.
+    /// The [lines](Order::lines) on this shard, including those of pools and those without units.
     pub items: GrantedItems,
-    /// When it was granted. For a tombstone, when it was cancelled. For an unserved entry of a
-    /// waiting list, when it joined.
+    /// See [`Order::granted_at`].
     pub granted_at: UnixMs,
-    /// The payment deadline. It equals `granted_at` if the order was never granted.
+    /// See [`Order::pay_by`].
     pub pay_by: UnixMs,
     /// The current state.
     pub state: OrderState,
@@ -283,7 +296,7 @@ pub struct Order {
     /// The original grant, if the pin or the quantities have changed since. Only the first shard
     /// keeps it.
     pub as_granted: Option<Box<AsGranted>>,
-    /// The unit prices of [all items](Order::all_items). A shard knows only those of its own items.
+    /// The unit prices of [all items](SubOrder::all_items). A shard knows only those of its own items.
     pub prices: Prices,
     /// The optional parts.
     pub extras: Option<Box<OrderExtras>>,
@@ -300,7 +313,7 @@ pub struct Buyer {
     pub channel: Channel,
 }
 
-impl Order {
+impl SubOrder {
     /// The items of the whole order on its first shard. On another shard, only that shard's items.
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {

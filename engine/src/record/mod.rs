@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
-use crate::order::{GrantedItems, Items, Order, OrderExtras, OrderState, ReturnReason, Told};
+use crate::order::{GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, Told};
 use crate::pool::PoolLink;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::waiting_list::{Listing, Ticket};
@@ -89,7 +89,7 @@ pub enum FlowRecord {
         /// The attempt.
         try_id: TryId,
         /// The tentative order, if the attempt had reached this shard.
-        order: Option<Box<Order>>,
+        order: Option<Box<SubOrder>>,
         /// The time of the decision.
         at: UnixMs,
     },
@@ -107,7 +107,7 @@ pub enum FlowRecord {
     /// Closed orders past their retention, and nonces of aborted attempts, were purged.
     Forgotten {
         /// The orders as they were.
-        orders: Vec<Order>,
+        orders: Vec<SubOrder>,
         /// The nonces, each with the time its attempt was aborted.
         tries: Vec<(TryId, UnixMs)>,
         /// The time of the decision.
@@ -191,9 +191,9 @@ impl PlacedOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderReplaced {
     /// The sub-order before. `None` if an exchange brings the order to this shard.
-    pub before: Option<Order>,
+    pub before: Option<SubOrder>,
     /// The sub-order after. It has a line for every line of `before`.
-    pub after: Order,
+    pub after: SubOrder,
     /// How many sub-orders the order has afterwards.
     pub sub_orders: u8,
     /// The time of the decision.
@@ -218,7 +218,7 @@ impl OrderReplaced {
 
     /// For each line, its promotion and the units that the sub-order holds before and after.
     pub fn units(&self) -> impl Iterator<Item = (&PromotionId, u32, u32)> {
-        let held = |order: &Order, id: &PromotionId| {
+        let held = |order: &SubOrder, id: &PromotionId| {
             let item = order.items.iter().find(|item| item.promotion_id == *id);
             let item = item.filter(|_| order.state.holds_units());
             item.map_or(0, |item| item.quantity)

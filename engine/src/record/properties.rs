@@ -3,7 +3,7 @@
 
 use super::{FlowRecord, GrantRecord};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::promotion::Terms;
 use crate::{erasure, protocol};
 
@@ -80,7 +80,7 @@ impl FlowRecord {
             }
             FlowRecord::OrderReplaced(replaced) => {
                 let orders = replaced.before.iter().chain([&replaced.after]);
-                orders.map(Order::item_count).sum()
+                orders.map(SubOrder::item_count).sum()
             }
             _ => 1,
         };
@@ -133,7 +133,7 @@ impl FlowRecord {
 
     /// Whether it concerns this promotion.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
-        let in_order = |order: &Order| order.items.iter().any(|item| item.promotion_id == *id);
+        let in_order = |order: &SubOrder| order.items.iter().any(|item| item.promotion_id == *id);
         match self {
             FlowRecord::PromotionCreated { promotion }
             | FlowRecord::PromotionForgotten { promotion, .. } => promotion.id == *id,

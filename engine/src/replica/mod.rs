@@ -19,6 +19,8 @@ use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN, SHARDS};
+use crate::order::Order;
+use crate::routing::shard_of;
 use crate::shard::{ApplyError, Shard, ViewUpdate};
 
 /// The promotions that a change set has changed, by shard.
@@ -146,6 +148,18 @@ impl Replica {
     pub fn shard_mut(&mut self, index: ShardIndex) -> &mut Shard {
         let position = index.index() - self.first_shard();
         &mut self.actors[position].shard
+    }
+
+    /// Inserts an order that does not come from the log. The counters of its promotions must
+    /// include it already, and the replica must have all shards.
+    pub fn insert_order(&mut self, mut order: Order) -> Result<(), ApplyError> {
+        let shard_of = |id: &_| shard_of(id).shard_index();
+        // A copy of the order may have kept emptied lines that the order itself had dropped.
+        let abandoned = order.extras().abandoned.clone();
+        order.trim_history(shard_of, |id| !abandoned.contains(id));
+        let mut sub_orders = order.split(shard_of, None).into_iter();
+        sub_orders
+            .try_for_each(|(shard, sub_order)| self.shard_mut(shard).restore_order(&sub_order))
     }
 
     /// How many orders the shards hold, in any state.

@@ -9,7 +9,7 @@ use smallvec::smallvec;
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET};
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ShardSet};
 
@@ -120,7 +120,7 @@ impl<R> Sequencer<R> {
         self.replica.actors[shard.index()].purge_cursor = next;
         self.accept(&records)?;
         let orders = records.iter().map(|(_, record)| match record {
-            FlowRecord::Forgotten { orders, .. } => orders.iter().map(Order::purge_weight).sum(),
+            FlowRecord::Forgotten { orders, .. } => orders.iter().map(SubOrder::purge_weight).sum(),
             _ => 0,
         });
         Ok(orders.sum())

@@ -10,7 +10,7 @@ use proptest::test_runner::TestRunner;
 
 use qiang_engine::command::Basis;
 use qiang_engine::limits::DEADLINE_BUCKET_MS_LOG2;
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, FlowRecord, OrderId, PromotionId, Rejection, Shard, UnixMs};
 
@@ -69,7 +69,7 @@ impl Listener for ModelChecker {
         assert_eq!(self.0.overdue(now), [], "promotions past their end");
     }
 
-    fn on_orders_purged(&mut self, mut orders: Vec<Order>, now: UnixMs) {
+    fn on_orders_purged(&mut self, mut orders: Vec<SubOrder>, now: UnixMs) {
         orders.sort_by(|a, b| a.order_id.cmp(&b.order_id));
         assert_eq!(orders, self.0.purge(now, RETENTION_MS));
     }

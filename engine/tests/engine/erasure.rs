@@ -147,7 +147,7 @@ proptest! {
         prop_assert_eq!(cluster.erase("alice"), Vec::<Vec<String>>::new());
 
         // Every order was granted to alice.
-        let ids = |order: qiang_engine::order::Order| order.order_id;
+        let ids = |order: qiang_engine::order::SubOrder| order.order_id;
         let all: BTreeSet<_> = before.shards().flat_map(Shard::orders).map(ids).collect();
         let erased = events.iter().filter_map(|event| match event {
             ChangeEvent::BuyerErased(event) => Some(event.ids.order_ids.clone()),

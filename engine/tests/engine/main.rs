@@ -35,3 +35,4 @@ mod shard_script;
 mod support;
 mod transcripts;
 mod values;
+mod whole_orders;

@@ -295,7 +295,7 @@ impl Shop {
                 match (self.ask(ShardIndex(3), &command), self.orders.get(order)) {
                     (Ok(Answer::Order(found)), Some(known)) => {
                         assert_eq!(found.state, known.state);
-                        let items = found.all_items().iter();
+                        let items = found.items.iter();
                         let items: Vec<_> = items
                             .map(|item| (item.promotion_id.as_str(), item.quantity))
                             .collect();

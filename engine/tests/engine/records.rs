@@ -12,8 +12,8 @@ use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
 use qiang_engine::order::{
-    ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, Order, OrderState, Prices,
-    ReturnReason, SubOrderLink, Told, UnitPrice,
+    ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderState, Prices,
+    ReturnReason, SubOrder, SubOrderLink, Told, UnitPrice,
 };
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
@@ -99,8 +99,8 @@ fn together() -> SubOrderLink {
     }
 }
 
-fn order(state: OrderState) -> Order {
-    Order {
+fn order(state: OrderState) -> SubOrder {
+    SubOrder {
         order_id: order_id("order-0000000001"),
         buyer: Some(Buyer {
             pin: pin("alice"),
@@ -119,12 +119,12 @@ fn order(state: OrderState) -> Order {
 }
 
 /// An order that has another pin and fewer units than it was granted with.
-fn changed_order(cart: Option<Box<SubOrderLink>>) -> Order {
+fn changed_order(cart: Option<Box<SubOrderLink>>) -> SubOrder {
     let as_granted = AsGranted {
         pin: pin("bob"),
         items: [granted_item("A", 3, 97)].into_iter().collect(),
     };
-    Order {
+    SubOrder {
         cart,
         as_granted: Some(Box::new(as_granted)),
         ..order(OrderState::Confirmed { at: AT })
@@ -196,7 +196,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
     };
     let forgotten = vec![
         order(OrderState::Confirmed { at: AT }),
-        Order {
+        SubOrder {
             buyer: None,
             cart: None,
             ..order(OrderState::Returned {
@@ -389,7 +389,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
         (
             "forgotten_priced",
             FlowRecord::Forgotten {
-                orders: vec![Order {
+                orders: vec![SubOrder {
                     cart: None,
                     prices: [terms().price.as_ref().and_then(UnitPrice::of)].into(),
                     ..order(OrderState::Confirmed { at: AT })

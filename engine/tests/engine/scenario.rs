@@ -11,7 +11,7 @@ use qiang_engine::command::{
     sum_items,
 };
 use qiang_engine::limits::PURGE_BUDGET;
-use qiang_engine::order::{Item, Items, Order, ReturnReason};
+use qiang_engine::order::{Item, Items, ReturnReason, SubOrder};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{
@@ -141,7 +141,7 @@ pub trait Listener {
     /// All time-driven changes up to `now` are done.
     fn on_time(&mut self, _now: UnixMs) {}
     /// These orders were purged. The list may be empty.
-    fn on_orders_purged(&mut self, _orders: Vec<Order>, _now: UnixMs) {}
+    fn on_orders_purged(&mut self, _orders: Vec<SubOrder>, _now: UnixMs) {}
     /// These promotions were purged, after the orders.
     fn on_promotions_purged(&mut self, _ids: Vec<PromotionId>, _now: UnixMs) {}
     /// A record was applied.

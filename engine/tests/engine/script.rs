@@ -9,7 +9,7 @@ use qiang_engine::command::{
     Rejection, sum_items,
 };
 use qiang_engine::keys::{KeyLimit, RequestKey};
-use qiang_engine::order::{GrantedItem, Items, Order, OrderState, ReturnReason};
+use qiang_engine::order::{GrantedItem, Items, Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::promotion::{
     CallerRate, Channel, Channels, Limits, Price, PromotionView, Rate, Terms,
 };
@@ -396,6 +396,11 @@ fn format_order(order: &Order) -> String {
         .buyer
         .as_ref()
         .map_or("nobody".to_owned(), |buyer| buyer.pin.to_string());
+    let granted = |item: &OrderLine| GrantedItem {
+        promotion_id: item.promotion_id.clone(),
+        quantity: item.quantity,
+        remaining: item.remaining,
+    };
     let added = order.extras().additions.iter().map(|added| {
         let cents = added.price.map_or(0, |price| price.cents);
         format!("; added {}:{}@{cents}", added.promotion_id, added.quantity)
@@ -403,7 +408,7 @@ fn format_order(order: &Order) -> String {
     format!(
         "order {} of {buyer}, {state}: {}{}",
         order.order_id,
-        format_items(order.all_items()),
+        format_items(&order.items.iter().map(granted).collect::<Vec<_>>()),
         added.collect::<Vec<_>>().concat(),
     )
 }

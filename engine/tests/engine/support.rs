@@ -103,9 +103,8 @@ impl DrivenShard {
         match decided? {
             Decision::Answer(answer) => Ok(answer),
             Decision::Records(records) => {
-                let first = records[0].1.clone();
-                self.apply_all(records);
-                Ok(self.shard.answer(&first, context))
+                self.apply_all(records.clone());
+                Ok(self.alone().answer_to(&records, context))
             }
         }
     }

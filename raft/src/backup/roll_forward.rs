@@ -11,8 +11,9 @@ use bytes::Bytes;
 use qiang_engine::change::{change_set_until, events_in};
 use qiang_engine::codec::DecodeError;
 use qiang_engine::executor::SingleThread;
-use qiang_engine::order::{CartRole, Order, OrderState};
+use qiang_engine::order::OrderState;
 use qiang_engine::replica::Head;
+use qiang_engine::shard::ShardSet;
 use qiang_engine::{ChangeSetId, Replica, Shard, UnixMs};
 
 use super::format::{BackupError, Cut, Header, Reader, damaged};
@@ -223,8 +224,8 @@ impl RollForward {
     ) -> Result<RestoredPoint, RestoreError> {
         let is_config_uncertain = self.drop_later_configs();
         let (mut held_orders, mut overdue_orders) = (0, 0);
-        for order in self.replica.shards().flat_map(Shard::orders) {
-            if order.state == OrderState::Held && is_first_sub_order(&order) {
+        for order in ShardSet::new(self.replica.shards()).all_orders() {
+            if order.state == OrderState::Held {
                 held_orders += 1;
                 overdue_orders += usize::from(order.pay_by <= now);
             }
@@ -274,10 +275,4 @@ fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, Deco
     let position = u16::try_from(highest).map_or(wanted, |highest| wanted.min(highest));
     let part = change_set_until(change_set, position)?.encode_as_part_of(change_set)?;
     Ok(Some((part, last - u64::from(wanted - position))))
-}
-
-/// Whether this is the one sub-order that stands for the whole order.
-fn is_first_sub_order(order: &Order) -> bool {
-    let cart = order.cart.as_deref();
-    cart.is_none_or(|cart| matches!(cart.role, CartRole::First { .. }))
 }

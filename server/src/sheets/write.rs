@@ -98,7 +98,8 @@ pub(crate) enum Language {
 #[derive(Debug)]
 pub(crate) enum CsvTable {
     Promotions,
-    /// One row per order item and purchase. If a promotion id is given, only its items are listed.
+    /// One row per order item and purchase. If a promotion id is given, only the items that take
+    /// its units are listed.
     Orders(Option<String>),
 }
 
@@ -145,7 +146,11 @@ impl CsvTable {
 /// One copy of the order per item, with that item under `item`. An order without items stays as is.
 fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
     let items = order["items"].as_array().into_iter().flatten();
-    let items = items.filter(|item| only.is_none_or(|id| item["promotion_id"] == id));
+    let takes_from = |item: &Value, id: &str| {
+        let mut pools = item["pools"].as_array().into_iter().flatten();
+        item["promotion_id"] == id || pools.any(|pool| pool == id)
+    };
+    let items = items.filter(|item| only.is_none_or(|id| takes_from(item, id)));
     let with = |item: Value| {
         let mut order = order.clone();
         order["item"] = item;

@@ -33,6 +33,15 @@ pub(crate) enum CountKind {
 }
 
 impl CountKind {
+    /// The kind of released units.
+    pub(super) fn of_release(was_paid: bool, has_expired: bool) -> Self {
+        match (was_paid, has_expired) {
+            (true, _) => CountKind::Refunded,
+            (false, true) => CountKind::Expired,
+            (false, false) => CountKind::Cancelled,
+        }
+    }
+
     /// How one counted unit of this kind changes the remaining stock: 1, -1 or 0.
     pub(super) fn sign(self) -> i64 {
         match self {

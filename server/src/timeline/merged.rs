@@ -9,11 +9,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use fxhash::FxHashMap;
+use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::{PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::kind::CountKind;
+use super::pooled_stock::{Memberships, PooledStock};
 use super::sale::Sale;
 use super::series::{Bucket, DAY, HOUR, LAST_SECOND, MINUTE, Second, floor, second_of};
 use super::store::TimelineStore;
@@ -47,6 +48,18 @@ pub(crate) struct TimelineQuery {
 }
 
 impl TimelineQuery {
+    /// Whether a promotion was on sale at some time in the requested range.
+    pub(super) fn overlaps_sale_of(&self, promotion: &Promotion) -> bool {
+        let closed_at = match promotion.closed {
+            Some((CloseReason::Deleted, _)) => return false,
+            closed => closed.map(|(_, at)| at),
+        };
+        let is_before = |end: Option<UnixMs>, start| end.is_some() && end <= start;
+        !is_before(closed_at, self.from)
+            && !is_before(promotion.terms.ends_at, self.from)
+            && !is_before(self.to, promotion.terms.starts_at)
+    }
+
     fn seconds(&self) -> Range<Second> {
         let to = self.to.map(|to| second_of(to.plus_ms(999)));
         self.from.map_or(0, second_of)..to.unwrap_or(LAST_SECOND + 1)
@@ -113,6 +126,7 @@ impl NodeTimeline {
         store: &TimelineStore,
         timeline_query: &TimelineQuery,
         shown: &[(PromotionId, i64)],
+        memberships: &Memberships,
     ) -> Self {
         let nothing = Sale::default();
         let sale_of = |id| store.promotions.get(id).unwrap_or(&nothing);
@@ -142,23 +156,34 @@ impl NodeTimeline {
             let key = (floor(cell.second, step), cell.kind);
             *part.counts.entry(key).or_default() += cell.count;
         }
-        let mut changes = FxHashMap::default();
+        let mut pooled = PooledStock::new(memberships);
         for (id, shown) in shown {
             let flows = &sale_of(id).flows;
-            part.remaining += flows.remaining(*shown);
-            for cell in flows.series.since(requested.start) {
-                part.remaining -= cell.change();
-                if cell.second < requested.end {
-                    *changes.entry(floor(cell.second, step)).or_default() += cell.change();
-                }
+            let cells = flows.series.since(requested.start);
+            let remaining =
+                flows.remaining(*shown) - cells.clone().map(Bucket::change).sum::<i64>();
+            let cells = cells.filter(|cell| cell.second < requested.end);
+            let changes = cells.map(|cell| (floor(cell.second, step), cell.change()));
+            if pooled.contains(id) {
+                pooled.set(id, remaining, changes);
+            } else {
+                part.add_stock(remaining, changes);
             }
             if timeline_query.promotion_id.is_some() {
                 part.first_granted_at = flows.first_granted_at;
                 part.sold_out_at = flows.sold_out_at(*shown);
             }
         }
-        part.changes = changes.into_iter().collect();
+        let (remaining, changes) = pooled.totals();
+        part.add_stock(remaining, changes);
         part
+    }
+
+    fn add_stock(&mut self, remaining: i64, changes: impl IntoIterator<Item = (Second, i64)>) {
+        self.remaining += remaining;
+        for (second, change) in changes {
+            *self.changes.entry(second).or_default() += change;
+        }
     }
 }
 

@@ -9,16 +9,18 @@
 mod file;
 mod kind;
 mod merged;
+mod pooled_stock;
 mod recorder;
 mod refusals;
 mod sale;
 mod series;
 mod store;
+mod totals;
 
 use std::io;
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use qiang_engine::promotion::{CloseReason, Promotion};
+use qiang_engine::promotion::Promotion;
 use qiang_engine::{Command, Refusal, UnixMs, codec};
 use qiang_raft::ReadView;
 use qiang_storage::node_number;
@@ -27,6 +29,7 @@ use tokio::sync::Semaphore;
 pub(crate) use self::kind::CountKind;
 use self::merged::NodeTimeline;
 pub(crate) use self::merged::{MergedTimeline, TimelineQuery};
+use self::pooled_stock::Memberships;
 use self::recorder::{Recorder, RecorderHandle};
 use self::refusals::Refusals;
 use self::store::{BusyPromotion, TimelineStore};
@@ -121,20 +124,23 @@ impl Timeline {
     }
 
     fn part(&self, timeline_query: &TimelineQuery) -> NodeTimeline {
-        let mut shown = Vec::new();
+        let (mut shown, mut memberships) = (Vec::new(), Memberships::new());
         let mut show = |promotion: &Promotion| {
             let remaining = promotion.counters.remaining.cast_signed();
             shown.push((promotion.id.clone(), remaining));
         };
         match &timeline_query.promotion_id {
             Some(id) => self.read_view.get(id).iter().for_each(show),
-            None => self.read_view.for_each(|promotion| match promotion.closed {
-                Some((CloseReason::Deleted, _)) => {}
-                Some((CloseReason::Ended, at)) if Some(at) < timeline_query.from => {}
-                _ => show(promotion),
+            None => self.read_view.for_each(|promotion| {
+                if !promotion.terms.pools.is_empty() {
+                    memberships.insert(promotion.id.clone(), promotion.terms.pools.clone());
+                }
+                if timeline_query.overlaps_sale_of(promotion) {
+                    show(promotion);
+                }
             }),
         }
-        NodeTimeline::of(&self.store(), timeline_query, &shown)
+        NodeTimeline::of(&self.store(), timeline_query, &shown, &memberships)
     }
 
     fn store(&self) -> RwLockReadGuard<'_, TimelineStore> {

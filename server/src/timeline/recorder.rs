@@ -10,7 +10,6 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
-use qiang_engine::change_set_scan::scan_change_set;
 use qiang_engine::promotion::CloseReason;
 use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
@@ -140,9 +139,7 @@ impl Recorder {
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
                 let mut change_sets = change_sets.iter();
-                let applied = change_sets.try_for_each(|change_set| {
-                    scan_change_set(change_set, |flow| store.apply(flow))
-                });
+                let applied = change_sets.try_for_each(|change_set| store.read(change_set));
                 drop(store);
                 applied.unwrap_or_else(|error| skip_to(&error, next));
             }

@@ -1,14 +1,15 @@
 //! One node's counts of flows and refusals, kept within a memory limit.
 //!
-//! Invariant: every count of a promotion is also added to the overall total, and stays there when
-//! the promotion is evicted.
+//! Invariant: the overall total keeps the counts of a promotion that is evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use fxhash::FxHashMap;
-use qiang_engine::change_set_scan::ScannedRecord;
-use qiang_engine::order::{CartRole, Item, OrderState, ReturnReason};
+use qiang_engine::change::events_in;
+use qiang_engine::change_set_scan::{ScannedRecord, scan_change_set};
+use qiang_engine::codec::DecodeError;
+use qiang_engine::order::{Item, OrderState, ReturnReason, SubOrderLink};
 use qiang_engine::record::{GrantRecord, OrderReplaced, ReturnedFrom};
 use qiang_engine::{FlowRecord, PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use super::kind::{CountKind, RefusalReason};
 use super::refusals::RefusalCounts;
 use super::sale::{FlowTotals, Sale};
 use super::series::{BucketWidth, DAY, HOUR, MINUTE, Second, second_of};
+use super::totals::{self, Count};
 
 /// How many seconds keep one-second resolution: an hour for each promotion, and twelve hours for
 /// the total. Seconds without counts are not included.
@@ -43,15 +45,33 @@ pub(super) struct TimelineStore {
     /// The memory use, as a multiple of the size of one bucket. It is exact after
     /// [`TimelineStore::compact`].
     pub(super) weight: usize,
+    /// The buyers' activity in the records of the current entry, until it is added to `all`.
+    #[serde(skip)]
+    entry_totals: Vec<Count>,
 }
 
 fn is_on_first_shard(granted: &GrantRecord) -> bool {
-    let role = granted.cart.as_ref().map(|cart| &cart.role);
-    !matches!(role, Some(CartRole::Other { .. }))
+    granted.cart.as_deref().is_none_or(SubOrderLink::is_first)
 }
 
 impl TimelineStore {
-    /// Counts one flow.
+    /// Counts the flows of one log entry.
+    pub(super) fn read(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
+        if scan_change_set(change_set, |flow| self.apply(flow))? {
+            self.entry_totals = totals::of_events(&events_in(change_set)?);
+        }
+        self.end_entry();
+        Ok(())
+    }
+
+    /// Adds the current entry to the total.
+    pub(super) fn end_entry(&mut self) {
+        for (kind, count, at) in self.entry_totals.drain(..) {
+            self.weight += self.all.flows.add(kind, count, at);
+        }
+    }
+
+    /// Counts one flow of the current entry.
     pub(super) fn apply(&mut self, flow: ScannedRecord<'_>) {
         match flow {
             ScannedRecord::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
@@ -94,20 +114,13 @@ impl TimelineStore {
                 from,
                 ..
             } => {
-                let kind = match (from, reason) {
-                    (ReturnedFrom::Unknown { .. }, _) => return,
-                    (ReturnedFrom::Confirmed { .. }, _) => CountKind::Refunded,
-                    (_, ReturnReason::Expired) => CountKind::Expired,
-                    _ => CountKind::Cancelled,
-                };
+                let was_paid = matches!(from, ReturnedFrom::Confirmed { .. });
+                let kind = CountKind::of_release(was_paid, *reason == ReturnReason::Expired);
                 self.count_items(lines, kind, at);
             }
             FlowRecord::OrderChanged(changed) => {
-                let kind = match changed.state {
-                    OrderState::Confirmed { .. } => CountKind::Refunded,
-                    _ => CountKind::Cancelled,
-                };
-                self.count_items(&changed.lines, kind, at);
+                let is_paid = matches!(changed.state, OrderState::Confirmed { .. });
+                self.count_items(&changed.lines, CountKind::of_release(is_paid, false), at);
             }
             FlowRecord::Undone { order, .. } => {
                 for item in order.iter().flat_map(|order| &order.items) {
@@ -137,11 +150,11 @@ impl TimelineStore {
 
     fn grant(&mut self, items: &[Item], is_first_shard: bool, at: UnixMs) {
         if is_first_shard {
-            self.weight += self.all.flows.add(CountKind::Orders, 1, at);
+            self.entry_totals.push((CountKind::Orders, 1, at));
         }
         for item in items {
             let units = item.quantity.into();
-            self.weight += self.all.flows.add(CountKind::Granted, units, at);
+            self.entry_totals.push((CountKind::Granted, units, at));
             self.change(&item.promotion_id, |Sale { flows, .. }| {
                 flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
             });
@@ -151,7 +164,7 @@ impl TimelineStore {
     /// Counts a grab that joined a waiting list.
     fn join(&mut self, entry: &GrantRecord, at: UnixMs) {
         if is_on_first_shard(entry) {
-            self.weight += self.all.flows.add(CountKind::Waiting, 1, at);
+            self.entry_totals.push((CountKind::Waiting, 1, at));
         }
         for item in &entry.items {
             self.change(&item.promotion_id, |sale| {
@@ -169,10 +182,8 @@ impl TimelineStore {
             self.count(id, CountKind::Granted, taken, at);
             if is_paid {
                 self.count(id, CountKind::Confirmed, taken, at);
-                self.count(id, CountKind::Refunded, released, at);
-            } else {
-                self.count(id, CountKind::Cancelled, released, at);
             }
+            self.count(id, CountKind::of_release(is_paid, false), released, at);
         }
     }
 
@@ -184,7 +195,11 @@ impl TimelineStore {
 
     fn count(&mut self, id: &PromotionId, kind: CountKind, units: u64, at: UnixMs) {
         if units > 0 {
-            self.weight += self.all.flows.add(kind, units, at);
+            if kind.is_buyer_activity() {
+                self.entry_totals.push((kind, units, at));
+            } else {
+                self.weight += self.all.flows.add(kind, units, at);
+            }
             self.change(id, |sale| sale.flows.add(kind, units, at));
         }
     }

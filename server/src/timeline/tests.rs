@@ -33,6 +33,7 @@ fn grant(store: &mut TimelineStore, name: &str, quantity: u32, second: Second) {
         quantity,
     };
     store.apply(ScannedRecord::Grant(&item, at(second)));
+    store.end_entry();
 }
 
 /// A refusal of `A` in each of these seconds.
@@ -65,8 +66,14 @@ fn timeline_query(range: Option<(Second, Second)>) -> TimelineQuery {
 
 /// The merged timeline of `A`, which has no stock left.
 fn merged(stores: &[&TimelineStore], range: Option<(Second, Second)>) -> MergedTimeline {
-    let part =
-        |store: &&TimelineStore| NodeTimeline::of(store, &timeline_query(range), &[(id("A"), 0)]);
+    let part = |store: &&TimelineStore| {
+        NodeTimeline::of(
+            store,
+            &timeline_query(range),
+            &[(id("A"), 0)],
+            &Memberships::new(),
+        )
+    };
     MergedTimeline::of(&timeline_query(range), stores.iter().map(part).collect())
 }
 
@@ -175,7 +182,12 @@ fn the_peer_message_format_is_stable() {
     let mut store = sold_out();
     store.add_refusals(&too_late([2]));
     let timeline_query = timeline_query(Some((0, 4)));
-    let part = NodeTimeline::of(&store, &timeline_query, &[(id("A"), 0)]);
+    let part = NodeTimeline::of(
+        &store,
+        &timeline_query,
+        &[(id("A"), 0)],
+        &Memberships::new(),
+    );
     golden("timeline_part_1", &codec::encode(&(timeline_query, part)));
 }
 

@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use qiang_engine::shard::ShardSet;
 use qiang_engine::{Shard, UnixMs};
 use serde::Serialize;
 
 use crate::api::reply::order_view::OrderJson;
 use crate::api::reply::promotion_view::PromotionJson;
-use qiang_engine::order::Order;
-
-use crate::api::reply::snapshot_lines::{promotion_views, whole_orders};
+use crate::api::reply::snapshot_lines::promotion_views;
 use crate::program::Failure;
 
 /// Writes one JSON line per promotion, then one per order. `shards` must be all shards, in order.
@@ -30,7 +29,7 @@ pub(crate) fn write<'a>(
     for view in promotion_views(&shards) {
         lines.write(&PromotionJson::new(&view, UnixMs(now)))?;
     }
-    for order in whole_orders(&shards).map(Order::as_requested) {
+    for order in ShardSet::new(shards).all_orders() {
         lines.write(&OrderJson::from(&order))?;
     }
     lines.out.flush()?;

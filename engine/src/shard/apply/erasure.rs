@@ -2,7 +2,7 @@
 //! it again without the account, so every index that refers to the account is updated.
 
 use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::shard::read::digest;
 use crate::shard::{ApplyError, Shard};
 
@@ -22,7 +22,7 @@ impl Shard {
         orders.try_for_each(|order| self.reinsert_order(&order.before))
     }
 
-    fn reinsert_order(&mut self, order: &Order) -> Result<(), ApplyError> {
+    fn reinsert_order(&mut self, order: &SubOrder) -> Result<(), ApplyError> {
         self.take_order(self.slot_in(&order.order_id, order.state)?);
         self.restore_order(order)
     }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use fxhash::FxHashMap;
 
 use crate::ids::{OrderId, Pin, UnixMs};
-use crate::order::{Order, OrderExtras, OrderState, ReturnReason, SubOrderLink};
+use crate::order::{OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
 use crate::shard::read::digest;
@@ -56,7 +56,7 @@ impl Units {
 
 impl Shard {
     /// Inserts a saved order without changing the counters of its promotions.
-    pub(crate) fn restore_order(&mut self, order: &Order) -> Result<(), ApplyError> {
+    pub(crate) fn restore_order(&mut self, order: &SubOrder) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&order.order_id)?;
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &order.items {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{GrantedItem, Order, OrderExtras, OrderState, ReturnReason};
+use crate::order::{GrantedItem, OrderExtras, OrderState, ReturnReason, SubOrder};
 use crate::promotion::{CloseReason, Limits, Promotion};
 use crate::record::{FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
@@ -395,7 +395,7 @@ impl Shard {
         self.move_order(slot, returned)
     }
 
-    fn purge_orders(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+    fn purge_orders(&mut self, orders: &[SubOrder]) -> Result<(), ApplyError> {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
@@ -403,7 +403,7 @@ impl Shard {
         })
     }
 
-    fn restore_orders(&mut self, orders: &[Order]) -> Result<(), ApplyError> {
+    fn restore_orders(&mut self, orders: &[SubOrder]) -> Result<(), ApplyError> {
         let mut orders = orders.iter();
         orders.try_for_each(|order| self.restore_order(order))
     }

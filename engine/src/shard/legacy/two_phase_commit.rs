@@ -12,7 +12,7 @@
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
-    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Order, OrderState, SubOrderLink, Told,
+    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, OrderState, SubOrder, SubOrderLink, Told,
 };
 use crate::record::FlowRecord;
 use crate::shard::rules::close_order::Closing;
@@ -56,7 +56,7 @@ impl Shard {
     }
 
     /// Aborts a tentative order: releases its units and frees its id.
-    pub(crate) fn undo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
+    pub(crate) fn undo(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         let slot = self.slot_in(&order.order_id, OrderState::Tentative)?;
         self.return_granted_units(slot)?;
@@ -65,7 +65,7 @@ impl Shard {
     }
 
     /// The inverse of [`Shard::undo`].
-    pub(crate) fn redo(&mut self, order: Option<&Order>) -> Result<(), ApplyError> {
+    pub(crate) fn redo(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         for item in &order.items {
             self.reserve_units(item)?;

@@ -1,6 +1,6 @@
 //! Compares two shards by content. The memory layout, attempts and the hash seed are ignored.
 
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::shard::Shard;
 
 impl PartialEq for Shard {
@@ -24,9 +24,9 @@ impl Shard {
         })
     }
 
-    fn equals_with(&self, other: &Shard, is_same: impl Fn(Order, Order) -> bool) -> bool {
+    fn equals_with(&self, other: &Shard, is_same: impl Fn(SubOrder, SubOrder) -> bool) -> bool {
         let orders = |shard: &Shard| {
-            let mut orders: Vec<Order> = shard.orders().collect();
+            let mut orders: Vec<SubOrder> = shard.orders().collect();
             orders.sort_unstable_by(|a, b| a.order_id.cmp(&b.order_id));
             orders.into_iter()
         };

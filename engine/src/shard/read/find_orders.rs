@@ -7,7 +7,7 @@
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
-use crate::order::{CartRole, Order, OrderState, SubOrderLink};
+use crate::order::{OrderState, SubOrderLink};
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::orders::{Deadlines, bucket_number};
@@ -52,7 +52,7 @@ impl ShardSet<'_> {
             orders.extend(
                 sub_order
                     .filter(is_match)
-                    .map(|sub_order| self.order_of(sub_order)),
+                    .map(|found| self.order_response(self.first_sub_order(found).unwrap_or(found))),
             );
         }
         let state = self.shard(ShardIndex(0)).hasher.hash(b"state");
@@ -210,23 +210,10 @@ impl ShardSet<'_> {
                     let mut lines = shard.lines(sub_order.slot);
                     lines.any(|line| Some(line.promotion) == number && line.quantity > 0)
                 }
-                None => !matches!(
-                    shard.cart(sub_order.slot),
-                    Some(SubOrderLink {
-                        role: CartRole::Other { .. },
-                        ..
-                    })
-                ),
+                None => shard
+                    .cart(sub_order.slot)
+                    .is_none_or(SubOrderLink::is_first),
             }
-    }
-
-    /// The complete order that a sub-order belongs to.
-    pub(crate) fn order_of(&self, sub_order: SubOrderRef) -> Order {
-        let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        match self.complete(self.shard(first.shard_index).order_answer(first.slot)) {
-            Answer::Order(order) => *order,
-            _ => unreachable!("`order_answer` returns an order"),
-        }
     }
 }
 

@@ -5,3 +5,4 @@ pub(super) mod digest;
 pub(super) mod find_orders;
 pub(super) mod published;
 pub(super) mod snapshot;
+mod whole_orders;

@@ -10,7 +10,7 @@ use crate::codec::{self, DecodeError, Since};
 use crate::erasure::PinHash;
 use crate::ids::{TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::promotion::Promotion;
 use crate::shard::{ApplyError, Shard};
 
@@ -154,7 +154,7 @@ impl Shard {
         {
             let mut slots = from..self.orders.end();
             let taken = slots.by_ref().filter(|slot| self.orders.get(*slot).taken());
-            let block: Vec<Order> = taken
+            let block: Vec<SubOrder> = taken
                 .take(BLOCK_ORDERS)
                 .map(|slot| self.order_at(slot))
                 .collect();
@@ -182,7 +182,7 @@ impl Shard {
                 }
             }
             SavedBlock::Orders(bytes) => {
-                for order in codec::decode::<Vec<Order>>(bytes)? {
+                for order in codec::decode::<Vec<SubOrder>>(bytes)? {
                     self.restore_order(&order)?;
                 }
             }

@@ -136,10 +136,13 @@ impl ShardSet<'_> {
                 }
             }
         }
-        let is_pool = |item: &&Item| pools.iter().any(|link| link.pool == item.promotion_id);
-        if !grown.is_empty()
-            && kept.iter().filter(|item| !is_pool(item)).count() + pools.len() > ITEMS_MAX
-        {
+        // As in a grab, each item counts, and so does each of its pools.
+        let is_pool = |item: &Item| pools.iter().any(|link| link.pool == item.promotion_id);
+        let items = kept
+            .iter()
+            .filter(|item| item.quantity > 0 && !is_pool(item));
+        let links = pools.iter().filter(|link| units_in(kept, &link.member) > 0);
+        if !grown.is_empty() && items.count() + links.count() > ITEMS_MAX {
             return reject(Code::TooManyItems, None);
         }
         Ok(grown)

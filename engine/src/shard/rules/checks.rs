@@ -158,8 +158,9 @@ impl Shard {
         }
     }
 
-    /// The response to the command that produced `record`. The record must be applied already.
-    pub fn answer(&self, record: &FlowRecord, context: &DecisionContext) -> Answer {
+    /// The response to the command that produced `record`. The record must be applied already. For
+    /// a change of an order, [`ShardSet::answer_to`](super::shard_set::ShardSet::answer_to) responds.
+    pub(crate) fn answer(&self, record: &FlowRecord, context: &DecisionContext) -> Answer {
         match record {
             FlowRecord::PromotionCreated { promotion } => {
                 self.answer_about(&promotion.id, true, context)
@@ -178,22 +179,17 @@ impl Shard {
             FlowRecord::Placed(placed) => self
                 .order_slot(&placed.grant.order_id)
                 .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
-            FlowRecord::OrderReplaced(replaced) => self
-                .order_slot(&replaced.after.order_id)
-                .map_or(Answer::Done, |slot| self.order_answer(slot)),
-            FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => self
-                .order_slot(order_id)
-                .map_or(Answer::Done, |slot| self.order_answer(slot)),
-            FlowRecord::OrderChanged(changed) => self
-                .order_slot(&changed.order_id)
-                .map_or(Answer::Done, |slot| self.order_answer(slot)),
             FlowRecord::OrdersErased(erased) => {
                 Answer::Erased(ErasureStep::Orders(erased.order_count))
             }
             FlowRecord::PinErased(erased) => Answer::Erased(ErasureStep::Complete {
                 through: erased.through,
             }),
-            FlowRecord::Sealed { .. }
+            FlowRecord::OrderReplaced(_)
+            | FlowRecord::Confirmed { .. }
+            | FlowRecord::Returned { .. }
+            | FlowRecord::OrderChanged(_)
+            | FlowRecord::Sealed { .. }
             | FlowRecord::Undone { .. }
             | FlowRecord::Told { .. }
             | FlowRecord::Forgotten { .. }
@@ -298,7 +294,7 @@ impl Shard {
             granted.map_or_else(|| self.granted_items(slot), |granted| granted.items.clone());
         match self.pool_links(slot) {
             [] => lines,
-            links => without_pools(&lines, &lines, links),
+            links => without_pools(&lines, links),
         }
     }
 
@@ -307,16 +303,6 @@ impl Shard {
             Some(number) => Ok(number),
             None => reject(Code::PromotionNotFound, Some(promotion_id)),
         }
-    }
-
-    /// The response with the order whose first sub-order is at `slot`, as its buyer sees it.
-    pub(crate) fn order_answer(&self, slot: u32) -> Answer {
-        let mut order = Box::new(self.order_at(slot));
-        if let Some(extras) = &mut order.extras {
-            extras.position = self.position_at(slot);
-            *order = order.as_requested();
-        }
-        Answer::Order(order)
     }
 
     /// The response to the grab that was just applied. It matches what [`Shard::granted_answer`]

@@ -8,7 +8,7 @@ use super::shard_set::{Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::PURGE_SCAN_BUDGET;
-use crate::order::Order;
+use crate::order::SubOrder;
 use crate::promotion::CloseReason;
 use crate::record::FlowRecord;
 use crate::shard::Shard;
@@ -65,7 +65,7 @@ impl ShardSet<'_> {
         let shard = self.shard(shard_index);
         let end = shard.orders.end();
         let mut slot = if cursor >= end { 0 } else { cursor };
-        let mut purged: SmallVec<[(ShardIndex, Vec<Order>); 1]> =
+        let mut purged: SmallVec<[(ShardIndex, Vec<SubOrder>); 1]> =
             smallvec![(shard_index, Vec::new())];
         let mut orders = 0;
         for _ in 0..PURGE_SCAN_BUDGET {

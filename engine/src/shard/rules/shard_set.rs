@@ -181,15 +181,12 @@ impl<'a> ShardSet<'a> {
         Rejection {
             code: Code::OrderMismatch,
             promotion_id: None,
-            basis: Basis::Order(Box::new(self.order_of(sub_order))),
+            basis: Basis::Order(Box::new(self.order_response(sub_order))),
         }
     }
 
     pub(crate) fn answer(&self, sub_order: SubOrderRef) -> Decision {
-        let answer = self
-            .shard(sub_order.shard_index)
-            .order_answer(sub_order.slot);
-        Decision::Answer(self.complete(answer))
+        Decision::Answer(Answer::Order(Box::new(self.order_response(sub_order))))
     }
 
     /// The response for these records, which must be applied already. They start with the first
@@ -199,15 +196,25 @@ impl<'a> ShardSet<'a> {
         records: &[(ShardIndex, FlowRecord)],
         context: &DecisionContext,
     ) -> Answer {
-        let (first_shard, record) = &records[0];
-        let answer = self.shard(*first_shard).answer(record, context);
-        if matches!(record, FlowRecord::Granted(_)) {
-            return answer;
-        }
-        self.complete(answer)
+        let (shard_index, ref record) = records[0];
+        let shard = self.shard(shard_index);
+        let order_id = match record {
+            FlowRecord::Granted(_) => return shard.answer(record, context),
+            FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
+                order_id
+            }
+            FlowRecord::OrderChanged(changed) => &changed.order_id,
+            FlowRecord::OrderReplaced(replaced) => &replaced.after.order_id,
+            _ => return self.complete(shard.answer(record, context)),
+        };
+        shard.order_slot(order_id).map_or(Answer::Done, |slot| {
+            Answer::Order(Box::new(
+                self.order_response(SubOrderRef { shard_index, slot }),
+            ))
+        })
     }
 
-    /// Adds to a response what other shards know: an order's prices, and the remainder of pools.
+    /// Adds to a response what other shards know: a grant's prices, and the remainder of pools.
     pub(crate) fn complete(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
@@ -219,9 +226,6 @@ impl<'a> ShardSet<'a> {
         match &mut answer {
             Answer::Granted(granted) => {
                 granted.prices = prices(&granted.order_id, &granted.items);
-            }
-            Answer::Order(order) if order.cart.is_some() => {
-                order.prices = prices(&order.order_id, order.all_items());
             }
             Answer::Promotion { view, .. } => {
                 view.pool_remaining = Since(self.pool_remaining(&view.promotion));

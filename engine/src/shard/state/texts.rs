@@ -17,7 +17,7 @@ const LONG_TEXTS: [usize; 4] = [64, 80, 104, 128];
 const CHUNK_TEXTS: usize = 1024;
 
 /// The most strings that one record adds: an order id, and a pin and an IP address per item.
-const RECORD_TEXTS_MAX: usize = 1 + 2 * crate::limits::ITEMS_MAX;
+const RECORD_TEXTS_MAX: usize = 1 + 2 * crate::limits::ORDER_LINES_MAX;
 
 const _: () = assert!(RECORD_TEXTS_MAX < CHUNK_TEXTS);
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::command::Code;
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::{Answer, ChangeSet, Command, FlowRecord, OrderId, Rejection};
 
 use crate::model::{Model, Outcome};
@@ -59,7 +59,7 @@ impl Coverage {
     /// Notes what a committed entry contains. `model` has executed its batch.
     pub fn note_entry(&mut self, entry: &ChangeSet, model: &Model) {
         let mut created = BTreeSet::new();
-        let mut served: Vec<&Order> = Vec::new();
+        let mut served: Vec<&SubOrder> = Vec::new();
         for (_, record) in entry.records() {
             match record {
                 FlowRecord::PromotionCreated { promotion } => {
@@ -104,20 +104,20 @@ impl Coverage {
         self.note_if(is_paid, "exchange_of_paid_order");
     }
 
-    fn note_served(&mut self, served: &[&Order], model: &Model) {
-        let list = |order: &Order| order.items[0].promotion_id.clone();
-        let size = |order: &Order| order.items[0].quantity;
-        let in_draw = |order: &Order| order.extras().listing.unwrap().in_draw;
+    fn note_served(&mut self, served: &[&SubOrder], model: &Model) {
+        let list = |order: &SubOrder| order.items[0].promotion_id.clone();
+        let size = |order: &SubOrder| order.items[0].quantity;
+        let in_draw = |order: &SubOrder| order.extras().listing.unwrap().in_draw;
         let waiting = model
             .orders
             .values()
             .filter(|order| order.state.as_str() == "waiting");
-        let waiting: Vec<&Order> = waiting.collect();
-        let mut note = |name, others: &[&Order], is: &dyn Fn(&Order, &Order) -> bool| {
+        let waiting: Vec<&SubOrder> = waiting.collect();
+        let mut note = |name, others: &[&SubOrder], is: &dyn Fn(&SubOrder, &SubOrder) -> bool| {
             let is_reached = served.iter().any(|a| others.iter().any(|b| is(a, b)));
             self.note_if(is_reached, name);
         };
-        let share_a_pool = |a: &Order, b: &Order| {
+        let share_a_pool = |a: &SubOrder, b: &SubOrder| {
             let mut pools = model.pools_of(&list(a)).iter();
             list(a) != list(b) && pools.any(|pool| model.pools_of(&list(b)).contains(pool))
         };

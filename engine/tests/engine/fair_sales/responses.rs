@@ -2,9 +2,9 @@
 
 use qiang_engine::command::{Basis, Rejection};
 use qiang_engine::erasure::ErasureStep;
-use qiang_engine::order::{GrantedItem, Order, OrderExtras, OrderState};
+use qiang_engine::order::{Order, OrderExtras, OrderState};
 use qiang_engine::waiting_list::Ticket;
-use qiang_engine::{Answer, Command};
+use qiang_engine::{Answer, Command, codec};
 
 use crate::model::Outcome;
 
@@ -14,6 +14,8 @@ const HOLDERS_SHOWN_MAX: usize = 10;
 /// `found` must be one of the `acceptable` responses.
 #[track_caller]
 pub fn assert_among(found: Outcome, acceptable: impl IntoIterator<Item = Outcome>, to: &Command) {
+    let forwarded: Outcome = codec::decode(&codec::encode(&found)).unwrap();
+    assert_eq!(forwarded, found, "the response to another node");
     let mut found = comparable(found);
     let mut acceptable: Vec<Outcome> = acceptable.into_iter().map(comparable).collect();
     if let Some(shown) = holders(&mut found).filter(|shown| shown.len() == HOLDERS_SHOWN_MAX) {
@@ -60,20 +62,18 @@ fn comparable(mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// Removes what depends on how the engine stores an order: its shards, its links to pools, its
-/// ticket, and the position of items that were added or emptied. Retries check the original grant.
+/// Removes what depends on how the engine stores an order: its links to pools, its ticket, and the
+/// position of items that were added or emptied.
 fn without_layout(order: &mut Order) {
-    let prices = order.prices.iter().copied().chain(std::iter::repeat(None));
-    let mut items: Vec<(GrantedItem, _)> = order.all_items().iter().cloned().zip(prices).collect();
-    items.retain(|(item, _)| item.quantity > 0);
-    items.sort_by(|(a, _), (b, _)| a.promotion_id.cmp(&b.promotion_id));
+    order.items.retain(|item| item.quantity > 0);
+    order
+        .items
+        .sort_by(|a, b| a.promotion_id.cmp(&b.promotion_id));
     let mut additions = order.extras().additions.clone();
     additions.sort_by(|a, b| a.promotion_id.cmp(&b.promotion_id));
-    for (item, _) in &mut items {
+    for item in &mut order.items {
         item.remaining = 0;
     }
-    (order.items, order.prices) = items.into_iter().unzip();
-    (order.cart, order.as_granted) = (None, None);
     let extras = OrderExtras {
         pools: Vec::new(),
         additions,

@@ -2,7 +2,7 @@
 
 use qiang_engine::command::{Basis, Code};
 use qiang_engine::erasure::{ERASED_IP, ErasureStep};
-use qiang_engine::order::Order;
+use qiang_engine::order::SubOrder;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, OrderId, Pin, Rejection};
 
@@ -10,7 +10,7 @@ use super::{Model, Outcome};
 
 impl Model {
     pub(super) fn erase(&mut self, pin: &Pin, context: &DecisionContext) -> Outcome {
-        let owns = |order: &Order| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
+        let owns = |order: &SubOrder| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
         let unpaid = self.orders.values();
         let unpaid = unpaid.filter(|order| owns(order) && order.state.closed_at().is_none());
         let unpaid: Vec<OrderId> = unpaid.map(|order| order.order_id.clone()).collect();

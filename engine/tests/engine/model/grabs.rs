@@ -1,7 +1,7 @@
 //! The model of a grab: the order id, each requested item, and then each pool.
 
 use qiang_engine::command::{CallerLimits, Code, Grab, Granted, Waiting};
-use qiang_engine::order::{Buyer, GrantedItem, Item, Order, OrderState, Prices, UnitPrice};
+use qiang_engine::order::{Buyer, GrantedItem, Item, OrderState, Prices, SubOrder, UnitPrice};
 use qiang_engine::promotion::{Channel, PromotionState};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, PromotionId, Rejection, UnixMs};
@@ -114,7 +114,7 @@ impl Model {
     }
 
     /// Gives a new or waiting order its units, at today's prices.
-    pub(super) fn grant(&mut self, mut order: Order, now: UnixMs) {
+    pub(super) fn grant(&mut self, mut order: SubOrder, now: UnixMs) {
         let all = self.with_pools(&requested(&order));
         let mut timeout_ms = u64::MAX;
         for item in &mut order.items {
@@ -123,7 +123,7 @@ impl Model {
             timeout_ms = timeout_ms.min(self.sales[id].terms.payment_timeout_ms);
         }
         self.set_prices(&mut order, all.keys());
-        self.store(Order {
+        self.store(SubOrder {
             granted_at: now,
             pay_by: UnixMs(now.0 + timeout_ms),
             state: OrderState::Held,
@@ -134,7 +134,7 @@ impl Model {
     /// Gives the order today's prices for these promotions and pools, of which it had no units.
     pub(super) fn set_prices<'a>(
         &mut self,
-        order: &mut Order,
+        order: &mut SubOrder,
         new: impl Iterator<Item = &'a PromotionId>,
     ) {
         let new: Vec<_> = new.map(|id| (id.clone(), self.price(id))).collect();
@@ -152,7 +152,7 @@ impl Model {
     }
 
     /// The outcome of a grab with a known order id.
-    fn retry(&self, order: &Order, grab: &Grab) -> Outcome {
+    fn retry(&self, order: &SubOrder, grab: &Grab) -> Outcome {
         let Some(buyer) = &order.buyer else {
             return refuse(Code::OrderReturned, None);
         };
@@ -170,7 +170,7 @@ impl Model {
         }
     }
 
-    fn grab_answer(&self, order: &Order, replayed: bool) -> Answer {
+    fn grab_answer(&self, order: &SubOrder, replayed: bool) -> Answer {
         let order_id = order.order_id.clone();
         if waits(order) {
             return Answer::Waiting(Waiting {
@@ -196,13 +196,13 @@ impl Model {
 }
 
 /// The order of a grab, before it is granted or joins a waiting list.
-fn new_order(grab: &Grab, now: UnixMs) -> Order {
+fn new_order(grab: &Grab, now: UnixMs) -> SubOrder {
     let items = grab.items.iter().map(|item| GrantedItem {
         promotion_id: item.promotion_id.clone(),
         quantity: item.quantity,
         remaining: 0,
     });
-    Order {
+    SubOrder {
         order_id: grab.order_id.clone(),
         buyer: Some(Buyer {
             pin: grab.pin.clone(),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use qiang_engine::command::{Basis, CallerLimits, Code};
 use qiang_engine::erasure::ERASED_IP;
 use qiang_engine::keys::RequestKey;
-use qiang_engine::order::{Buyer, Order, OrderState, ReturnReason};
+use qiang_engine::order::{Buyer, OrderState, ReturnReason, SubOrder};
 use qiang_engine::promotion::Limits;
 use qiang_engine::{OrderId, Pin, PromotionId, Rejection, UnixMs};
 
@@ -39,7 +39,7 @@ fn is_over(limits: [Option<u32>; 2], units: u64) -> bool {
     limits.any(|limit| units > u64::from(limit))
 }
 
-fn has_pin(order: &Order, pin: &Pin) -> bool {
+fn has_pin(order: &SubOrder, pin: &Pin) -> bool {
     order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin)
 }
 
@@ -141,7 +141,7 @@ impl Model {
     }
 
     /// The usage of the live orders that satisfy `is`.
-    fn usage(&self, id: &PromotionId, now: UnixMs, is: impl Fn(&Order) -> bool) -> Usage {
+    fn usage(&self, id: &PromotionId, now: UnixMs, is: impl Fn(&SubOrder) -> bool) -> Usage {
         let (mut units, mut holders) = (0, Vec::new());
         for order in self
             .orders
@@ -156,7 +156,7 @@ impl Model {
     }
 
     /// The units of a live order that were granted within the promotion's period, or that wait.
-    fn counted(&self, order: &Order, id: &PromotionId, now: UnixMs) -> u64 {
+    fn counted(&self, order: &SubOrder, id: &PromotionId, now: UnixMs) -> u64 {
         let period_ms = self.sales[id].terms.limits.period_ms;
         let counts = |at: UnixMs| waits(order) || period_ms.is_none_or(|ms| now.0 < at.0 + ms);
         let (mut counted, mut rest) = (0, self.units_of(order, id));
@@ -171,7 +171,7 @@ impl Model {
     /// Orders of a pin that were not paid in time, or that count as such.
     fn unpaid(&self, id: &PromotionId, pin: &Pin) -> u64 {
         let counts_cancels = self.sales[id].terms.limits.unpaid_counts_cancels;
-        let is_unpaid = |order: &&Order| {
+        let is_unpaid = |order: &&SubOrder| {
             has_expired(order) && self.units_of(order, id) > 0
                 || counts_cancels && self.notes[&order.order_id].abandoned.contains(id)
         };
@@ -180,7 +180,7 @@ impl Model {
     }
 
     /// Notes the promotions for which an order that was held until now counts as unpaid.
-    pub(super) fn note_abandoned(&mut self, order: &Order) {
+    pub(super) fn note_abandoned(&mut self, order: &SubOrder) {
         let OrderState::Returned {
             reason: ReturnReason::User | ReturnReason::Expired,
             ..
@@ -205,6 +205,6 @@ impl Model {
     }
 }
 
-fn has_expired(order: &Order) -> bool {
+fn has_expired(order: &SubOrder) -> bool {
     matches!(order.state, OrderState::Returned { reason, .. } if reason == ReturnReason::Expired)
 }

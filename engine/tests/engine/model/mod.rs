@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use qiang_engine::command::{Basis, Code, OrderFilter};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{
-    Addition, GrantedItem, Order, OrderExtras, OrderState, Prices, ReturnReason, UnitPrice,
+    Addition, GrantedItem, Order, OrderExtras, OrderState, Prices, ReturnReason, SubOrder,
+    UnitPrice,
 };
 use qiang_engine::promotion::{CloseReason, Terms};
 use qiang_engine::shard::DecisionContext;
@@ -46,7 +47,7 @@ struct Sale {
     windows: Windows,
 }
 
-/// What the model knows about an order, besides the [`Order`].
+/// What the model knows about an order, besides the [`SubOrder`].
 #[derive(Debug, Clone, Default)]
 struct Notes {
     /// Numbers the orders by arrival.
@@ -75,7 +76,7 @@ pub struct OrderUpdate {
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     sales: BTreeMap<PromotionId, Sale>,
-    pub orders: BTreeMap<OrderId, Order>,
+    pub orders: BTreeMap<OrderId, SubOrder>,
     notes: BTreeMap<OrderId, Notes>,
     arrivals: usize,
     /// The changes of orders since the caller last cleared this list.
@@ -91,20 +92,20 @@ fn refuse<T>(code: Code, promotion_id: Option<&PromotionId>) -> Result<T, Reject
     Err(Rejection::new(code, promotion_id.cloned()))
 }
 
-fn open(order: &Order) -> bool {
+fn open(order: &SubOrder) -> bool {
     matches!(order.state, OrderState::Tentative | OrderState::Held)
 }
 
-fn waits(order: &Order) -> bool {
+fn waits(order: &SubOrder) -> bool {
     matches!(order.state, OrderState::Waiting { .. })
 }
 
-fn holds_units(order: &Order) -> bool {
+fn holds_units(order: &SubOrder) -> bool {
     open(order) || matches!(order.state, OrderState::Confirmed { .. })
 }
 
 /// Whether the order counts towards its buyer's limits.
-fn live(order: &Order) -> bool {
+fn live(order: &SubOrder) -> bool {
     holds_units(order) || waits(order)
 }
 
@@ -181,7 +182,7 @@ impl Model {
                 promotion_id, paid, ..
             } => {
                 let is_over = self.sale(promotion_id)?.closed.is_some();
-                let holds = |order: &&Order| {
+                let holds = |order: &&SubOrder| {
                     is_over
                         && self.units_of(order, promotion_id) > 0
                         && (open(order) || *paid && holds_units(order))
@@ -215,7 +216,7 @@ impl Model {
     }
 
     fn find_orders(&self, filter: &OrderFilter) -> Answer {
-        let fits = |order: &&Order| {
+        let fits = |order: &&SubOrder| {
             let is_held = order.state == OrderState::Held;
             let buyer = order.buyer.as_ref();
             buyer.is_some_and(|buyer| filter.pin.as_ref().is_none_or(|pin| buyer.pin == *pin))
@@ -243,7 +244,7 @@ impl Model {
     }
 
     /// The order as responses show it.
-    fn shown(&self, order: &Order) -> Order {
+    fn shown(&self, order: &SubOrder) -> Order {
         let additions = self.notes[&order.order_id].additions.iter();
         let is_requested = |added: &&Addition| !self.is_linked(order, &added.promotion_id);
         let extras = OrderExtras {
@@ -251,14 +252,15 @@ impl Model {
             additions: additions.filter(is_requested).cloned().collect(),
             ..order.extras().clone()
         };
-        Order {
+        let shown = SubOrder {
             extras: extras.boxed(),
             ..order.clone()
-        }
+        };
+        Order::join(shown, [])
     }
 
     /// The rejection of a command that does not match the existing order.
-    fn mismatch(&self, order: &Order) -> Rejection {
+    fn mismatch(&self, order: &SubOrder) -> Rejection {
         Rejection {
             basis: Basis::Order(Box::new(self.shown(order))),
             ..Rejection::new(Code::OrderMismatch, None)
@@ -266,14 +268,14 @@ impl Model {
     }
 
     /// The ids of all orders that satisfy `is`, by arrival.
-    pub fn order_ids(&self, is: impl Fn(&Order) -> bool) -> Vec<OrderId> {
+    pub fn order_ids(&self, is: impl Fn(&SubOrder) -> bool) -> Vec<OrderId> {
         let orders = self.orders.values().filter(|order| is(order));
         let mut ids: Vec<OrderId> = orders.map(|order| order.order_id.clone()).collect();
         ids.sort_by_key(|id| self.notes[id].arrival);
         ids
     }
 
-    fn known(&self, order_id: &OrderId) -> Result<&Order, Rejection> {
+    fn known(&self, order_id: &OrderId) -> Result<&SubOrder, Rejection> {
         match self.orders.get(order_id) {
             Some(order) => Ok(order),
             None => refuse(Code::OrderNotFound, None),
@@ -281,16 +283,16 @@ impl Model {
     }
 
     fn set(&mut self, order_id: &OrderId, state: OrderState) {
-        self.store(Order {
+        self.store(SubOrder {
             state,
             ..self.orders[order_id].clone()
         });
     }
 
     /// Adds or replaces an order, and counts the units that this takes and releases.
-    fn store(&mut self, order: Order) {
+    fn store(&mut self, order: SubOrder) {
         let before = self.orders.remove(&order.order_id);
-        let held = |order: Option<&Order>| match order {
+        let held = |order: Option<&SubOrder>| match order {
             Some(order) if holds_units(order) => self.with_pools(&requested(order)),
             _ => Units::new(),
         };
@@ -349,7 +351,7 @@ impl Model {
                 quantity: 0,
                 remaining: 0,
             };
-            let tombstone = Order {
+            let tombstone = SubOrder {
                 order_id: order_id.clone(),
                 buyer: None,
                 items: vec![nothing].into(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use qiang_engine::command::{CallerLimits, Code, Exchange, OrderChange};
 use qiang_engine::keys::RequestKey;
-use qiang_engine::order::{Addition, AsGranted, GrantedItem, Item, Order, OrderState};
+use qiang_engine::order::{Addition, AsGranted, GrantedItem, Item, OrderState, SubOrder};
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 
 use super::limits::Demand;
@@ -110,7 +110,7 @@ impl Model {
     /// Returns the reasons against the new deadline and the new owner.
     fn change_deadline_and_owner(
         &self,
-        order: &mut Order,
+        order: &mut SubOrder,
         change: &OrderChange,
         now: UnixMs,
     ) -> Vec<Rejection> {
@@ -142,7 +142,7 @@ impl Model {
     /// keys under which these units count. A key that the order has already stays in use.
     fn check_growth(
         &self,
-        changed: &Order,
+        changed: &SubOrder,
         id: &PromotionId,
         added: i64,
         given: &[RequestKey],
@@ -167,7 +167,7 @@ impl Model {
     }
 
     /// Notes the added units with today's price. The newest units are released first.
-    fn note_additions(&mut self, order: &Order, moves: &BTreeMap<PromotionId, i64>, at: UnixMs) {
+    fn note_additions(&mut self, order: &SubOrder, moves: &BTreeMap<PromotionId, i64>, at: UnixMs) {
         for (id, units) in moves {
             let (mut quantity, price) = (u32::try_from(units.abs()).unwrap(), self.price(id));
             let additions = &mut self.notes.get_mut(&order.order_id).unwrap().additions;
@@ -194,7 +194,7 @@ impl Model {
     }
 
     /// Whether a returned order already is as the change wants it.
-    fn is_retry(&self, order: &Order, change: &OrderChange, exchange: &Exchange) -> bool {
+    fn is_retry(&self, order: &SubOrder, change: &OrderChange, exchange: &Exchange) -> bool {
         let named: Vec<&Item> = change.items.iter().chain(&exchange.take).collect();
         let is_named = |id: &PromotionId| named.iter().any(|item| item.promotion_id == *id);
         let has_none = |id: &PromotionId| match &order.buyer {
@@ -212,10 +212,10 @@ impl Model {
 
 /// The order with the quantities that the change asks for.
 fn with_quantities(
-    order: &Order,
+    order: &SubOrder,
     change: &OrderChange,
     exchange: &Exchange,
-) -> Result<Order, Rejection> {
+) -> Result<SubOrder, Rejection> {
     let mut changed = order.clone();
     let kept = change.items.iter().map(|item| (item, false));
     for (item, may_grow) in kept.chain(exchange.take.iter().map(|item| (item, true))) {
@@ -238,7 +238,7 @@ fn with_quantities(
 }
 
 /// Keeps the original pin and items as long as the order differs from them.
-fn keep_first_grant(changed: &mut Order, before: Order) {
+fn keep_first_grant(changed: &mut SubOrder, before: SubOrder) {
     let first = AsGranted {
         pin: before.buyer.unwrap().pin,
         items: before.items,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use qiang_engine::command::Code;
-use qiang_engine::order::Order;
+use qiang_engine::order::SubOrder;
 use qiang_engine::{PromotionId, Rejection};
 
 use super::{Model, refuse};
@@ -13,7 +13,7 @@ use super::{Model, refuse};
 pub type Units = BTreeMap<PromotionId, u64>;
 
 /// The units that the buyer asked for.
-pub fn requested(order: &Order) -> Units {
+pub fn requested(order: &SubOrder) -> Units {
     let items = order.items.iter().filter(|item| item.quantity > 0);
     items
         .map(|item| (item.promotion_id.clone(), item.quantity.into()))
@@ -47,7 +47,7 @@ impl Model {
     }
 
     /// An order's units of a promotion, whether requested or taken through its members.
-    pub(super) fn units_of(&self, order: &Order, promotion_id: &PromotionId) -> u64 {
+    pub(super) fn units_of(&self, order: &SubOrder, promotion_id: &PromotionId) -> u64 {
         let counts =
             |id: &PromotionId| id == promotion_id || self.pools_of(id).contains(promotion_id);
         let items = order.items.iter().filter(|item| counts(&item.promotion_id));
@@ -66,7 +66,7 @@ impl Model {
     }
 
     /// The promotions and pools of which an order has, or has had, units.
-    pub(super) fn promotions_of(&self, order: &Order) -> Vec<PromotionId> {
+    pub(super) fn promotions_of(&self, order: &SubOrder) -> Vec<PromotionId> {
         let items = order.items.iter().map(|item| item.promotion_id.clone());
         let items: Vec<PromotionId> = items.collect();
         match order.buyer {
@@ -77,7 +77,7 @@ impl Model {
 
     /// Whether one of the order's items has this pool. Responses show no additions to such a pool,
     /// even if the buyer requested its units directly.
-    pub(super) fn is_linked(&self, order: &Order, pool: &PromotionId) -> bool {
+    pub(super) fn is_linked(&self, order: &SubOrder, pool: &PromotionId) -> bool {
         let mut items = order.items.iter();
         items.any(|item| self.pools_of(&item.promotion_id).contains(pool))
     }

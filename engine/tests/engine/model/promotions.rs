@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, ExtraTermsChange, PromotionChange};
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::promotion::{
     CloseReason, Counters, Promotion, PromotionState, PromotionView, Terms,
 };
@@ -208,7 +208,11 @@ impl Model {
         overdue.map(|(id, _)| id.clone()).collect()
     }
 
-    pub(super) fn units(&self, promotion_id: &PromotionId, counts: impl Fn(&Order) -> bool) -> u64 {
+    pub(super) fn units(
+        &self,
+        promotion_id: &PromotionId,
+        counts: impl Fn(&SubOrder) -> bool,
+    ) -> u64 {
         let orders = self.orders.values().filter(|order| counts(order));
         orders.map(|order| self.units_of(order, promotion_id)).sum()
     }
@@ -240,7 +244,7 @@ impl Model {
 
     pub fn view(&self, promotion_id: &PromotionId, context: &DecisionContext) -> PromotionView {
         let sale = &self.sales[promotion_id];
-        let paid = |order: &Order| matches!(order.state, OrderState::Confirmed { .. });
+        let paid = |order: &SubOrder| matches!(order.state, OrderState::Confirmed { .. });
         let entries = u32::try_from(self.entries(promotion_id).len()).unwrap();
         PromotionView {
             promotion: Promotion {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use qiang_engine::order::{Order, OrderState, ReturnReason};
+use qiang_engine::order::{OrderState, ReturnReason, SubOrder};
 use qiang_engine::{OrderId, PromotionId, UnixMs};
 
 use super::{Model, live, open, requested};
@@ -19,7 +19,7 @@ impl Model {
     /// Expires the orders and ends the promotions that are due. Deadlines are rounded up to the
     /// next multiple of `bucket_ms`.
     pub fn pass_time(&mut self, now: UnixMs, bucket_ms: u64) {
-        let due_at = |order: &Order| (order.pay_by.0 / bucket_ms + 1) * bucket_ms;
+        let due_at = |order: &SubOrder| (order.pay_by.0 / bucket_ms + 1) * bucket_ms;
         for order_id in self.order_ids(|order| open(order) && due_at(order) <= now.0) {
             self.expire(&order_id, now);
         }
@@ -29,23 +29,23 @@ impl Model {
     }
 
     /// Open orders that are more than `slack_ms` past their deadline.
-    pub fn late(&self, now: UnixMs, slack_ms: u64) -> Vec<&Order> {
-        let late = |order: &&Order| open(order) && order.pay_by.0 + slack_ms <= now.0;
+    pub fn late(&self, now: UnixMs, slack_ms: u64) -> Vec<&SubOrder> {
+        let late = |order: &&SubOrder| open(order) && order.pay_by.0 + slack_ms <= now.0;
         self.orders.values().filter(late).collect()
     }
 
     /// Purges the orders past their retention, and returns them sorted.
-    pub fn purge(&mut self, now: UnixMs, retention_ms: u64) -> Vec<Order> {
+    pub fn purge(&mut self, now: UnixMs, retention_ms: u64) -> Vec<SubOrder> {
         let closed = |promotion_id: &PromotionId| {
             let closed = self.sales[promotion_id].closed;
             closed.is_some_and(|(_, at)| now.0 >= at.0 + retention_ms)
         };
-        let over = |order: &&Order| {
+        let over = |order: &&SubOrder| {
             let closed_at = order.state.closed_at();
             closed_at.is_some_and(|at| now.0 >= at.0 + retention_ms)
                 && (!live(order) || self.promotions_of(order).iter().all(closed))
         };
-        let orders: Vec<Order> = self.orders.values().filter(over).cloned().collect();
+        let orders: Vec<SubOrder> = self.orders.values().filter(over).cloned().collect();
         for order in &orders {
             self.orders.remove(&order.order_id);
             self.notes.remove(&order.order_id);

@@ -2,7 +2,7 @@
 //! for every question.
 
 use qiang_engine::command::Code;
-use qiang_engine::order::{Order, OrderExtras, OrderState, ReturnReason};
+use qiang_engine::order::{OrderExtras, OrderState, ReturnReason, SubOrder};
 use qiang_engine::promotion::PromotionState;
 use qiang_engine::waiting_list::{Listing, Ticket};
 use qiang_engine::{OrderId, PromotionId, Rejection, UnixMs};
@@ -10,11 +10,11 @@ use sha2::{Digest, Sha256};
 
 use super::{Model, refuse, waits};
 
-fn size(entry: &Order) -> u64 {
+fn size(entry: &SubOrder) -> u64 {
     entry.items[0].quantity.into()
 }
 
-fn is_in_draw(entry: &Order) -> bool {
+fn is_in_draw(entry: &SubOrder) -> bool {
     entry
         .extras()
         .listing
@@ -23,7 +23,7 @@ fn is_in_draw(entry: &Order) -> bool {
 
 impl Model {
     /// Puts a new order on the list of its only item.
-    pub(super) fn join(&mut self, mut order: Order, now: UnixMs) -> Result<(), Rejection> {
+    pub(super) fn join(&mut self, mut order: SubOrder, now: UnixMs) -> Result<(), Rejection> {
         let id = &order.items[0].promotion_id;
         let terms = &self.sales[id].terms;
         if self.entries(id).len() >= terms.waiting_list.unwrap().max as usize {
@@ -45,9 +45,9 @@ impl Model {
     }
 
     /// The entries of a list: those of its draw by rank, and then the others by arrival.
-    pub(super) fn entries(&self, id: &PromotionId) -> Vec<&Order> {
-        let is_entry = |order: &&Order| waits(order) && order.items[0].promotion_id == *id;
-        let mut entries: Vec<&Order> = self.orders.values().filter(is_entry).collect();
+    pub(super) fn entries(&self, id: &PromotionId) -> Vec<&SubOrder> {
+        let is_entry = |order: &&SubOrder| waits(order) && order.items[0].promotion_id == *id;
+        let mut entries: Vec<&SubOrder> = self.orders.values().filter(is_entry).collect();
         entries.sort_by_cached_key(|entry| {
             let arrival = self.notes[&entry.order_id].arrival;
             (!is_in_draw(entry), self.rank(entry), arrival)
@@ -56,13 +56,13 @@ impl Model {
     }
 
     /// The rank of an entry of a draw that has taken place.
-    fn rank(&self, entry: &Order) -> Option<[u8; 32]> {
+    fn rank(&self, entry: &SubOrder) -> Option<[u8; 32]> {
         let draw = self.sales[&entry.items[0].promotion_id].terms.draw?;
         let seed = draw.revealed_seed().filter(|_| is_in_draw(entry))?;
         Some(Sha256::digest([&seed, entry.order_id.as_bytes()].concat()).into())
     }
 
-    pub(super) fn position(&self, order: &Order) -> Option<u32> {
+    pub(super) fn position(&self, order: &SubOrder) -> Option<u32> {
         let id = &order.items[0].promotion_id;
         if !waits(order) || self.sales[id].terms.draw.is_some_and(|draw| !draw.drawn) {
             return None;
@@ -121,7 +121,7 @@ impl Model {
                 sale.version += 1;
             }
         }
-        let is_dismissed = |order: &Order| {
+        let is_dismissed = |order: &SubOrder| {
             let sale = &self.sales[&order.items[0].promotion_id];
             let is_closed = |id| self.sales.get(id).is_none_or(|pool| pool.closed.is_some());
             waits(order)
@@ -155,12 +155,12 @@ impl Model {
     }
 
     /// Between lists, an entry of a draw is as old as the draw. Simultaneous draws are mixed.
-    fn oldest_that_fits(&self, now: UnixMs) -> Option<&Order> {
+    fn oldest_that_fits(&self, now: UnixMs) -> Option<&SubOrder> {
         let first_that_fits = |id| {
             let mut entries = self.entries(id).into_iter();
             entries.find(|entry| size(entry) <= self.available(id) && self.can_serve(id, now))
         };
-        let age = |entry: &&Order| match self.sales[&entry.items[0].promotion_id].terms.draw {
+        let age = |entry: &&SubOrder| match self.sales[&entry.items[0].promotion_id].terms.draw {
             Some(draw) if is_in_draw(entry) => (draw.at, 0, self.rank(entry)),
             _ => (entry.granted_at, self.notes[&entry.order_id].arrival, None),
         };

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
-use qiang_engine::order::{CartRole, GrantedItem, Item, Order, OrderState, SubOrderLink, Told};
+use qiang_engine::order::{CartRole, GrantedItem, Item, OrderState, SubOrder, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
@@ -367,7 +367,7 @@ fn cart_json(part: &SubOrderLink) -> CartJson<'_> {
     }
 }
 
-fn undone(try_id: TryId, order: Option<&Order>) -> UndoneJson<'_> {
+fn undone(try_id: TryId, order: Option<&SubOrder>) -> UndoneJson<'_> {
     UndoneJson {
         try_id: Hex(try_id.0),
         order_id: order.map(|order| &order.order_id),

@@ -77,8 +77,8 @@ fn granted(cart: Option<SubOrderLink>) -> FlowRecord {
     })
 }
 
-fn order() -> Order {
-    Order {
+fn order() -> SubOrder {
+    SubOrder {
         order_id: id("o-1"),
         buyer: Some(Buyer {
             pin: id("alice"),

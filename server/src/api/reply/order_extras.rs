@@ -5,7 +5,7 @@
 
 use qiang_engine::PromotionId;
 use qiang_engine::keys::OrderKey;
-use qiang_engine::order::{CartRole, GrantedItem, Order, UnitPrice};
+use qiang_engine::order::{Order, OrderExtras, OrderLine};
 use qiang_engine::pool::PoolLink;
 use qiang_engine::waiting_list::Ticket;
 use serde::Serialize;
@@ -42,14 +42,14 @@ impl<'a> PoolItemJson<'a> {
 /// Everything that is stored about one line of an order.
 #[derive(Debug, Serialize)]
 pub(super) struct LineJson<'a> {
-    pub(super) promotion_id: &'a PromotionId,
+    promotion_id: PromotionId,
     quantity: u32,
     /// Only the order's first shard knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    granted_quantity: Option<u32>,
+    pub(super) granted_quantity: Option<u32>,
     remaining: u64,
     price_cents: Option<u64>,
-    currency: Option<&'a str>,
+    currency: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     added: Vec<AdditionJson<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -57,28 +57,27 @@ pub(super) struct LineJson<'a> {
 }
 
 impl<'a> LineJson<'a> {
-    /// All lines that a sub-order lists. Those of other shards have no price.
-    pub(super) fn list(order: &'a Order) -> Vec<Self> {
-        let (extras, role) = (order.extras(), order.cart.as_deref().map(|cart| &cart.role));
-        let is_first = !matches!(role, Some(CartRole::Other { .. }));
-        let granted = order.as_granted.as_deref();
-        let granted = granted.map_or(order.all_items(), |granted| &granted.items);
-        let json = |(position, item): (usize, &'a GrantedItem)| {
-            let id = &item.promotion_id;
-            let price = order.prices.get(position).and_then(Option::as_ref);
-            let granted = granted.iter().find(|other| other.promotion_id == *id);
-            LineJson {
-                promotion_id: id,
-                quantity: item.quantity,
-                granted_quantity: is_first.then(|| granted.map_or(0, |item| item.quantity)),
-                remaining: item.remaining,
-                price_cents: price.map(|price| price.cents),
-                currency: price.map(UnitPrice::currency),
-                added: AdditionJson::list(&extras.additions, id),
-                counts_as_unpaid: extras.abandoned.contains(id),
-            }
-        };
-        order.all_items().iter().enumerate().map(json).collect()
+    pub(super) fn new(line: &OrderLine, extras: &'a OrderExtras) -> Self {
+        let id = &line.promotion_id;
+        LineJson {
+            promotion_id: id.clone(),
+            quantity: line.quantity,
+            granted_quantity: Some(line.granted_quantity),
+            remaining: line.remaining,
+            price_cents: line.price.map(|price| price.cents),
+            currency: line.price.map(|price| price.currency().to_owned()),
+            added: AdditionJson::list(&extras.additions, id),
+            counts_as_unpaid: extras.abandoned.contains(id),
+        }
+    }
+
+    /// One of the buyer's items.
+    pub(super) fn of_item(item: &'a OrderLine, order: &'a Order) -> Self {
+        LineJson {
+            added: order.additions_to(item).map(AdditionJson::from).collect(),
+            counts_as_unpaid: false,
+            ..Self::new(item, order.extras())
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: they hold enough to restore the order. A key is shown only as its salted hash.
 
-use qiang_engine::order::OrderState;
+use qiang_engine::order::{OrderLine, OrderState};
 use qiang_engine::record::{GrantRecord, OrderReplaced, PlacedOrder};
 use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{OrderId, Pin, UnixMs};
@@ -103,14 +103,17 @@ impl<'a> ExchangedJson<'a> {
                 });
             items.filter(|item| item.quantity > 0).collect()
         };
-        let mut lines = LineJson::list(order);
-        lines.retain(|line| {
-            order
-                .items
-                .iter()
-                .any(|own| own.promotion_id == *line.promotion_id)
-        });
-        let lists_others = lines.len() < order.all_items().len();
+        let all_lines = order.lines();
+        let json = |line| {
+            let mut json = LineJson::new(line, order.extras());
+            json.granted_quantity.take_if(|_| !order.is_first());
+            json
+        };
+        let is_here = |line: &&OrderLine| {
+            let mut own = order.items.iter();
+            own.any(|own| own.promotion_id == line.promotion_id)
+        };
+        let lists_others = order.items.len() < all_lines.len();
         ExchangedJson {
             order_id: &order.order_id,
             from: replaced.before.as_ref().unwrap_or(order).state.as_str(),
@@ -124,12 +127,12 @@ impl<'a> ExchangedJson<'a> {
             pin: order.buyer.as_ref().map(|buyer| &buyer.pin),
             granted_at: Time(order.granted_at),
             pay_by: Time(order.pay_by),
-            lines,
-            order_lines: if lists_others {
-                LineJson::list(order)
-            } else {
-                Vec::new()
-            },
+            lines: all_lines.iter().filter(is_here).map(json).collect(),
+            order_lines: all_lines
+                .iter()
+                .filter(|_| lists_others)
+                .map(json)
+                .collect(),
             key_hashes: replaced.new_keys().map(KeyHashJson::from).collect(),
         }
     }

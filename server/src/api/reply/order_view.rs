@@ -1,10 +1,8 @@
 //! JSON views of orders and of granted grabs.
 //!
-//! Invariant: the view of an order includes its items from all shards. An order that was cancelled
-//! before its grab arrived (a tombstone) shows no buyer and no units. No view shows keys, or the
-//! units that items take from pools.
+//! Invariant: an order that was cancelled before its grab arrived (a tombstone) shows no buyer and
+//! no units. No view shows keys.
 
-use std::iter::repeat;
 use std::net::IpAddr;
 
 use qiang_engine::command::{Granted, Waiting};
@@ -64,18 +62,21 @@ pub(super) struct AdditionJson<'a> {
 }
 
 impl<'a> AdditionJson<'a> {
-    /// The additions to the item of one promotion.
-    pub(super) fn list(additions: &'a [Addition], promotion_id: &PromotionId) -> Vec<Self> {
-        let own = additions
-            .iter()
-            .filter(|added| added.promotion_id == *promotion_id);
-        let json = |added: &'a Addition| AdditionJson {
+    /// The additions to the line of one promotion.
+    pub(super) fn list(additions: &'a [Addition], id: &PromotionId) -> Vec<Self> {
+        let own = additions.iter().filter(|added| added.promotion_id == *id);
+        own.map(Self::from).collect()
+    }
+}
+
+impl<'a> From<&'a Addition> for AdditionJson<'a> {
+    fn from(added: &'a Addition) -> Self {
+        AdditionJson {
             quantity: added.quantity,
             price_cents: added.price.map(|price| price.cents),
             currency: added.price.as_ref().map(UnitPrice::currency),
             at: Time(added.at),
-        };
-        own.map(json).collect()
+        }
     }
 }
 
@@ -110,14 +111,14 @@ struct ItemJson<'a> {
     currency: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     added: Vec<AdditionJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pools: Vec<&'a PromotionId>,
 }
 
 impl<'a> From<&'a Order> for OrderJson<'a> {
     fn from(order: &'a Order) -> Self {
         let buyer = order.buyer.as_ref();
-        let prices = order.prices.iter().map(Option::as_ref);
-        let items = order.all_items().iter().zip(prices.chain(repeat(None)));
-        let items = items.filter(|(item, _)| item.quantity > 0);
+        let items = order.items.iter().filter(|item| item.quantity > 0);
         let granted = |time| order.was_granted().then_some(Time(time));
         OrderJson {
             order_id: &order.order_id,
@@ -126,12 +127,13 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
             ip: buyer.and_then(|buyer| known_ip(buyer.ip)),
             channel: buyer.map(|buyer| buyer.channel.as_str()),
             items: items
-                .map(|(item, price)| ItemJson {
+                .map(|item| ItemJson {
                     promotion_id: &item.promotion_id,
                     quantity: item.quantity,
-                    price_cents: price.map(|price| price.cents),
-                    currency: price.map(UnitPrice::currency),
-                    added: AdditionJson::list(&order.extras().additions, &item.promotion_id),
+                    price_cents: item.price.map(|price| price.cents),
+                    currency: item.price.as_ref().map(UnitPrice::currency),
+                    added: order.additions_to(item).map(AdditionJson::from).collect(),
+                    pools: order.pools_of(item).collect(),
                 })
                 .collect(),
             granted_at: granted(order.granted_at),
@@ -204,9 +206,9 @@ pub(crate) fn write_number(number: u64, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use qiang_engine::order::{Buyer, CartRole, Prices, ReturnReason, SubOrderLink, Told};
+    use qiang_engine::UnixMs;
+    use qiang_engine::order::{Buyer, OrderLine, Prices, ReturnReason};
     use qiang_engine::promotion::{Channel, Price};
-    use qiang_engine::{TryId, UnixMs};
     use serde_json::{Value, json};
 
     fn granted_body(granted: &Granted) -> Vec<u8> {
@@ -229,18 +231,17 @@ mod tests {
             ip: "2001:db8::1".parse().unwrap(),
             channel: Channel::Wechat,
         };
-        Order {
-            order_id: OrderId::new("o-1").unwrap(),
-            buyer: Some(buyer),
-            items: [item("A", 2, 98)].into_iter().collect(),
-            granted_at: UnixMs(1000),
-            pay_by: UnixMs(61_000),
-            state,
-            cart: None,
-            as_granted: None,
-            extras: None,
-            prices: Prices::new(),
-        }
+        let line = OrderLine {
+            promotion_id: PromotionId::new("A").unwrap(),
+            quantity: 2,
+            granted_quantity: 2,
+            remaining: 98,
+            price: None,
+        };
+        let order_id = OrderId::new("o-1").unwrap();
+        let mut order = Order::new(order_id, state, UnixMs(1000), [line].into(), None);
+        (order.buyer, order.pay_by) = (Some(buyer), UnixMs(61_000));
+        order
     }
 
     fn to_json(order: &Order) -> Value {
@@ -284,7 +285,7 @@ mod tests {
             reason,
         });
         tombstone.buyer = None;
-        tombstone.items = [item("A", 0, 0)].into_iter().collect();
+        tombstone.items[0].quantity = 0;
         let to_json = to_json(&tombstone);
         for field in ["pin", "ip", "channel", "granted_at", "pay_by"] {
             assert_eq!(to_json[field], Value::Null, "{field}");
@@ -293,28 +294,6 @@ mod tests {
             (&to_json["items"], &to_json["state"]),
             (&json!([]), &json!("returned"))
         );
-    }
-
-    #[test]
-    fn a_cart_shows_the_items_of_every_shard() {
-        let mut cart = order(OrderState::Held);
-        let items = [item("A", 2, 98), item("B", 1, 0)].into_iter().collect();
-        let role = CartRole::First {
-            items,
-            told: Told::Sealed,
-        };
-        cart.cart = Some(Box::new(SubOrderLink {
-            try_id: TryId(1),
-            tentative_until: UnixMs(5),
-            role,
-        }));
-        let ids: Vec<_> = to_json(&cart)["items"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|item| item["promotion_id"].clone())
-            .collect();
-        assert_eq!(ids, [json!("A"), json!("B")]);
     }
 
     #[test]

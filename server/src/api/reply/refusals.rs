@@ -253,7 +253,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         }
         Code::TooManyItems => {
             let what = format!(
-                "an order can have at most {ITEMS_MAX} promotions, including their pools and those of earlier exchanges"
+                "an order can have at most {ITEMS_MAX} promotions, including their pools, and at most {ITEMS_MAX} additions at different prices"
             );
             Problem::invalid("items", &what)
         }

@@ -1,7 +1,7 @@
 //! Every refusal has its documented status, code, extra fields and headers.
 
 use super::*;
-use qiang_engine::order::{Order, OrderState, Prices};
+use qiang_engine::order::{Order, OrderState};
 use qiang_engine::{OrderId, UnixMs};
 use serde_json::Value;
 
@@ -121,18 +121,14 @@ fn remaining_stock_is_a_field_and_part_of_the_detail() {
 
 #[test]
 fn a_mismatch_shows_the_existing_order() {
-    let order = Order {
-        order_id: OrderId::new("o-1").unwrap(),
-        buyer: None,
-        items: [].into_iter().collect(),
-        granted_at: UnixMs(0),
-        pay_by: UnixMs(0),
-        state: OrderState::Held,
-        cart: None,
-        as_granted: None,
-        prices: Prices::new(),
-        extras: None,
-    };
+    let order_id = OrderId::new("o-1").unwrap();
+    let order = Order::new(
+        order_id,
+        OrderState::Held,
+        UnixMs(0),
+        [].into_iter().collect(),
+        None,
+    );
     let rejection = Rejection {
         basis: Basis::Order(Box::new(order)),
         ..Rejection::new(Code::OrderMismatch, None)

@@ -8,10 +8,10 @@ use std::net::IpAddr;
 
 use qiang_engine::codec::Since;
 use qiang_engine::erasure::known_ip;
-use qiang_engine::order::{CartRole, Order, OrderState, UnitPrice};
+use qiang_engine::order::{Order, OrderState};
 use qiang_engine::promotion::{CloseReason, PromotionView};
 use qiang_engine::routing::shard_of;
-use qiang_engine::shard::DecisionContext;
+use qiang_engine::shard::{DecisionContext, ShardSet};
 use qiang_engine::{OrderId, Pin, PromotionId, Shard, UnixMs};
 use serde::Serialize;
 
@@ -80,7 +80,8 @@ pub(crate) fn promotion_views<'a>(
     shards: &'a [&'a Shard],
 ) -> impl Iterator<Item = PromotionView> + 'a {
     let remaining = |pool: &PromotionId| {
-        let pool = shard_with(shards, pool).and_then(|shard| shard.promotion(pool));
+        let shard = shards.get(usize::from(shard_of(pool).0));
+        let pool = shard.and_then(|shard| shard.promotion(pool));
         pool.map_or(0, |pool| pool.counters.remaining)
     };
     let views = shards.iter().flat_map(|shard| {
@@ -96,50 +97,6 @@ pub(crate) fn promotion_views<'a>(
     })
 }
 
-fn shard_with<'a>(shards: &[&'a Shard], id: &PromotionId) -> Option<&'a Shard> {
-    shards.get(usize::from(shard_of(id).0)).copied()
-}
-
-/// Every order once, with what all its shards know about their lines. `shards` must be all shards,
-/// in order.
-pub(crate) fn whole_orders<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Order> + 'a {
-    let is_first = |order: &Order| {
-        let role = order.cart.as_deref().map(|cart| &cart.role);
-        !matches!(role, Some(CartRole::Other { .. }))
-    };
-    let orders = shards.iter().flat_map(|shard| shard.orders());
-    orders.filter(is_first).map(|mut order| {
-        if order.cart.is_some() {
-            let mut extras = order.extras().clone();
-            (extras.keys, extras.abandoned) = Default::default();
-            let prices = order.all_items().iter().map(|item| {
-                let id = &item.promotion_id;
-                let sub_order = shard_with(shards, id)?.order(&order.order_id)?;
-                let own = sub_order.extras();
-                extras.keys.extend(
-                    own.keys
-                        .iter()
-                        .filter(|key| key.promotion_id == *id)
-                        .cloned(),
-                );
-                extras
-                    .abandoned
-                    .extend(own.abandoned.contains(id).then(|| id.clone()));
-                price_of(&sub_order, id)
-            });
-            order.prices = prices.collect();
-            order.extras = extras.boxed();
-        }
-        order
-    })
-}
-
-fn price_of(sub_order: &Order, id: &PromotionId) -> Option<UnitPrice> {
-    let mut items = sub_order.all_items().iter();
-    let position = items.position(|item| item.promotion_id == *id)?;
-    *sub_order.prices.get(position)?
-}
-
 /// Writes a snapshot. `shards` must be all shards, in order.
 pub(crate) fn write_snapshot(
     head: &SnapshotHeadJson,
@@ -152,15 +109,8 @@ pub(crate) fn write_snapshot(
         write_promotion(&view, head.at.0, out)?;
     }
     if with_orders {
-        for stored in whole_orders(shards) {
-            let requested = stored
-                .extras
-                .is_some()
-                .then(|| stored.clone().as_requested());
-            write_line(
-                &order_json(requested.as_ref().unwrap_or(&stored), &stored),
-                out,
-            )?;
+        for order in ShardSet::new(shards.iter().copied()).all_orders() {
+            write_line(&order_json(&order), out)?;
         }
     }
     Ok(())
@@ -183,16 +133,21 @@ fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> i
     write_line(&line, out)
 }
 
-/// `order` is `stored` as its buyer requested it.
-fn order_json<'a>(order: &'a Order, stored: &'a Order) -> SnapshotOrderJson<'a> {
-    let (buyer, granted) = (order.buyer.as_ref(), order.as_granted.as_deref());
+fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
+    let buyer = order.buyer.as_ref();
     let pin = buyer.map(|buyer| &buyer.pin);
     let (extras, was_granted) = (order.extras(), order.was_granted());
+    let has_lines = !extras.pools.is_empty() || !extras.abandoned.is_empty();
+    let (items, lines) = (
+        order.items.iter(),
+        order.lines().iter().filter(|_| has_lines),
+    );
+    let pool_item = |(pool, units)| PoolItemJson::new(pool, Some(units), &extras.pools);
     SnapshotOrderJson {
         order_id: &order.order_id,
         state: order.state.as_str(),
         pin,
-        granted_pin: granted.map(|granted| &granted.pin).or(pin),
+        granted_pin: order.granted_pin.as_ref().or(pin),
         ip: buyer.and_then(|buyer| known_ip(buyer.ip)),
         channel: buyer.map(|buyer| buyer.channel.as_str()),
         granted_at: was_granted.then_some(Time(order.granted_at)),
@@ -202,12 +157,8 @@ fn order_json<'a>(order: &'a Order, stored: &'a Order) -> SnapshotOrderJson<'a> 
             OrderState::Returned { reason, .. } => Some(reason.as_str()),
             _ => None,
         },
-        items: LineJson::list(order),
-        lines: if stored.extras().pools.is_empty() && stored.extras().abandoned.is_empty() {
-            Vec::new()
-        } else {
-            LineJson::list(stored)
-        },
+        items: items.map(|item| LineJson::of_item(item, order)).collect(),
+        lines: lines.map(|line| LineJson::new(line, extras)).collect(),
         draw_entry: extras.listing.map(|listing| listing.in_draw),
         served: extras.listing.map(|listing| listing.served),
         joined_at: (buyer.is_some() && !was_granted).then_some(Time(order.granted_at)),
@@ -215,24 +166,7 @@ fn order_json<'a>(order: &'a Order, stored: &'a Order) -> SnapshotOrderJson<'a> 
             OrderState::Waiting { ticket } => Some(ticket_json(ticket)),
             _ => None,
         },
-        pool_items: pool_items(order),
-        key_hashes: stored.extras().keys.iter().map(KeyHashJson::from).collect(),
+        pool_items: order.pool_units().into_iter().map(pool_item).collect(),
+        key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
     }
-}
-
-/// The units that the requested items take from each pool.
-fn pool_items(order: &Order) -> Vec<PoolItemJson<'_>> {
-    let links = &order.extras().pools;
-    let mut pools: Vec<(&PromotionId, u32)> = Vec::new();
-    for link in links {
-        let mut items = order.all_items().iter();
-        let member = items.find(|item| item.promotion_id == link.member);
-        let units = member.map_or(0, |item| item.quantity);
-        match pools.iter_mut().find(|(pool, _)| **pool == link.pool) {
-            Some((_, sum)) => *sum = sum.saturating_add(units),
-            None => pools.push((&link.pool, units)),
-        }
-    }
-    let json = |(pool, units)| PoolItemJson::new(pool, Some(units), links);
-    pools.into_iter().map(json).collect()
 }

@@ -272,7 +272,7 @@ impl Listing {
                 // If the order's deadline moved into a bucket that was already scanned, queue the
                 // order right after the scanned buckets.
                 let time = order.pay_by.max(self.complete_before);
-                let promotion_id = order.items[0].promotion_id.clone();
+                let promotion_id = order.first_promotion().clone();
                 self.queue
                     .insert((time, Some(order.order_id)), promotion_id);
             }
@@ -409,7 +409,7 @@ impl Listing {
     }
 
     fn hash_of(&self, order: &Order) -> u64 {
-        self.hash(&order.order_id, &order.items[0].promotion_id)
+        self.hash(&order.order_id, order.first_promotion())
     }
 
     /// Hashes an order's identity. It includes the promotion, because data from older versions may
@@ -421,18 +421,13 @@ impl Listing {
 
 /// Whether an order matches a filter in its current state.
 fn is_match(filter: &OrderFilter, order: &Order) -> bool {
-    let has_units_of = |id: &PromotionId| {
-        let takes_from_pool = |member: &PromotionId| {
-            let mut links = order.extras().pools.iter();
-            links.any(|link| link.member == *member && link.pool == *id)
-        };
-        let mut items = order.all_items().iter().filter(|item| item.quantity > 0);
-        items.any(|item| item.promotion_id == *id || takes_from_pool(&item.promotion_id))
-    };
     let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
     let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
     let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
-    filter.promotion_id.as_ref().is_none_or(has_units_of)
+    filter
+        .promotion_id
+        .as_ref()
+        .is_none_or(|id| order.has_units_of(id))
         && filter.pin.as_ref().is_none_or(has_pin)
         && filter.state.is_none_or(is_in)
         && filter.pay_before.is_none_or(is_due_before)

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind};
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::promotion::Terms;
 use qiang_engine::record::PromotionChanged;
 use qiang_engine::routing::shard_of;
@@ -209,7 +209,7 @@ fn check_draw(shard: &Shard, id: &PromotionId, entries: &[Acknowledged]) -> Resu
     if held + counters.remaining != counters.original {
         return Err(format!("has {held} units in orders, and {counters:?}"));
     }
-    let has_won = |order: &&Order| stage_of(order) >= Acknowledged::Granted;
+    let has_won = |order: &&SubOrder| stage_of(order) >= Acknowledged::Granted;
     let Some(seed) = checked_seed(&promotion.terms.draw.ok_or("was removed")?)? else {
         let winner = orders.iter().find(has_won);
         return winner.map_or(Ok(()), |won| Err(format!("is pending, but has {won:?}")));
@@ -227,7 +227,7 @@ fn check_draw(shard: &Shard, id: &PromotionId, entries: &[Acknowledged]) -> Resu
 }
 
 /// The most that a response can have acknowledged about a stored order.
-fn stage_of(order: &Order) -> Acknowledged {
+fn stage_of(order: &SubOrder) -> Acknowledged {
     let is_unserved = order.extras().listing.is_some_and(|entry| !entry.served);
     match order.state {
         _ if is_unserved => Acknowledged::Entered,

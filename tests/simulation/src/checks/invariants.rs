@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::order::{ATOMIC_TRY, Order, OrderState};
+use qiang_engine::order::{ATOMIC_TRY, OrderState, SubOrder};
 use qiang_engine::record::GrantRecord;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::Shard;
@@ -312,7 +312,7 @@ fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
 
 /// Describes a difference between two shards.
 fn difference(one: &Shard, other: &Shard) -> String {
-    let orders = |shard: &Shard| -> BTreeMap<OrderId, Order> {
+    let orders = |shard: &Shard| -> BTreeMap<OrderId, SubOrder> {
         let orders = shard.orders();
         orders
             .map(|order| (order.order_id.clone(), order))

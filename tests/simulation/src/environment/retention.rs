@@ -2,7 +2,7 @@
 //! orders and delete flows so soon that clients are still requesting them.
 
 use qiang_engine::UnixMs;
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::record::FlowRecord;
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::Shard;
@@ -75,7 +75,7 @@ impl Retention {
             return true;
         };
         let is_over = |closed: UnixMs| at.ms_since(closed) >= self.orders_ms;
-        let is_returned = |order: &&Order| match order.state {
+        let is_returned = |order: &&SubOrder| match order.state {
             OrderState::Returned { at, .. } => is_over(at),
             _ => false,
         };

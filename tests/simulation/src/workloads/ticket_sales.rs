@@ -102,9 +102,9 @@ impl Expected {
     fn of(order: &Order) -> Self {
         Expected {
             pin: order.buyer.as_ref().map(|buyer| buyer.pin.clone()),
-            quantities: order.all_items().iter().map(|item| item.quantity).collect(),
+            quantities: order.items.iter().map(|item| item.quantity).collect(),
             pay_by: order.pay_by,
-            prices: order.prices.clone(),
+            prices: order.items.iter().map(|item| item.price).collect(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Pools: stock and limits that several promotions share.
 
-use super::{WITHIN, assert_flows_add_up, fields, item, states};
-use qiang_tests::{Node, id_on_another_shard, wait_until};
+use super::{HOUR_MS, WITHIN, assert_flows_add_up, fields, item, states};
+use qiang_tests::{Node, id_on_another_shard, rfc3339, wait_until};
 use serde_json::{Value, json};
 
 /// Starts a node with the pool `hall` of three units, and the members `adult` and a second one on
@@ -145,4 +145,55 @@ fn pools_must_exist_cannot_nest_and_are_fixed_after_a_sale() {
     adult
         .patch(&json!({"pools": null}))
         .refused(409, "pools_fixed");
+}
+
+#[test]
+fn lists_and_exports_of_a_pool_show_the_items_of_its_members() {
+    let (node, child) = hall();
+    node.promotion("other").create();
+    node.grab("cart", "alice")
+        .of("other", 1)
+        .of("adult", 2)
+        .granted();
+    node.grab("moved", "bob").of("hall", 1).granted();
+    let swap = json!({"items": [item("hall", 0)], "take": [item(&child, 1)]});
+    let moved = node.order("moved").change(&swap).expect(200);
+    assert_eq!(moved["items"][0]["pools"], json!(["hall"]));
+    let listed = node.get("/v1/orders?pin=bob").expect(200);
+    assert_eq!(listed["orders"], json!([moved]));
+    let csv = node.get("/v1/orders.csv?promotion_id=hall").text;
+    let cells = |row: &str| row.split(',').take(6).collect::<Vec<_>>().join(" ");
+    let rows: Vec<_> = csv.lines().skip(1).map(cells).collect();
+    let moved_row = format!("moved held bob {child} 1 5.00");
+    assert_eq!(rows, ["cart held alice adult 2 5.00", &moved_row]);
+}
+
+#[test]
+fn the_totals_of_all_promotions_count_each_unit_once() {
+    let (node, child) = hall();
+    node.promotion("tomorrow")
+        .starts_in_ms(24 * HOUR_MS)
+        .create();
+    node.grab("paid", "alice").of("adult", 1).granted();
+    node.order("paid").confirm().expect(200);
+    let swap = json!({"items": [item("adult", 0)], "take": [item(&child, 1)], "refund": true});
+    node.order("paid").change(&swap).expect(200);
+    node.grab("direct", "bob")
+        .of("hall", 1)
+        .of("adult", 1)
+        .granted();
+    node.order("direct").cancel("user").expect(200);
+    let path = format!("/v1/timeline?to={}", rfc3339(HOUR_MS));
+    wait_until(WITHIN, "the timeline has all orders", || {
+        let timeline = node.get(&path).expect(200);
+        let totals = "orders granted confirmed refunded cancelled";
+        let remaining = timeline["steps"]["remaining"].as_array();
+        let found = json!([
+            fields(&timeline["totals"], totals),
+            remaining.and_then(|steps| steps.last())
+        ]);
+        (found == json!([[2, 4, 2, 1, 2], 2]))
+            .then_some(())
+            .ok_or(found.to_string())
+    });
 }

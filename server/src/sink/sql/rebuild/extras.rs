@@ -1,13 +1,13 @@
 //! Converts the columns about waiting lists, keys and exchanges to the optional parts of an order.
 //! The links to its pools follow from the promotions, whose pools are fixed while they have orders.
 
+use qiang_engine::Replica;
 use qiang_engine::keys::{KeyHash, OrderKey};
-use qiang_engine::order::{Addition, Order, OrderExtras, UnitPrice};
+use qiang_engine::order::{Addition, OrderExtras, OrderLine, UnitPrice};
 use qiang_engine::pool::PoolLink;
 use qiang_engine::promotion::Price;
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::Listing;
-use qiang_engine::{PromotionId, Replica, ShardId};
 use serde::Deserialize;
 
 use super::{invalid, unix_ms};
@@ -28,7 +28,7 @@ struct StoredAddition {
 /// The optional parts of a whole order. `state` must have its promotions.
 pub(super) fn extras_of(
     rows: &OrderRows,
-    order: &Order,
+    lines: &[OrderLine],
     state: &Replica,
 ) -> Result<OrderExtras, Failure> {
     let id = &rows.order.order_id;
@@ -39,7 +39,7 @@ pub(super) fn extras_of(
         }),
         ..OrderExtras::default()
     };
-    for (line, item) in rows.lines.iter().zip(&order.items) {
+    for (line, item) in rows.lines.iter().zip(lines) {
         let promotion_id = &item.promotion_id;
         let promotion = state
             .shard(shard_of(promotion_id).shard_index())
@@ -74,31 +74,11 @@ pub(super) fn extras_of(
             extras.abandoned.push(promotion_id.clone());
         }
     }
-    let has_line = |link: &PoolLink| {
-        order
-            .items
-            .iter()
-            .any(|item| item.promotion_id == link.pool)
-    };
+    let has_line = |link: &PoolLink| lines.iter().any(|item| item.promotion_id == link.pool);
     if !extras.pools.iter().all(has_line) {
         return Err(invalid(id, "it lacks the line of a pool"));
     }
     Ok(extras)
-}
-
-/// What one shard keeps of a whole order's optional parts.
-pub(super) fn extras_on(shard: ShardId, whole: &OrderExtras, is_first: bool) -> OrderExtras {
-    let is_here = |id: &PromotionId| shard_of(id) == shard;
-    let mut extras = whole.clone();
-    extras.keys.retain(|key| is_here(&key.promotion_id));
-    extras.abandoned.retain(is_here);
-    if !is_first {
-        extras.pools.clear();
-        extras
-            .additions
-            .retain(|added| is_here(&added.promotion_id));
-    }
-    extras
 }
 
 pub(super) fn unit_price(cents: Option<i64>, currency: Option<String>) -> Option<UnitPrice> {

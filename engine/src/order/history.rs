@@ -1,0 +1,60 @@
+//! Keeps what an order remembers of its exchanges within bounds, so that it can be changed any
+//! number of times.
+//!
+//! Invariant: the order keeps its units, their prices, its original grant and its shards.
+
+use super::{Addition, Order, OrderLine, OrderLines};
+use crate::ids::{PromotionId, ShardIndex};
+use crate::limits::{ITEMS_MAX, ORDER_LINES_MAX};
+
+impl Order {
+    /// Drops the oldest emptied lines that `may_drop` allows, and merges the oldest additions, as
+    /// far as the limits require. Returns whether the order is within the limits.
+    pub(crate) fn trim_history(
+        &mut self,
+        shard_of: impl Fn(&PromotionId) -> ShardIndex,
+        may_drop: impl Fn(&PromotionId) -> bool,
+    ) -> bool {
+        let (mut lines, mut extras) = (OrderLines::from(self.lines()), self.extras().clone());
+        while lines.len() + extras.pools.len() > ORDER_LINES_MAX {
+            let is_spare = |line: &OrderLine| {
+                let id = &line.promotion_id;
+                let shards = lines.iter().map(|other| shard_of(&other.promotion_id));
+                (line.quantity, line.granted_quantity) == (0, 0)
+                    && !extras.is_pool(id)
+                    && may_drop(id)
+                    && shards.filter(|shard| *shard == shard_of(id)).count() > 1
+            };
+            let Some(spare) = lines.iter().position(is_spare) else {
+                return false;
+            };
+            let id = lines.remove(spare).promotion_id;
+            extras.pools.retain(|link| link.member != id);
+            extras.keys.retain(|key| key.promotion_id != id);
+        }
+        while extras.additions.len() > ITEMS_MAX {
+            if !merge_oldest(&mut extras.additions) {
+                return false;
+            }
+        }
+        self.extras = extras.boxed();
+        self.set_lines(lines);
+        true
+    }
+}
+
+/// Merges the oldest two consecutive additions to one line that have the same price. They keep the
+/// later time, so a limit per period never counts too few units. Returns whether there were any.
+fn merge_oldest(additions: &mut Vec<Addition>) -> bool {
+    for position in 0..additions.len() {
+        let (earlier, later) = additions.split_at_mut(position + 1);
+        let earlier = &earlier[position];
+        let next = (later.iter_mut()).find(|added| added.promotion_id == earlier.promotion_id);
+        if let Some(next) = next.filter(|next| next.price == earlier.price) {
+            next.quantity += earlier.quantity;
+            additions.remove(position);
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,160 @@
+//! Joins the sub-orders of an order, and splits an order into them. No other code does either.
+//!
+//! | the first sub-order has | every sub-order has, for the lines on its shard |
+//! |---|---|
+//! | all lines, the original grant, the links to pools, all additions | prices, keys, additions |
+//!
+//! Invariant: joining the result of a split gives the same order.
+
+use super::{
+    ATOMIC_TRY, AsGranted, CartRole, GrantedItem, GrantedItems, Order, OrderLine, OrderLines,
+    SubOrder, SubOrderLink, Told, listed_prices,
+};
+use crate::ids::{PromotionId, ShardIndex};
+
+impl SubOrder {
+    /// Whether this sub-order lists the lines of the whole order.
+    pub fn is_first(&self) -> bool {
+        self.cart.as_deref().is_none_or(SubOrderLink::is_first)
+    }
+
+    /// The lines that this sub-order lists. Those of other shards have no price.
+    pub fn lines(&self) -> OrderLines {
+        let line = |(position, item): (usize, &GrantedItem)| OrderLine {
+            promotion_id: item.promotion_id.clone(),
+            quantity: item.quantity,
+            granted_quantity: self.as_granted.as_ref().map_or(item.quantity, |granted| {
+                let mut items = granted.items.iter();
+                let granted = items.find(|granted| granted.promotion_id == item.promotion_id);
+                granted.map_or(0, |granted| granted.quantity)
+            }),
+            remaining: item.remaining,
+            price: self.prices.get(position).copied().flatten(),
+        };
+        self.all_items().iter().enumerate().map(line).collect()
+    }
+}
+
+impl Order {
+    /// The order that consists of these sub-orders.
+    pub fn join(first: SubOrder, others: impl IntoIterator<Item = SubOrder>) -> Self {
+        let mut lines = first.lines();
+        let mut extras = first.extras;
+        for other in others {
+            for (item, price) in other.items.iter().zip(&other.prices) {
+                let is_same = |line: &&mut OrderLine| line.promotion_id == item.promotion_id;
+                if let Some(line) = lines.iter_mut().find(is_same) {
+                    line.price = *price;
+                }
+            }
+            if let Some(own) = other.extras {
+                let extras = extras.get_or_insert_default();
+                extras.keys.extend(own.keys);
+                extras.abandoned.extend(own.abandoned);
+                let position = |id: &_| lines.iter().position(|line| line.promotion_id == *id);
+                extras.keys.sort_by_key(|key| position(&key.promotion_id));
+            }
+        }
+        let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
+        let is_former = |pin: &_| first.buyer.as_ref().is_some_and(|buyer| buyer.pin != *pin);
+        order.granted_pin = (first.as_granted.map(|granted| granted.pin)).filter(is_former);
+        (order.buyer, order.pay_by) = (first.buyer, first.pay_by);
+        order
+    }
+
+    /// The sub-order for each shard, starting with the first. `link` is the link that the first
+    /// sub-order has had so far.
+    pub(crate) fn split(
+        &self,
+        shard_of: impl Fn(&PromotionId) -> ShardIndex,
+        link: Option<&SubOrderLink>,
+    ) -> Vec<(ShardIndex, SubOrder)> {
+        let mut shards = Vec::new();
+        for shard in self.lines().iter().map(|line| shard_of(&line.promotion_id)) {
+            if !shards.contains(&shard) {
+                shards.push(shard);
+            }
+        }
+        let whole = self.on_one_shard();
+        if shards.len() == 1 && link.is_none() {
+            return vec![(shards[0], whole)];
+        }
+        let sub_order = |shard: &ShardIndex| {
+            let (is_here, is_first) = (|id: &_| shard_of(id) == *shard, *shard == shards[0]);
+            let mut sub_order = whole.clone();
+            sub_order.items.retain(|item| is_here(&item.promotion_id));
+            sub_order.cart = Some(Box::new(link_of(&whole, link, is_first)));
+            let listed =
+                (self.lines().iter()).filter(|line| is_first || is_here(&line.promotion_id));
+            let prices = listed.map(|line| line.price.filter(|_| is_here(&line.promotion_id)));
+            sub_order.prices = listed_prices(prices);
+            let mut extras = self.extras().clone();
+            extras.keys.retain(|key| is_here(&key.promotion_id));
+            extras.abandoned.retain(is_here);
+            if !is_first {
+                sub_order.as_granted = None;
+                extras.pools.clear();
+                (extras.additions).retain(|added| is_here(&added.promotion_id));
+            }
+            sub_order.extras = extras.boxed();
+            (*shard, sub_order)
+        };
+        shards.iter().map(sub_order).collect()
+    }
+
+    /// The only sub-order that the order would have if all its lines were on one shard.
+    pub(super) fn on_one_shard(&self) -> SubOrder {
+        let items_with = |units: fn(&OrderLine) -> u32| -> GrantedItems {
+            let item = |line: &OrderLine| GrantedItem {
+                promotion_id: line.promotion_id.clone(),
+                quantity: units(line),
+                remaining: line.remaining,
+            };
+            self.lines().iter().map(item).collect()
+        };
+        let items = items_with(|line| line.quantity);
+        let mut granted = items_with(|line| line.granted_quantity);
+        granted.retain(|item| item.quantity > 0);
+        // An order stores its original grant only while that differs from the order.
+        let is_changed = self.granted_pin.is_some() || granted != items;
+        let as_granted = self.buyer.as_ref().filter(|_| is_changed).map(|buyer| {
+            Box::new(AsGranted {
+                pin: self.granted_pin.as_ref().unwrap_or(&buyer.pin).clone(),
+                items: granted,
+            })
+        });
+        SubOrder {
+            order_id: self.order_id.clone(),
+            buyer: self.buyer.clone(),
+            items,
+            granted_at: self.granted_at,
+            pay_by: self.pay_by,
+            state: self.state,
+            cart: None,
+            as_granted,
+            prices: listed_prices(self.lines().iter().map(|line| line.price)),
+            extras: self.extras.clone(),
+        }
+    }
+}
+
+/// The link of one sub-order to the others. It keeps what the former two-phase commit recorded in
+/// `earlier`.
+fn link_of(whole: &SubOrder, earlier: Option<&SubOrderLink>, is_first: bool) -> SubOrderLink {
+    let told = match earlier.map(|link| &link.role) {
+        Some(CartRole::First { told, .. }) => *told,
+        _ => Told::Nothing,
+    };
+    let role = if is_first {
+        let items = whole.items.clone();
+        CartRole::First { items, told }
+    } else {
+        let first_promotion = whole.items[0].promotion_id.clone();
+        CartRole::Other { first_promotion }
+    };
+    SubOrderLink {
+        try_id: earlier.map_or(ATOMIC_TRY, |link| link.try_id),
+        tentative_until: earlier.map_or(whole.granted_at, |link| link.tentative_until),
+        role,
+    }
+}

@@ -1,0 +1,204 @@
+//! A whole order: the one form in which responses, lists, exports and rebuilds see an order.
+//!
+//! Invariant: `items` has only what the buyer asked for, and is never empty. The units that those
+//! items take from pools are kept apart, so no reader can count a unit twice.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::encoding::OrderResponse;
+use super::extras::NO_EXTRAS;
+use super::{Addition, Buyer, Item, OrderExtras, OrderState, UnitPrice};
+use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::pool::{PoolLink, units_from};
+
+/// An order with the items of all its shards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "OrderResponse", into = "OrderResponse")]
+pub struct Order {
+    /// Its id.
+    pub order_id: OrderId,
+    /// The buyer. `None` for a *tombstone*: an order that was cancelled before its grab arrived.
+    pub buyer: Option<Buyer>,
+    /// The account of the grab, if the order has been transferred to another.
+    pub granted_pin: Option<Pin>,
+    /// The buyer's items, in the order of the request. An item whose units were all released has a
+    /// quantity of 0, and so has the one item of a tombstone.
+    pub items: OrderLines,
+    /// When it was granted. For a tombstone, when it was cancelled. For an unserved entry of a
+    /// waiting list, when it joined.
+    pub granted_at: UnixMs,
+    /// The payment deadline. It equals `granted_at` if the order was never granted.
+    pub pay_by: UnixMs,
+    /// The current state.
+    pub state: OrderState,
+    /// The optional parts.
+    pub extras: Option<Box<OrderExtras>>,
+    /// See [`Order::lines`]. Empty if they equal `items`.
+    lines_with_pools: Vec<OrderLine>,
+}
+
+/// An order's units of one promotion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OrderLine {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The units that the order has. A returned order keeps those that it last had.
+    pub quantity: u32,
+    /// The units of the grab. It is 0 if an exchange added the line.
+    pub granted_quantity: u32,
+    /// The promotion's stock right after the line was added.
+    pub remaining: u64,
+    /// The unit price at that time. Units that were added later have prices of their own.
+    pub price: Option<UnitPrice>,
+}
+
+/// The lines of an order; most have one.
+pub type OrderLines = SmallVec<[OrderLine; 1]>;
+
+impl OrderLine {
+    /// The promotion and the quantity.
+    pub fn to_item(&self) -> Item {
+        Item {
+            promotion_id: self.promotion_id.clone(),
+            quantity: self.quantity,
+        }
+    }
+}
+
+impl Order {
+    /// An order that has these [lines](Order::lines). It has no buyer yet, and was never granted.
+    pub fn new(
+        order_id: OrderId,
+        state: OrderState,
+        at: UnixMs,
+        lines: OrderLines,
+        extras: Option<Box<OrderExtras>>,
+    ) -> Self {
+        let mut order = Order {
+            order_id,
+            buyer: None,
+            granted_pin: None,
+            items: OrderLines::new(),
+            granted_at: at,
+            pay_by: at,
+            state,
+            extras,
+            lines_with_pools: Vec::new(),
+        };
+        order.set_lines(lines);
+        order
+    }
+
+    /// What the order takes from the stock of each promotion. The line of a pool includes the units
+    /// of its members. A response has no such lines, so there they equal the items.
+    pub fn lines(&self) -> &[OrderLine] {
+        if self.lines_with_pools.is_empty() {
+            &self.items
+        } else {
+            &self.lines_with_pools
+        }
+    }
+
+    /// Replaces the lines, and derives the items from them. The links to the pools must be set.
+    pub(crate) fn set_lines(&mut self, lines: OrderLines) {
+        let links = &self.extras().pools;
+        (self.items, self.lines_with_pools) = if links.is_empty() {
+            (lines, Vec::new())
+        } else {
+            let items = lines.iter().filter_map(|line| item_of(line, &lines, links));
+            (items.collect(), lines.into_vec())
+        };
+    }
+
+    /// The optional parts, which are empty if the order has none.
+    pub fn extras(&self) -> &OrderExtras {
+        self.extras.as_deref().unwrap_or(&NO_EXTRAS)
+    }
+
+    /// The first promotion of the grab, which no change of the order replaces. With the id, it
+    /// identifies a legacy order whose id is not unique.
+    pub fn first_promotion(&self) -> &PromotionId {
+        &self.items[0].promotion_id
+    }
+
+    /// Whether the order was ever granted units. A tombstone and an unserved entry were not.
+    pub fn was_granted(&self) -> bool {
+        self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
+    }
+
+    /// The pools that an item takes its units from.
+    pub fn pools_of<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a PromotionId> {
+        let links = self.extras().pools.iter();
+        let own = links.filter(|link| link.member == item.promotion_id);
+        own.map(|link| &link.pool)
+    }
+
+    /// Each pool of the items, with the units that they take from it.
+    pub fn pool_units(&self) -> Vec<(&PromotionId, u32)> {
+        let links = &self.extras().pools;
+        let mut pools: Vec<(&PromotionId, u32)> = Vec::new();
+        for PoolLink { pool, .. } in links {
+            if pools.iter().all(|(known, _)| *known != pool) {
+                let units_of = |id: &_| line_of(&self.items, id).map_or(0, |item| item.quantity);
+                pools.push((pool, units_from(links, pool, units_of)));
+            }
+        }
+        pools
+    }
+
+    /// Whether the order has units of a promotion, as an item or as the pool of an item.
+    pub fn has_units_of(&self, id: &PromotionId) -> bool {
+        let mut items = self.items.iter().filter(|item| item.quantity > 0);
+        items.any(|item| item.promotion_id == *id || self.pools_of(item).any(|pool| pool == id))
+    }
+
+    /// The units that exchanges added to an item, oldest first. Those of a pool are left out,
+    /// because they cannot be told from the units of its members.
+    pub fn additions_to<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a Addition> {
+        let (extras, id) = (self.extras(), &item.promotion_id);
+        let additions = extras.additions.iter();
+        additions.filter(move |added| added.promotion_id == *id && !extras.is_pool(id))
+    }
+
+    /// The order as a response has it: with its position on a waiting list, and without its keys
+    /// and the lines of its pools.
+    #[must_use]
+    pub(crate) fn into_response(mut self, position: impl FnOnce() -> Option<u32>) -> Self {
+        let Some(mut extras) = self.extras.take() else {
+            return self;
+        };
+        let mut additions = std::mem::take(&mut extras.additions);
+        additions.retain(|added| !extras.is_pool(&added.promotion_id));
+        let extras = OrderExtras {
+            position: position(),
+            additions,
+            keys: Vec::new(),
+            abandoned: Vec::new(),
+            ..*extras
+        };
+        (self.extras, self.lines_with_pools) = (extras.boxed(), Vec::new());
+        self
+    }
+}
+
+/// The line of a promotion.
+pub(crate) fn line_of<'a>(lines: &'a [OrderLine], id: &PromotionId) -> Option<&'a OrderLine> {
+    lines.iter().find(|line| line.promotion_id == *id)
+}
+
+/// The buyer's own part of a line. `None` if the line has only ever served as a pool.
+fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<OrderLine> {
+    let id = &line.promotion_id;
+    let own = |units: fn(&OrderLine) -> u32| {
+        let pooled = units_from(links, id, |member| line_of(all, member).map_or(0, units));
+        units(line).saturating_sub(pooled)
+    };
+    let item = OrderLine {
+        quantity: own(|line| line.quantity),
+        granted_quantity: own(|line| line.granted_quantity),
+        ..line.clone()
+    };
+    let is_pool = links.iter().any(|link| link.pool == *id);
+    (!is_pool || item.quantity > 0 || item.granted_quantity > 0).then_some(item)
+}

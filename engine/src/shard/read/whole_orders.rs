@@ -1,0 +1,36 @@
+//! Reads whole orders from their sub-orders.
+
+use crate::order::{Order, SubOrderLink};
+use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::rules::sub_orders::SubOrderRef;
+
+impl ShardSet<'_> {
+    /// Every order once, in no particular order. It needs all shards.
+    pub fn all_orders(&self) -> impl Iterator<Item = Order> {
+        self.shard_indexes().flat_map(move |shard_index| {
+            let shard = self.shard(shard_index);
+            let is_first = |slot: &u32| {
+                shard.orders.get(*slot).taken()
+                    && shard.cart(*slot).is_none_or(SubOrderLink::is_first)
+            };
+            let slots = (0..shard.orders.end()).filter(is_first);
+            slots.map(move |slot| self.whole_order(SubOrderRef { shard_index, slot }))
+        })
+    }
+
+    /// The order with this first sub-order.
+    pub(crate) fn whole_order(&self, first: SubOrderRef) -> Order {
+        let stored = |sub_order: SubOrderRef| {
+            let shard = self.shard(sub_order.shard_index);
+            shard.order_at(sub_order.slot)
+        };
+        let others = self.sub_orders_of(first).into_iter().skip(1);
+        Order::join(stored(first), others.map(stored))
+    }
+
+    /// The order with this first sub-order, as a response has it.
+    pub(crate) fn order_response(&self, first: SubOrderRef) -> Order {
+        let position = || self.shard(first.shard_index).position_at(first.slot);
+        self.whole_order(first).into_response(position)
+    }
+}

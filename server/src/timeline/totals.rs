@@ -1,0 +1,45 @@
+//! What one log entry adds to the total of all promotions.
+//!
+//! Invariant: a unit counts once. A record lists it again for each of its pools, so the total of
+//! an entry with pools comes from its events. Records are much faster to read in all other cases.
+
+use qiang_engine::UnixMs;
+use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
+use qiang_engine::order::ReturnReason;
+
+use super::kind::CountKind;
+
+/// A number of orders or units, and their time.
+pub(super) type Count = (CountKind, u64, UnixMs);
+
+/// The counts of the buyers' own items in these events.
+pub(super) fn of_events(events: &[ChangeEvent]) -> Vec<Count> {
+    let mut counts = Vec::new();
+    for event in events {
+        if let ChangeEvent::Order(order) = event {
+            let own = of_order(order).into_iter().filter(|(_, count)| *count > 0);
+            counts.extend(own.map(|(kind, count)| (kind, count, order.at)));
+        }
+    }
+    counts
+}
+
+fn of_order(event: &OrderEvent) -> Vec<(CountKind, u64)> {
+    let sum = |units: fn(&EventItem) -> u32| event.items.iter().map(units).map(u64::from).sum();
+    let units = sum(|item| item.quantity.unwrap_or(0));
+    let (released, taken) = (sum(|item| item.released), sum(|item| item.taken));
+    match event.kind {
+        OrderEventKind::Granted { .. } => vec![(CountKind::Orders, 1), (CountKind::Granted, units)],
+        OrderEventKind::Waiting { .. } => vec![(CountKind::Waiting, 1)],
+        OrderEventKind::Confirmed => vec![(CountKind::Confirmed, units)],
+        OrderEventKind::Returned { release, paid, .. } => {
+            let has_expired = release.reason == ReturnReason::Expired;
+            vec![(CountKind::of_release(paid, has_expired), released)]
+        }
+        OrderEventKind::Changed { paid, .. } => vec![
+            (CountKind::Granted, taken),
+            (CountKind::Confirmed, if paid { taken } else { 0 }),
+            (CountKind::of_release(paid, false), released),
+        ],
+    }
+}
