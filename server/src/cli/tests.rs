@@ -139,7 +139,7 @@ fn commands_mentioned_in_messages_and_docs_exist() {
                 || takes_words
                 || words
                     .peek()
-                    .is_none_or(|word| ["…", "[OPTIONS]", "--version"].contains(word));
+                    .is_none_or(|word| ["…", "COMMAND", "--help", "--version"].contains(word));
             assert!(is_whole, "{}: no command `qiang {mention}`", path.display());
             for flag in flags_in(&mention) {
                 assert!(

@@ -161,7 +161,12 @@ fn a_missing_file_or_heading_is_detected() {
     links.retain(|link| !resolves(&page, link));
     assert_eq!(links, ["#comment-ab", "gone.md"]);
     assert_eq!(
-        mentioned_pages("See ../docs/faq.md. Or `docs/faq.md#selling`, not docs/node.toml"),
-        ["docs/faq.md", "docs/faq.md#selling"]
+        mentioned_pages(
+            "See ../docs/comparison.md. Or `docs/comparison.md#when-not-to-use-qiang`, not docs/node.toml"
+        ),
+        [
+            "docs/comparison.md",
+            "docs/comparison.md#when-not-to-use-qiang"
+        ]
     );
 }

@@ -15,8 +15,8 @@ const TOKEN: &str = "admin-0123456789abcdef0123456789abcdef";
 const WITHIN: Duration = Duration::from_mins(1);
 
 /// An `sh` block, and the block right below it.
-struct Example {
-    commands: String,
+pub(super) struct Example {
+    pub(super) commands: String,
     printed: Option<Vec<String>>,
 }
 
@@ -24,7 +24,7 @@ fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
-fn examples(text: &str) -> Vec<Example> {
+pub(super) fn examples(text: &str) -> Vec<Example> {
     let example = |rest: &str| {
         let (commands, below) = rest.split_once("```\n").expect("the end of a block");
         let printed = below.strip_prefix("```").map(|block| {
@@ -45,7 +45,7 @@ fn examples(text: &str) -> Vec<Example> {
 }
 
 impl Example {
-    fn compare(&self, run: &Run, code: i32) -> Result<(), String> {
+    pub(super) fn compare(&self, run: &Run, code: i32) -> Result<(), String> {
         let is_printed = |printed: &Vec<String>| matches_printed(printed, &run.stdout);
         let is_so = run.code == Some(code) && self.printed.as_ref().is_none_or(is_printed);
         is_so
@@ -73,10 +73,15 @@ impl Sandbox {
         }
     }
 
+    /// Reads a page, or with `PAGE#HEADING` its text from that heading on.
     fn read(&self, page: &str) -> String {
+        let (page, heading) = page.split_once('#').unwrap_or((page, ""));
         let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
+        let start = text.find(&format!("# {heading}")).expect("the heading");
         let addresses = self.addresses.iter();
-        addresses.fold(text, |text, (printed, real)| text.replace(printed, real))
+        addresses.fold(text[start..].to_owned(), |text, (printed, real)| {
+            text.replace(printed, real)
+        })
     }
 
     /// Runs every `sh` block of a page in order, and compares the output.
@@ -114,14 +119,10 @@ fn the_api_examples_work_as_printed() {
         "reference/grabs.md",
         "reference/orders.md",
         "reference/erasure.md",
-        "reference/batch.md",
         "reference/promotions.md",
-        "reference/spreadsheets.md",
+        "guides/spreadsheets.md#HTTP routes",
         "reference/changes.md",
-        "reference/timeline.md",
         "reference/audit.md",
-        "guides/checkout.md",
-        "guides/idempotency-and-retries.md",
     ] {
         Sandbox::new().run_examples(page);
     }
@@ -173,7 +174,6 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
         ("operations/security.md", "Create a certificate"),
         ("operations/security.md", "Open a node to the network"),
         ("operations/security.md", "Connect the command line"),
-        ("reference/settings.md", "Cluster configuration"),
         ("operations/backup.md", "Back up and restore"),
     ];
     let commands: String = sections

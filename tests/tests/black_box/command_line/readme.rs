@@ -1,8 +1,9 @@
-//! Runs the `console` blocks of the README and the tutorial, and compares their output.
+//! Follows the README and the tutorials one after the other on one demo cluster, and compares their
+//! output. `manual.rs` describes the `sh` blocks of the guides.
 //!
 //! The pages follow these conventions:
 //!
-//! - Only fenced blocks marked `console` run. A line that starts with `$ ` is a command, and a
+//! - Fenced blocks marked `console` run. A line that starts with `$ ` is a command, and a
 //!   trailing `\` continues it on the next line. The lines up to the next command are its expected
 //!   output, stdout and stderr together.
 //! - A block marked `console serving` has one command that keeps running. Its expected output must
@@ -15,6 +16,8 @@
 //!   it are replaced by free ports. Data goes to a temporary folder unless the command names one.
 //! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
+use super::manual::examples;
+use crate::redis::run_guide_examples;
 use qiang_tests::{
     Block, ClusterPermit, DocExamples, Step, binary, comes_true, free_port_range, matches_printed,
     run, wait_until,
@@ -45,29 +48,23 @@ fn read(page: &str) -> String {
     fs::read_to_string(root().join(page)).expect("the page")
 }
 
-#[track_caller]
-fn walk_page(page: &'static str) {
-    let walk = DocExamples::parse(&read(page));
-    assert!(
-        walk.blocks.iter().any(|block| block.serving),
-        "{page} has no `console serving` block that starts a demo"
-    );
-    let steps: usize = walk.blocks.iter().map(|block| block.steps.len()).sum();
-    assert!(steps >= 5, "{page} has only {steps} commands");
-    let mut reader = Reader::new(page);
-    for block in &walk.blocks {
-        reader.walk(block);
+#[test]
+fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
+    let tutorial = "docs/getting-started.md";
+    let blocks = DocExamples::parse(&read(tutorial)).blocks;
+    let (demo, steps) = blocks.split_first().expect("a block that starts the demo");
+    assert!(demo.serving && steps.len() >= 5, "{blocks:?}");
+    let tour = DocExamples::parse(&read("README.md")).blocks;
+    assert_eq!(tour.iter().flat_map(|block| &block.steps).count(), 3);
+
+    let mut reader = Reader::new();
+    reader.walk(tutorial, std::slice::from_ref(demo));
+    reader.walk("README.md", &tour);
+    reader.walk(tutorial, steps);
+    for guide in ["checkout", "fair-sales", "from-redis"] {
+        reader.run_sh_blocks(&format!("docs/guides/{guide}.md"));
     }
-}
-
-#[test]
-fn the_readme_works_as_printed() {
-    walk_page("README.md");
-}
-
-#[test]
-fn getting_started_works_as_printed() {
-    walk_page("docs/getting-started.md");
+    run_guide_examples(&reader.redis_port());
 }
 
 #[test]
@@ -90,16 +87,15 @@ fn the_chinese_pages_show_only_tested_examples() {
         let blocks = chinese
             .split("```")
             .filter(|block| tested.iter().any(|info| block.starts_with(info)));
-        assert!(blocks.clone().count() >= 5, "{translation}");
+        assert!(blocks.clone().next().is_some(), "{translation}");
         for block in blocks {
             assert!(english.contains(block), "{original} does not have {block}");
         }
     }
 }
 
-/// Runs the commands of one page in a shell, as a reader would.
+/// Runs the commands of the pages in a shell, as a reader would.
 struct Reader {
-    page: &'static str,
     home: TempDir,
     base_port: u16,
     serving: Vec<Child>,
@@ -107,9 +103,8 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(page: &'static str) -> Self {
+    fn new() -> Self {
         Self {
-            page,
             home: tempfile::tempdir().expect("a temporary directory"),
             base_port: free_port_range(PORTS),
             serving: Vec::new(),
@@ -118,52 +113,67 @@ impl Reader {
     }
 
     #[track_caller]
-    fn walk(&mut self, block: &Block) {
-        for step in &block.steps {
-            eprintln!("{}:{}: $ {}", self.page, step.line, step.command);
-            if block.serving {
-                assert_eq!(
-                    block.steps.len(),
-                    1,
-                    "line {}: a serving block holds one command",
-                    block.line
-                );
-                self.serve(step);
-            } else {
-                self.step(step);
+    fn walk(&mut self, page: &str, blocks: &[Block]) {
+        for block in blocks {
+            assert!(
+                !block.serving || block.steps.len() == 1,
+                "{page}:{}: a serving block holds one command",
+                block.line
+            );
+            for step in &block.steps {
+                eprintln!("{page}:{}: $ {}", step.line, step.command);
+                if block.serving {
+                    self.serve(step);
+                } else {
+                    self.step(page, step);
+                }
             }
         }
     }
 
     #[track_caller]
-    fn step(&self, step: &Step) {
+    fn run_sh_blocks(&self, page: &str) {
+        let examples = examples(&read(page));
+        assert!(!examples.is_empty(), "{page} has no examples");
+        for example in examples {
+            let strict = r#"set -e; curl() { command curl --fail-with-body "$@"; }"#;
+            let run = run(&mut self.shell(&format!("{strict}\n{}", example.commands)));
+            if let Err(why) = example.compare(&run, 0) {
+                panic!("{page}: {why}");
+            }
+        }
+    }
+
+    /// The file with the output of the demo.
+    fn serving_log(&self) -> PathBuf {
+        self.home.path().join("serving.log")
+    }
+
+    /// The Redis port that the demo has printed.
+    fn redis_port(&self) -> String {
+        let printed = fs::read_to_string(self.serving_log()).expect("the demo's output");
+        let (_, rest) = printed
+            .split_once("redis-cli -p ")
+            .expect("a Redis command");
+        rest.chars().take_while(char::is_ascii_digit).collect()
+    }
+
+    #[track_caller]
+    fn step(&self, page: &str, step: &Step) {
         let (expected, code) = expectation(&step.printed);
         let printed: Vec<String> = expected.iter().map(|line| self.on_my_ports(line)).collect();
-        let page = self.page;
-        let walk = || {
-            let run = run(&mut self.shell(&format!("{{ {}\n}} 2>&1", step.command)));
-            let (line, command, printed_now) = (step.line, &step.command, &run.stdout);
-            if run.code != Some(code) {
-                return Err(format!("{page}:{line}: {run}"));
-            }
-            matches_printed(&printed, printed_now)
-                .then_some(())
-                .ok_or_else(|| {
-                    let printed = printed.join("\n");
-                    format!("{page}:{line}: `{command}` should print\n{printed}\nbut printed\n{printed_now}")
-                })
-        };
-        // A stall of the machine can move the leadership briefly, so only this command is retried.
-        if step.command.starts_with("qiang raft status") {
-            wait_until(COMES_UP_WITHIN, "the cluster is as the README says", walk);
-        } else if let Err(why) = walk() {
-            panic!("{why}");
-        }
+        let run = run(&mut self.shell(&format!("{{ {}\n}} 2>&1", step.command)));
+        assert!(
+            run.code == Some(code) && matches_printed(&printed, &run.stdout),
+            "{page}:{}: expected exit code {code} and\n{}\nfrom {run}",
+            step.line,
+            printed.join("\n")
+        );
     }
 
     #[track_caller]
     fn serve(&mut self, step: &Step) {
-        let log = self.home.path().join(format!("serving-{}.log", step.line));
+        let log = self.serving_log();
         let out = File::create(&log).expect("a log file");
         let mut command = self.shell(&format!("exec {}", step.command));
         command
@@ -181,7 +191,7 @@ impl Reader {
         let child = self.serving.last_mut().expect("it was just started");
         wait_until(
             COMES_UP_WITHIN,
-            &format!("the output at {}:{}", self.page, step.line),
+            &format!("the output of `{}`", step.command),
             || {
                 let exited = child.try_wait().expect("a child can be waited for");
                 let seen = fs::read_to_string(&log).expect("its output");

@@ -22,7 +22,7 @@ fn root() -> PathBuf {
     tests.parent().expect("tests/ lies in the root").to_owned()
 }
 
-/// A node with the promotion that the examples use.
+/// A node with the promotion `phone`.
 fn selling() -> (Node, String) {
     let (node, address) = serving(Node::builder());
     node.promotion("phone").quantity(100).create();
@@ -44,12 +44,10 @@ fn examples(language: &str, comment: &str) -> Vec<(String, String)> {
     code.map(|code| (code.to_owned(), printed(code))).collect()
 }
 
-/// Runs the examples against a node. They run in the repository root, because they load the Lua
+/// Runs the examples against the Redis port `port`. They run in the repository root, because they load the Lua
 /// script from there.
 #[track_caller]
-fn try_examples(language: &str, comment: &str, run_code: impl Fn(&str) -> Run) {
-    let (_node, address) = selling();
-    let (_, port) = address.split_once(':').expect("host:port");
+fn try_examples(port: &str, language: &str, comment: &str, run_code: impl Fn(&str) -> Run) {
     let examples = examples(language, comment);
     assert!(!examples.is_empty(), "no example in {language}");
     for (code, printed) in examples {
@@ -113,28 +111,21 @@ pub(super) fn install_node_clients(home: &Path) -> bool {
         && download(&mut install, "node-redis and ioredis", is_strict())
 }
 
-#[test]
-fn the_examples_in_python_work_as_printed() {
+/// Runs the Python and Node.js examples of the Redis guide. Their promotion must exist.
+pub(crate) fn run_guide_examples(port: &str) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let Some(python) = install_redis_py(home.path()) else {
-        return;
-    };
-    try_examples("python", "# ", |code| {
-        run(Command::new(&python).args(["-c", code]).current_dir(root()))
-    });
-}
-
-#[test]
-fn the_examples_for_node_work_as_printed() {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    if !install_node_clients(home.path()) {
-        return;
+    if let Some(python) = install_redis_py(home.path()) {
+        try_examples(port, "python", "# ", |code| {
+            run(Command::new(&python).args(["-c", code]).current_dir(root()))
+        });
     }
-    try_examples("js", "// ", |code| {
-        let file = home.path().join("example.mjs");
-        fs::write(&file, code).expect("a file");
-        run(Command::new("node").arg(file).current_dir(root()))
-    });
+    if install_node_clients(home.path()) {
+        try_examples(port, "js", "// ", |code| {
+            let file = home.path().join("example.mjs");
+            fs::write(&file, code).expect("a file");
+            run(Command::new("node").arg(file).current_dir(root()))
+        });
+    }
 }
 
 #[test]

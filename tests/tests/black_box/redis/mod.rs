@@ -8,6 +8,8 @@ mod script;
 mod topology;
 mod transactions;
 
+pub(crate) use clients::run_guide_examples;
+
 use qiang_tests::{Node, NodeBuilder, free_port};
 
 /// Starts a node with a Redis listener. Returns the node and that listener's address.
