@@ -8,7 +8,7 @@
 //! 4. `client`: the HTTP client of the CLI, the sinks and the archiver.
 //! 5. `fast_path`: event-loop threads that handle grabs in both protocols.
 //! 6. `http`, `redis`: the two protocols. Neither imports the other.
-//! 7. `api`: what the protocols share, such as request parsing, JSON views and admission control.
+//! 7. `api`: what the protocols share, such as request parsing and JSON views.
 //! 8. `auth`: tokens, roles, TLS, and the `Host` and `Origin` checks.
 //! 9. `metrics`, then `timeline` (sales over time) and `sheets` (spreadsheets).
 //! 10. [`service`]: the operations of a node, independent of any protocol.

@@ -80,12 +80,7 @@ impl Router {
         {
             return smallvec![result];
         }
-        let target = self.target(0);
-        let result = self.attempt(target, shard, list, deadline).await;
-        match result {
-            AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
-            result => Box::pin(self.retry(shard, commands, (target, result), deadline)).await,
-        }
+        self.route(shard, list, deadline).await
     }
 
     /// Executes commands for any shards on the leader, in order.
@@ -97,13 +92,8 @@ impl Router {
         if commands.is_empty() {
             return PerCommand::new();
         }
-        let (target, list) = (self.target(0), CommandList::new(commands));
-        let result = self.attempt(target, ANY_SHARD, &list, deadline).await;
-        let commands = list.commands();
-        match result {
-            AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
-            result => Box::pin(self.retry(ANY_SHARD, commands, (target, result), deadline)).await,
-        }
+        let list = CommandList::new(commands);
+        self.route(ANY_SHARD, &list, deadline).await
     }
 
     /// Like [`Router::execute_in_order`], but without a waiting task. `on_complete` receives all
@@ -117,16 +107,19 @@ impl Router {
         deadline: Instant,
         on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
-        let router = self.clone();
         if self.leader(0) != Some(self.groups.node_id) {
+            let router = self.clone();
             let request_task =
                 async move { on_complete(router.execute_in_order(commands, deadline).await) };
             return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
         }
+        // The router owns the mailbox, so a queued list must not keep the router alive.
+        let router = Arc::downgrade(self);
         let on_first_attempt = move |commands: &[Command], outcomes: PerCommand<CommandResult>| {
-            if are_final(commands, &outcomes) {
+            let needs_retry = !are_final(commands, &outcomes);
+            let Some(router) = needs_retry.then(|| router.upgrade()).flatten() else {
                 return on_complete(outcomes);
-            }
+            };
             let (commands, node_runtime) = (commands.to_vec(), router.groups.node_runtime.clone());
             let request_task = async move {
                 let here = Some(Target::Leader(router.groups.node_id));
@@ -141,6 +134,20 @@ impl Router {
             &CommandList::with_callback(commands.into(), on_first_attempt),
         );
         mailbox.wake();
+    }
+
+    /// Sends the list to the leader, and retries the commands that get no final result.
+    async fn route(
+        &self,
+        shard: ShardId,
+        list: &Arc<CommandList>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
+        let (target, commands) = (self.target(0), list.commands());
+        match self.attempt(target, shard, list, deadline).await {
+            AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
+            result => Box::pin(self.retry(shard, commands, (target, result), deadline)).await,
+        }
     }
 
     /// Retries the commands that the first attempt left unresolved, until the deadline.

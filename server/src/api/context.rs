@@ -12,7 +12,7 @@ use super::connection::workers::Workers;
 use super::event_feed::EventFeed;
 use crate::auth::Auth;
 use crate::metrics::Metrics;
-use crate::service::{AdmissionControl, Service};
+use crate::service::Service;
 use crate::settings::node_config::HttpSection;
 use crate::timeline::Timeline;
 
@@ -62,7 +62,6 @@ pub(crate) struct ServerContext {
     pub(crate) service: Service,
     pub(crate) timeline: &'static Timeline,
     pub(crate) metrics: Metrics,
-    pub(crate) admission: AdmissionControl,
     pub(crate) settings: ServerLimits,
     pub(crate) auth: Arc<Auth>,
     pub(crate) access_log: Option<AccessLog>,
@@ -86,22 +85,15 @@ impl ServerContext {
         access_log: Option<AccessLog>,
         workers: Workers,
     ) -> (Arc<Self>, watch::Sender<Phase>) {
-        let admission = AdmissionControl::default();
         let phase = watch::Sender::new(Phase::Serving);
         let connection_permits = Arc::new(Semaphore::new(settings.connection_limit()));
-        let metrics = Metrics::new(
-            service.clone(),
-            timeline,
-            admission.clone(),
-            connection_permits.clone(),
-        );
+        let metrics = Metrics::new(service.clone(), timeline, connection_permits.clone());
         // The node id and the start time identify this process.
         let origin = format!("{}-{}", service.node().node_id(), service.now().0);
         let context = Arc::new(ServerContext {
             service,
             timeline,
             metrics,
-            admission,
             settings,
             auth,
             access_log,

@@ -1,5 +1,5 @@
 //! What the HTTP and Redis protocols share: the server context, connection tracking, request
-//! parsing, JSON views, [`Problem`], authorization, admission control and the access log.
+//! parsing, JSON views, [`Problem`], authorization and the access log.
 
 pub(crate) mod accept;
 pub(crate) mod access_log;

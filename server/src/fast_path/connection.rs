@@ -19,16 +19,15 @@ use mio::net::TcpStream;
 use super::http::{self, HeaderCache};
 use super::inbox::{Inbox, NewConnection};
 use super::parsed::{Parsed, ResponseFormat};
-use super::pipeline::Pipeline;
 use super::redis::{RedisState, RedisStep};
-use super::submission::Submission;
 use crate::api::connection::client::ClientInfo;
-use crate::api::connection::idle::ConnectionEnd;
+use crate::api::connection::idle::{ConnectionEnd, InFlightRequest};
 use crate::api::connection::linger::{LINGER_AFTER_INPUT, LINGER_IDLE};
 use crate::api::connection::stream::ClientStream;
-use crate::api::{Phase, ServerContext};
+use crate::api::{Phase, Problem, ServerContext};
 use crate::auth::TokenCache;
 use crate::redis::Replies;
+use crate::service::{Pipeline, Submission};
 
 /// Maximum size of unsent responses. Beyond it, reading pauses until the client reads them.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -92,7 +91,9 @@ pub(super) struct Connection<'a> {
     read_buffer: Vec<u8>,
     /// When the first bytes of the incomplete request arrived.
     partial_since: Option<Instant>,
-    pub(super) pipeline: Pipeline<'a>,
+    pub(super) pipeline: Pipeline<'a, ResponseFormat, Problem>,
+    /// Keeps the connection from being closed as idle while a request waits for its result.
+    busy: Option<InFlightRequest>,
     write_buffer: Vec<u8>,
     /// How many bytes of `write_buffer` have been sent.
     sent: usize,
@@ -119,7 +120,8 @@ impl<'a> Connection<'a> {
             input: ReadState::Readable,
             read_buffer: std::mem::take(&mut client.read).into(),
             partial_since: None,
-            pipeline: Pipeline::new(context, token, client.tracker.clone()),
+            pipeline: Pipeline::new(&context.service, token.0),
+            busy: None,
             client,
             write_buffer: Vec::new(),
             sent: 0,
@@ -174,6 +176,12 @@ impl<'a> Connection<'a> {
             self.read_buffer = read_buffer;
         }
         self.pipeline.end_submission();
+        // Every result makes the connection ready, so this also runs after the last one.
+        if !self.pipeline.has_in_flight() {
+            self.busy = None;
+        } else if self.busy.is_none() {
+            self.busy = Some(self.client.tracker.begin());
+        }
     }
 
     fn is_readable(&self) -> bool {

@@ -4,7 +4,6 @@
 //! Invariant: an iteration submits all its commands before it sends any response.
 
 use std::io::ErrorKind;
-use std::iter::zip;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
@@ -16,13 +15,12 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::connection::{Connection, NextAction};
 use super::http::HeaderCache;
-use super::inbox::{Inbox, Message, NewConnection, ReplyTo};
-use super::submission::Submission;
+use super::inbox::{Inbox, Message, NewConnection};
 use crate::api::ServerContext;
 use crate::api::connection::client::ClientInfo;
 use crate::api::connection::stream::ClientStream;
 use crate::http::serve_by_hyper;
-use crate::service::SaleResults;
+use crate::service::{Submission, SubmissionResults};
 
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
@@ -60,7 +58,7 @@ impl<'a> EventLoop<'a> {
             inbox,
             connections: FxHashMap::default(),
             ready: Vec::new(),
-            submission: Submission::new(context, inbox),
+            submission: Submission::new(&context.service, Instant::now()),
             checked_at: Instant::now(),
             headers: HeaderCache::default(),
         }
@@ -96,18 +94,19 @@ impl<'a> EventLoop<'a> {
         for message in self.inbox.drain() {
             match message {
                 Message::Connection(new_connection) => self.register(*new_connection),
-                Message::Results(recipients, outcomes) => self.deliver(recipients, outcomes),
+                Message::Results(results) => self.deliver(results),
                 Message::Woken(token) => self.on_ready(token),
             }
         }
     }
 
-    fn deliver(&mut self, recipients: Vec<ReplyTo>, outcomes: SaleResults) {
-        for (reply_to, outcome) in zip(recipients, outcomes) {
-            if let Some(connection) = self.connections.get_mut(&reply_to.connection) {
-                connection.pipeline.on_result(reply_to.sequence, outcome);
+    fn deliver(&mut self, results: SubmissionResults) {
+        for (reply_to, result) in results {
+            let token = Token(reply_to.connection);
+            if let Some(connection) = self.connections.get_mut(&token) {
+                connection.pipeline.on_result(reply_to.sequence, result);
                 if !std::mem::replace(&mut connection.is_ready, true) {
-                    self.ready.push(reply_to.connection);
+                    self.ready.push(token);
                 }
             }
         }
@@ -161,16 +160,16 @@ impl<'a> EventLoop<'a> {
     /// Reads and submits the requests of all ready connections, then sends the completed responses.
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
-        self.submission.begin();
+        self.submission.begin(Instant::now());
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
                 connection.read_requests(&mut self.submission, buffer);
             }
             if self.submission.is_full() {
-                self.submission.submit();
+                self.submit();
             }
         }
-        self.submission.submit();
+        self.submit();
         self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
@@ -184,6 +183,15 @@ impl<'a> EventLoop<'a> {
                 NextAction::Close => drop(self.remove(token)),
                 NextAction::HandOverToHyper => self.hand_over_to_hyper(token),
             }
+        }
+    }
+
+    /// Submits the commands that were read. Their results arrive in the inbox.
+    fn submit(&mut self) {
+        if !self.submission.is_empty() {
+            let inbox = self.inbox.clone();
+            let on_complete = move |results| inbox.push(Message::Results(results));
+            self.submission.submit(on_complete);
         }
     }
 

@@ -13,14 +13,13 @@ use mio::{Registry, Token, Waker};
 use crate::api::connection::client::ClientInfo;
 use crate::api::connection::stream::ClientStream;
 use crate::redis::Session;
-use crate::service::SaleResults;
+use crate::service::SubmissionResults;
 
 /// A message to a fast-path thread.
 #[expect(clippy::large_enum_variant, reason = "nearly all messages are results")]
 pub(super) enum Message {
     Connection(Box<NewConnection>),
-    /// The recipients and the results of a submission, in the same order.
-    Results(Vec<ReplyTo>, SaleResults),
+    Results(SubmissionResults),
     /// This connection's Redis command can continue.
     Woken(Token),
 }
@@ -31,14 +30,6 @@ pub(super) struct NewConnection {
     pub(super) client: ClientInfo,
     /// `Some` for a Redis connection, `None` for HTTP.
     pub(super) session: Option<Session>,
-}
-
-/// Where to deliver the result of a command.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ReplyTo {
-    pub(super) connection: Token,
-    /// The request's sequence number on its connection.
-    pub(super) sequence: u64,
 }
 
 pub(super) struct Inbox {

@@ -7,13 +7,12 @@
 //! ones have completed. Then an HTTP connection is lent to hyper, while a Redis command runs here.
 //! - `event_loop` processes the ready connections.
 //! - `connection` reads and writes one connection, of either protocol.
-//! - `pipeline` keeps the requests of one connection in order.
-//! - `submission` collects the commands of all connections and submits them.
 //! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.
 //! - `inbox` carries messages from other threads.
 //!
 //! Invariant: this module does not define request semantics, authorization or response content.
-//! [`crate::api`] and [`crate::redis`] do.
+//! [`crate::api`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
+//! requests of one connection in order.
 
 mod connection;
 mod event_loop;
@@ -21,9 +20,7 @@ mod http;
 mod http_request;
 mod inbox;
 mod parsed;
-mod pipeline;
 mod redis;
-mod submission;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -26,7 +26,7 @@ use self::count::Count;
 use self::labelled::Labelled;
 use self::node::NodeCollector;
 use self::process::ProcessCollector;
-use crate::service::{AdmissionControl, Service};
+use crate::service::Service;
 use crate::striped::Striped;
 use crate::timeline::Timeline;
 
@@ -68,7 +68,6 @@ impl Metrics {
     pub(crate) fn new(
         service: Service,
         timeline: &'static Timeline,
-        admission: AdmissionControl,
         connections: Arc<Semaphore>,
     ) -> Self {
         let mut root = Registry::default();
@@ -118,7 +117,6 @@ impl Metrics {
         registry.register_collector(Box::new(NodeCollector {
             service,
             timeline,
-            admission,
             connections,
             connections_max,
         }));

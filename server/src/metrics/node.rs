@@ -14,14 +14,13 @@ use qiang_raft::GroupStatus;
 use tokio::sync::Semaphore;
 
 use super::encode_histogram;
-use crate::service::{AdmissionControl, Service};
+use crate::service::Service;
 use crate::timeline::Timeline;
 
 /// Collects the node metrics at each scrape.
 pub(super) struct NodeCollector {
     pub(super) service: Service,
     pub(super) timeline: &'static Timeline,
-    pub(super) admission: AdmissionControl,
     /// One permit for each connection that may still be opened.
     pub(super) connections: Arc<Semaphore>,
     /// The connection limit.
@@ -65,7 +64,7 @@ impl NodeCollector {
             encoder,
             "grabs_in_flight",
             "Grabs admitted and not yet completed",
-            self.admission.in_flight(),
+            self.service.grabs_in_flight(),
         )?;
         let bound = config.document.effective_grab_concurrency();
         gauge(

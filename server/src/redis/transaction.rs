@@ -11,7 +11,6 @@ use qiang_raft::CONTIGUOUS_COMMANDS_MAX;
 
 use super::reply::Replies;
 use super::sale::{RedisFormat, SaleCommand};
-use crate::api::grabs::admit;
 use crate::api::{Problem, ServerContext};
 
 /// Maximum size of the queued arguments. It is enough for a full transaction of `EVAL` calls, each
@@ -95,8 +94,8 @@ pub(super) async fn execute(
     let commands: Vec<Command> = sales.iter().flat_map(commands_of).collect();
     let is_grab = |command: &&Command| matches!(command, Command::Grab(_));
     let grabs = commands.iter().filter(is_grab).count();
-    let permit = (grabs > 0).then(|| admit(context, grabs)).transpose();
-    let permit = permit.inspect_err(|problem| {
+    let permit = (grabs > 0).then(|| service.admit(grabs)).transpose();
+    let permit = permit.map_err(Problem::from).inspect_err(|problem| {
         (0..grabs).for_each(|_| context.metrics.on_grab(problem.code()));
     })?;
     let mut results = service.execute_in_order(commands).await;

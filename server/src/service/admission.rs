@@ -4,8 +4,11 @@
 //! Invariant: admitted grabs never exceed the limit, except that an oversized batch is admitted
 //! when nothing else is in flight. Dropping a permit releases its grabs, however the request ends.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use qiang_engine::Refusal;
+
+use super::Service;
 
 /// Maximum number of grabs or other requests per batch, part of the public API.
 pub(crate) const BATCH_GRABS_MAX: usize = 8192;
@@ -16,23 +19,54 @@ const SINGLE_GRAB_WEIGHT: u64 = 1 << 32;
 
 /// Counts the grabs in flight on this node. The lower 32 bits count all grabs, and the upper 32
 /// bits count single grabs.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct AdmissionControl {
-    in_flight: Arc<AtomicU64>,
+#[derive(Debug, Default)]
+pub(super) struct AdmissionControl {
+    /// Allocated separately, because all threads write it while they only read its neighbours.
+    in_flight: Box<AtomicU64>,
 }
 
 /// A guard that counts admitted grabs as in flight until it is dropped.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct GrabPermit<'a> {
+pub struct GrabPermit<'a> {
     in_flight: &'a AtomicU64,
     counted: u64,
+}
+
+/// The node has reached its limit of grabs in flight, so nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotAdmitted;
+
+impl From<NotAdmitted> for Refusal {
+    fn from(_: NotAdmitted) -> Self {
+        Refusal::Overloaded
+    }
+}
+
+impl Service {
+    /// Admits `grabs` grabs that arrived together, or counts them as refused.
+    pub fn admit(&self, grabs: usize) -> Result<GrabPermit<'_>, NotAdmitted> {
+        let admission = &self.shared.admission;
+        let permit = admission.try_acquire(grabs as u64, self.grabs_max());
+        permit.ok_or_else(|| {
+            self.refusal_counter().count(&Refusal::Overloaded, grabs);
+            NotAdmitted
+        })
+    }
+
+    pub(super) fn would_admit_grab(&self) -> bool {
+        self.shared.admission.has_room(self.grabs_max())
+    }
+
+    pub(crate) fn grabs_in_flight(&self) -> u64 {
+        self.shared.admission.in_flight()
+    }
 }
 
 impl AdmissionControl {
     /// Admits `grabs` grabs, or returns `None` if that would exceed `limit`. Part of the limit is
     /// reserved for batches, which single grabs would otherwise starve.
-    pub(crate) fn try_acquire(&self, grabs: u64, limit: u64) -> Option<GrabPermit<'_>> {
+    fn try_acquire(&self, grabs: u64, limit: u64) -> Option<GrabPermit<'_>> {
         let counted = match grabs {
             1 => SINGLE_GRAB_WEIGHT + 1,
             _ => grabs,
@@ -49,12 +83,12 @@ impl AdmissionControl {
 
     /// Whether a single grab would be admitted now. It only reads the counter, so threads that
     /// refuse grabs at once do not contend for it.
-    pub(crate) fn has_room(&self, limit: u64) -> bool {
+    fn has_room(&self, limit: u64) -> bool {
         fits(self.in_flight.load(Ordering::Relaxed), 1, limit)
     }
 
     /// The number of grabs in flight.
-    pub(crate) fn in_flight(&self) -> u64 {
+    fn in_flight(&self) -> u64 {
         self.in_flight.load(Ordering::Relaxed) % SINGLE_GRAB_WEIGHT
     }
 }

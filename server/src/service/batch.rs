@@ -16,11 +16,11 @@ use std::collections::{HashMap, HashSet};
 use std::iter::zip;
 
 use qiang_engine::command::{Code, Grab};
-use qiang_engine::{Command, OrderId, PromotionId, Refusal};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
 use qiang_raft::CommandResult;
 use tokio::time::{Instant, timeout_at};
 
-use super::{BATCH_GRABS_MAX, CancelOrder, Service, audit_if_refund};
+use super::{BATCH_GRABS_MAX, CancelOrder, RequestError, Service, audit_if_refund};
 
 /// Maximum number of confirms and cancels that the batches of a node execute at a time. It bounds
 /// the memory of their results, each of which is a whole order.
@@ -28,13 +28,17 @@ pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 
 /// One request of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum BatchRequest {
+pub enum BatchRequest {
+    /// Reserves stock.
     Grab(Grab),
+    /// Marks an order as paid.
     Confirm {
+        /// The order that was paid.
         order_id: OrderId,
         /// One of the order's promotions, to select among old orders with the same id.
         promotion_id: Option<PromotionId>,
     },
+    /// Releases an order's units.
     Cancel(CancelOrder),
 }
 
@@ -51,7 +55,8 @@ impl BatchRequest {
         matches!(self, BatchRequest::Grab(_))
     }
 
-    pub(crate) fn to_command(&self) -> Command {
+    /// The engine's command.
+    pub fn to_command(&self) -> Command {
         match self.clone() {
             BatchRequest::Grab(grab) => Command::Grab(grab),
             BatchRequest::Confirm {
@@ -69,7 +74,33 @@ impl BatchRequest {
 impl Service {
     /// Executes the requests in order, and returns one result for each. All share one deadline.
     /// `by` is the token's name, which the audit trail records for refunds.
-    pub(crate) async fn execute_batch(
+    ///
+    /// If the grabs are not admitted, they fail, and so does each later request for one of their
+    /// orders. The other requests are executed.
+    pub async fn execute_batch<E: RequestError>(
+        &self,
+        requests: &[BatchRequest],
+        by: Option<&str>,
+    ) -> Vec<Result<Answer, E>> {
+        let grabs = requests.iter().filter(|request| request.is_grab());
+        let not_admitted = match self.admit(grabs.count()) {
+            Ok(_permit) => {
+                let results = self.execute_admitted(requests, by).await.into_iter();
+                return results.map(|result| result.map_err(E::from)).collect();
+            }
+            Err(not_admitted) => not_admitted,
+        };
+        let positions = independent_of_grabs(requests);
+        let others: Vec<_> = positions.iter().map(|at| requests[*at].clone()).collect();
+        let executed = self.execute_admitted(&others, by).await;
+        let mut results: Vec<_> = requests.iter().map(|_| Err(not_admitted.into())).collect();
+        for (position, result) in zip(positions, executed) {
+            results[position] = result.map_err(E::from);
+        }
+        results
+    }
+
+    async fn execute_admitted(
         &self,
         requests: &[BatchRequest],
         by: Option<&str>,
@@ -101,6 +132,19 @@ impl Service {
         }
         results
     }
+}
+
+/// The positions of the confirms and cancels that follow no grab of their order.
+fn independent_of_grabs(requests: &[BatchRequest]) -> Vec<usize> {
+    let (mut grabbed, mut positions) = (HashSet::new(), Vec::new());
+    for (position, request) in requests.iter().enumerate() {
+        if request.is_grab() {
+            grabbed.insert(request.order_id());
+        } else if !grabbed.contains(request.order_id()) {
+            positions.push(position);
+        }
+    }
+    positions
 }
 
 /// The orders that have a request without a final result, with that request's refusal. The client

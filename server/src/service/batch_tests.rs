@@ -8,7 +8,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::CallerLimits;
 use qiang_engine::order::{Items, ReturnReason};
 use qiang_engine::promotion::Channel;
-use qiang_engine::{Answer, Pin, Rejection};
+use qiang_engine::{Pin, Rejection};
 
 use super::*;
 

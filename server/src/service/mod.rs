@@ -9,11 +9,13 @@ mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
+mod pipeline;
 mod promotion_search;
 mod recent_reads;
 mod redis_nodes;
 mod refusal_counter;
 mod sale;
+mod submission;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -28,23 +30,27 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use self::admission::AdmissionControl;
 use self::order_list::ListingCache;
 use self::recent_reads::RecentReads;
 use self::redis_nodes::RedisNodes;
 use self::refusal_counter::RefusalCounter;
 use crate::settings::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 
-pub(crate) use admission::{AdmissionControl, BATCH_GRABS_MAX, GrabPermit};
-pub(crate) use batch::BatchRequest;
+pub(crate) use admission::BATCH_GRABS_MAX;
+pub use admission::{GrabPermit, NotAdmitted};
+pub use batch::BatchRequest;
 pub use call_off::CalledOff;
 pub use erasure::Erasure;
 pub use orders::CancelOrder;
 pub(crate) use orders::audit_if_refund;
+pub use pipeline::{CompletedRequest, Pipeline};
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use redis_nodes::{RedisNode, RedisTopology};
 pub(crate) use refusal_counter::RefusalObserver;
-pub(crate) use sale::{CommandKind, SaleResults};
+pub use sale::RequestError;
+pub use submission::{ReplyTo, Submission, SubmissionResults};
 
 /// Maximum number of promotions requested from a shard at a time. This many fit in one peer message
 /// even at their maximum size.
@@ -69,6 +75,7 @@ struct Shared {
     config: RwLock<Arc<DecodedConfig>>,
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
+    admission: AdmissionControl,
     request_timeout: Duration,
     listings: ListingCache,
     /// One permit for each confirm or cancel of a running batch.
@@ -132,6 +139,7 @@ impl Service {
         let shared = Shared {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
             config: RwLock::new(Arc::new(config)),
+            admission: AdmissionControl::default(),
             request_timeout,
             listings: ListingCache::default(),
             closing_requests: Semaphore::new(batch::CLOSING_REQUESTS_MAX),

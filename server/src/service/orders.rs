@@ -1,4 +1,4 @@
-//! Operations on one order: read, change, confirm and cancel.
+//! Cancelling and changing one order.
 
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Order, ReturnReason};
@@ -23,7 +23,8 @@ pub struct CancelOrder {
 }
 
 impl CancelOrder {
-    pub(crate) fn into_command(self) -> Command {
+    /// The engine's command.
+    pub fn into_command(self) -> Command {
         Command::Cancel {
             order_id: self.order_id,
             reason: self.reason,
@@ -44,40 +45,6 @@ pub(crate) fn audit_if_refund(command: Command, by: Option<&str>) -> Command {
 }
 
 impl Service {
-    /// Reads an order. In data from older versions, several orders can have the same id;
-    /// `promotion_id` then selects one.
-    pub async fn get_order(
-        &self,
-        order_id: &OrderId,
-        promotion_id: Option<&PromotionId>,
-    ) -> Result<Order, Refusal> {
-        let (order_id, promotion_hint) = (order_id.clone(), promotion_id.cloned());
-        self.execute_order_command(Command::GetOrder {
-            order_id,
-            promotion_hint,
-        })
-        .await
-    }
-
-    /// Confirms that an order was paid.
-    pub async fn confirm_order(
-        &self,
-        order_id: &OrderId,
-        promotion_id: Option<&PromotionId>,
-    ) -> Result<Order, Refusal> {
-        let (order_id, promotion_hint) = (order_id.clone(), promotion_id.cloned());
-        self.execute_order_command(Command::Confirm {
-            order_id,
-            promotion_hint,
-        })
-        .await
-    }
-
-    /// Cancels an order.
-    pub async fn cancel_order(&self, cancel: CancelOrder) -> Result<Order, Refusal> {
-        self.execute_order_command(cancel.into_command()).await
-    }
-
     /// Changes an order. `by` is the token's name for the audit trail.
     pub async fn change_order(
         &self,
@@ -85,11 +52,7 @@ impl Service {
         by: Option<&str>,
     ) -> Result<Order, Refusal> {
         let command = Command::ChangeOrder(Box::new(change));
-        self.execute_order_command(command.audited(by)).await
-    }
-
-    async fn execute_order_command(&self, command: Command) -> Result<Order, Refusal> {
-        match self.execute_one(command).await? {
+        match self.execute_one(command.audited(by)).await? {
             Answer::Order(order) => Ok(*order),
             _ => Err(Refusal::OutcomeUnknown),
         }

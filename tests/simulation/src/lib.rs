@@ -2,13 +2,13 @@
 //! simulated, and one seed determines everything.
 //!
 //! The product's real code runs: the engine, the Raft groups, the peer protocol, the storage logic,
-//! and the service behind the HTTP interface.
+//! and the service behind the HTTP interface, with its pipelines and batches.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `scenario` | the steps of one random run; start reading here |
 //! | `sim` | the state that all tasks of a run share |
-//! | `environment` | simulated machines, disks, clocks, network, binary versions and retention |
+//! | `environment` | machines, disks, clocks, network, fast path, binary versions and retention |
 //! | `faults` | crashes, pauses, partitions, disk faults, clock jumps, upgrades, admin operations |
 //! | `workloads` | clients that use the cluster and check each response |
 //! | `checks` | invariants, checked after every fault and at the end |

@@ -30,6 +30,9 @@ struct Arguments {
     /// Run each seed twice and compare the traces, to check determinism
     #[arg(long)]
     twice: bool,
+    /// Start no further seed once one has failed
+    #[arg(long)]
+    fail_fast: bool,
     /// Print every event of every seed
     #[arg(long)]
     verbose: bool,
@@ -66,17 +69,19 @@ fn main() -> ExitCode {
     };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
-    let draws = AtomicU64::new(0);
+    let (seeds, draws) = (AtomicU64::new(0), AtomicU64::new(0));
     let began = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= arguments.from + arguments.seeds {
+                    let must_stop = arguments.fail_fast && failed.load(Ordering::Relaxed);
+                    if must_stop || seed >= arguments.from + arguments.seeds {
                         return;
                     }
                     let played = play(seed);
+                    seeds.fetch_add(1, Ordering::Relaxed);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
                     draws.fetch_add(trace.draws().with_winners, Ordering::Relaxed);
@@ -110,7 +115,7 @@ fn main() -> ExitCode {
     };
     println!(
         "{} seeds {verdict} in {:.1} s: {} orders granted, {} draws with winners, {} events",
-        arguments.seeds,
+        seeds.load(Ordering::Relaxed),
         began.elapsed().as_secs_f64(),
         granted.load(Ordering::Relaxed),
         draws.load(Ordering::Relaxed),

@@ -33,6 +33,7 @@ use crate::workloads::erasures;
 use crate::workloads::fair_sales;
 use crate::workloads::feed_reader;
 use crate::workloads::flow_readers;
+use crate::workloads::pipelines;
 use crate::workloads::purchase_limits;
 use crate::workloads::restock;
 use crate::workloads::stop_resume;
@@ -136,6 +137,7 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
     users.extend(
         (0..draws::OPERATORS).map(|operator| tokio::spawn(draws::run(sim.clone(), operator))),
     );
+    users.extend((0..pipelines::CLIENTS).map(|it| tokio::spawn(pipelines::run(sim.clone(), it))));
     users.extend((0..restock::ADMINS).map(|admin| tokio::spawn(restock::run(sim.clone(), admin))));
     users.extend(
         (0..purchase_limits::BUYERS)

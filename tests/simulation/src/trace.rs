@@ -1,15 +1,36 @@
 //! The event log of one run. Clones share it.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::hash::Hasher;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use fxhash::FxHasher;
 use tokio::time::Instant;
 
 /// How many of its last events a failed run prints.
 const LINES_SHOWN: usize = 80;
+
+thread_local! {
+    /// The trace of the latest run on this thread.
+    static CURRENT: RefCell<Option<Trace>> = const { RefCell::new(None) };
+}
+
+/// Makes every panic a violation of its run. tokio catches the panic of a task, so otherwise a
+/// failed assertion in a node would go unnoticed if that node soon crashes or is not needed.
+fn report_panics() {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            print(panic);
+            if let Some(trace) = CURRENT.take() {
+                trace.violate(panic.to_string().replace('\n', " "));
+            }
+        }));
+    });
+}
 
 /// The events of one run, and its first violation.
 #[derive(Clone)]
@@ -37,8 +58,9 @@ pub struct DrawCounts {
 }
 
 impl Trace {
+    /// Starts the trace of the run on this thread.
     pub(crate) fn new(seed: u64, home: &Path) -> Self {
-        Trace(Arc::new(Mutex::new(Inner {
+        let trace = Trace(Arc::new(Mutex::new(Inner {
             seed,
             began: Instant::now(),
             home: home.display().to_string(),
@@ -47,7 +69,10 @@ impl Trace {
             violation: None,
             granted: 0,
             draws: DrawCounts::default(),
-        })))
+        })));
+        CURRENT.set(Some(trace.clone()));
+        report_panics();
+        trace
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -56,6 +81,8 @@ impl Trace {
 
     /// Records an event.
     pub(crate) fn note(&self, what: impl fmt::Display) {
+        // Formatting may panic, and the report of a panic needs the lock.
+        let what = what.to_string();
         let mut inner = self.lock();
         let line = format!("{:>9.3} {what}", inner.began.elapsed().as_secs_f64());
         let line = line.replace(&inner.home, "~");
@@ -75,10 +102,9 @@ impl Trace {
 
     /// Records a violation. Only the first is reported, because later ones may be its consequences.
     pub(crate) fn violate(&self, what: impl fmt::Display) {
+        let what = what.to_string();
         self.note(format_args!("VIOLATION {what}"));
-        self.lock()
-            .violation
-            .get_or_insert_with(|| what.to_string());
+        self.lock().violation.get_or_insert(what);
     }
 
     /// The first violation, if any.
@@ -138,5 +164,21 @@ impl fmt::Display for Trace {
 impl fmt::Debug for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_in_a_task_that_nobody_awaits_fails_the_run() {
+        let trace = crate::simulated(1, async {
+            let trace = Trace::new(1, Path::new("/home"));
+            tokio::spawn(async { panic!("invalid state") });
+            tokio::task::yield_now().await;
+            trace
+        });
+        assert!(trace.violation().unwrap().ends_with("invalid state"));
     }
 }

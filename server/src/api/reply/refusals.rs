@@ -5,6 +5,7 @@ use qiang_engine::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::api::Problem;
+use crate::service::NotAdmitted;
 
 /// Memory is freed by retention or by an operator, so a quick retry would only add load.
 const MEMORY_FULL_RETRY_AFTER_S: u64 = 10;
@@ -19,6 +20,12 @@ impl From<Refusal> for Problem {
             Refusal::Unavailable => Problem::unavailable(),
             Refusal::OutcomeUnknown => Problem::outcome_unknown(),
         }
+    }
+}
+
+impl From<NotAdmitted> for Problem {
+    fn from(_: NotAdmitted) -> Self {
+        Problem::overloaded("this node has reached its limit of grabs in flight; nothing was done")
     }
 }
 

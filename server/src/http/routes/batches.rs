@@ -3,23 +3,20 @@
 //! Invariant: every grab passes admission control before it is executed, and is counted once in the
 //! metrics, by outcome. Confirms and cancels are not counted as grabs.
 
-use std::collections::HashSet;
-
-use qiang_engine::command::CommandResult;
 use qiang_engine::{Answer, Command, Refusal, UnixMs};
 
 use super::sale::RESULT_BYTES;
 use crate::api::authorization::authorize_element;
-use crate::api::grabs::{admit, redact};
+use crate::api::grabs::redact;
 use crate::api::reply::response::{ApiResult, Media, Reply};
 use crate::api::request::ApiRequest;
-use crate::api::request::batch_body::{Element, ParsedBatch, parse_requests};
+use crate::api::request::batch_body::{ParsedBatch, parse_requests};
 use crate::api::request::grab_body::parse_batch;
 use crate::api::request::query::Query;
 use crate::api::sale::{success_status, write_answer};
 use crate::api::{Problem, ServerContext};
 use crate::auth::Permission;
-use crate::service::{BatchRequest, GrabPermit};
+use crate::service::BatchRequest;
 
 /// The start of a successful result. The fields of the single route's response follow it.
 const SUCCESS_START: &[u8] = b"{\"status\":200";
@@ -32,12 +29,13 @@ pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> A
         batch = batch.checked(|grab| context.check_protocol(&Command::Grab(grab.clone())));
     }
     let count = batch.len();
-    let _permit = admit(context, batch.valid.len()).inspect_err(|problem| {
+    let admitted = context.service.admit(batch.valid.len());
+    let _permit = admitted.map_err(Problem::from).inspect_err(|problem| {
         (0..count).for_each(|_| context.metrics.on_grab(problem.code()));
     })?;
     let commands = batch.valid.into_iter().map(Command::Grab).collect();
     let results = context.service.execute_in_order(commands).await;
-    let results = merge(count, batch.invalid, results);
+    let results = merge(count, batch.invalid, results.map(|result| Ok(result?)));
     Ok(reply(context, request, results, |_| true))
 }
 
@@ -61,7 +59,6 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
             element.request = Err(refused);
         }
     }
-    let _permit = admit_grabs(context, &mut elements);
     let batch = ParsedBatch::of(elements.into_iter().map(|element| element.request));
     let by = request.identity.name();
     let results = context.service.execute_batch(&batch.valid, by).await;
@@ -69,39 +66,20 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     Ok(reply(context, request, results, |at| is_grab[at]))
 }
 
-/// Applies admission control to the valid grabs. If they are refused, the error replaces each of
-/// them, and each later request for the same order. The other requests remain.
-fn admit_grabs<'a>(context: &'a ServerContext, elements: &mut [Element]) -> Option<GrabPermit<'a>> {
-    let is_valid_grab = |element: &&Element| matches!(element.request, Ok(BatchRequest::Grab(_)));
-    let problem = match admit(context, elements.iter().filter(is_valid_grab).count()) {
-        Ok(permit) => return Some(permit),
-        Err(problem) => problem,
-    };
-    let mut refused = HashSet::new();
-    for element in elements {
-        if let Ok(request) = &element.request
-            && (request.is_grab() || refused.contains(request.order_id()))
-        {
-            refused.insert(request.order_id().clone());
-            element.request = Err(problem.clone());
-        }
-    }
-    None
-}
-
 /// The results of all `count` elements in request order, from the errors of the invalid elements
 /// and the results of the executed ones.
 fn merge(
     count: usize,
     invalid: Vec<(usize, Problem)>,
-    mut executed: impl Iterator<Item = CommandResult>,
+    mut executed: impl Iterator<Item = Result<Answer, Problem>>,
 ) -> impl ExactSizeIterator<Item = Result<Answer, Problem>> {
     let mut invalid = invalid.into_iter().peekable();
     (0..count).map(move |position| {
         if let Some((_, problem)) = invalid.next_if(|(at, _)| *at == position) {
             return Err(problem);
         }
-        Ok(executed.next().unwrap_or(Err(Refusal::OutcomeUnknown))?)
+        let missing = || Err(Refusal::OutcomeUnknown.into());
+        executed.next().unwrap_or_else(missing)
     })
 }
 

@@ -4,7 +4,6 @@
 
 use qiang_engine::{Answer, Command};
 
-use crate::api::grabs::admit;
 use crate::api::reply::response::Reply;
 use crate::api::request::ApiRequest;
 use crate::api::{Problem, Route, ServerContext, sale};
@@ -37,6 +36,6 @@ pub(crate) async fn serve(
 
 async fn execute(context: &ServerContext, command: Command) -> Result<Answer, Problem> {
     let is_grab = matches!(command, Command::Grab(_));
-    let _permit = is_grab.then(|| admit(context, 1)).transpose()?;
+    let _permit = is_grab.then(|| context.service.admit(1)).transpose()?;
     Ok(context.service.execute_one(command).await?)
 }

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::environment::binaries::{OLDER, check_log};
+use crate::environment::fast_path::FastPath;
 use crate::environment::net::Net;
 use crate::environment::retention::Retention;
 
@@ -25,7 +26,7 @@ use crate::environment::retention::Retention;
 const BEGAN_AT: qiang_engine::UnixMs = qiang_engine::UnixMs(1_781_740_800_000);
 
 /// A node's request timeout.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Small values, so that snapshots, log purges and snapshot transfers happen constantly.
 const SNAPSHOT_ENTRIES: u64 = 60;
@@ -84,8 +85,23 @@ pub struct Process {
     pub life: SimProcess,
     pub node: Node,
     pub service: Service,
+    pub fast_path: FastPath,
     /// Its timeouts, in true time.
     pub timing: Timing,
+}
+
+impl Process {
+    /// Starts serving clients. The calling task must belong to `life`.
+    pub fn serve(life: SimProcess, node: Node) -> Self {
+        let service = Service::new(node.clone(), REQUEST_TIMEOUT);
+        Process {
+            life,
+            timing: node.options().timing,
+            node,
+            fast_path: FastPath::start(service.clone()),
+            service,
+        }
+    }
 }
 
 impl Machine {
@@ -235,10 +251,10 @@ impl Machine {
             store: Some(store),
         };
         let policy = policy_of(&self.retention.config());
+        let own_life = life.clone();
         let starting = life.spawn(async move {
             let node = Node::start(options, policy, environment).await?;
-            let service = Service::new(node.clone(), REQUEST_TIMEOUT);
-            Ok::<_, StartError>((node, service))
+            Ok::<_, StartError>(Process::serve(own_life, node))
         });
         let started = starting
             .await
@@ -248,14 +264,9 @@ impl Machine {
             self.crash(net);
             return Ok(StartResult::TooOld);
         }
-        let (node, service) = started.map_err(|error| format!("machine {}: {error}", self.id))?;
-        net.listen(self.id, life.clone(), node.clone());
-        self.process = Some(Process {
-            life,
-            node,
-            service,
-            timing: self.timing,
-        });
+        let process = started.map_err(|error| format!("machine {}: {error}", self.id))?;
+        net.listen(self.id, life, process.node.clone());
+        self.process = Some(process);
         Ok(StartResult::Runs)
     }
 

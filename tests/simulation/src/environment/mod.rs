@@ -2,6 +2,7 @@
 
 pub mod binaries;
 pub mod clocks;
+pub mod fast_path;
 pub mod machine;
 pub mod net;
 pub mod retention;

@@ -12,12 +12,12 @@ use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing, WaitingNode,
 };
-use qiang_server::service::{Service, initial_policy};
+use qiang_server::service::initial_policy;
 use qiang_storage::{Identity, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::environment::machine::{Process, REQUEST_TIMEOUT, run_disk, storage};
+use crate::environment::machine::{Process, run_disk, storage};
 use crate::environment::net::Net;
 use crate::trace::Trace;
 
@@ -188,12 +188,7 @@ impl HostProcess {
         options.node_id = node_number(identity.node_id);
         let node = Node::start(options, initial_policy(), environment).await?;
         net.listen(self.number, self.life.clone(), node.clone());
-        *lock(&self.stage) = HostStage::Running(Process {
-            life: self.life.clone(),
-            service: Service::new(node.clone(), REQUEST_TIMEOUT),
-            node,
-            timing: Timing::default(),
-        });
+        *lock(&self.stage) = HostStage::Running(Process::serve(self.life.clone(), node));
         Ok(())
     }
 

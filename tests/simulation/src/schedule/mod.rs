@@ -41,7 +41,7 @@ use crate::environment::retention::Retention;
 use crate::scenario::{create_offers, form, home};
 use crate::sim::Sim;
 use crate::trace::Trace;
-use crate::workloads::buyers::order_id;
+use crate::workloads::buyers::{order_id, view_in};
 
 /// Long enough for a message to arrive.
 const DELIVERED_WITHIN: Duration = Duration::from_millis(8);
@@ -188,21 +188,17 @@ async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result
         caller_limits: CallerLimits::default(),
         options: Since(None),
     };
-    let service = process.service.clone();
-    let granting = process.life.spawn(async move { service.grab(grab).await });
+    let granting = process.life.spawn(process.clone().grab(grab));
     let granted = granting.await.map_err(|error| error.to_string())?;
     granted.map_err(|refusal| format!("{order} was refused: {refusal:?}"))
 }
 
 /// The remaining stock, if the node reports it immediately.
 async fn remaining_by(process: &Process, promotion: &PromotionId) -> Option<u64> {
-    let (service, id) = (process.service.clone(), promotion.clone());
     let read = Command::GetPromotion {
-        promotion_id: id.clone(),
+        promotion_id: promotion.clone(),
     };
-    let reading = process
-        .life
-        .spawn(async move { service.promotion(&id, read).await });
+    let reading = process.life.spawn(process.clone().send(read));
     let observed = timeout(READER_WAITS, reading).await.ok()?.ok()?;
-    Some(observed.ok()?.0.promotion.counters.remaining)
+    Some(view_in(observed.ok()?).promotion.counters.remaining)
 }

@@ -11,13 +11,14 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Code, Grab, Granted, OrderChange};
 use qiang_engine::order::{Item, Items, Order, OrderState, ReturnReason};
 use qiang_engine::promotion::{Channel, PromotionView};
-use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, Rejection};
+use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, Rejection};
 use qiang_raft::runtime::Random;
 use qiang_server::service::{CancelOrder, Service};
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
 use crate::checks::sold_out::GrabResult;
+use crate::environment::machine::Process;
 use crate::sim::{Offer, Sim};
 use crate::workloads::arrivals::burst;
 
@@ -286,15 +287,24 @@ fn check_refusal(sim: &Sim, order: &str, (offer, units): (&Offer, u64), code: Co
     }
 }
 
-/// Sends a request to a random node. Returns `None` if no response arrives.
+/// Like [`call_any_process`], for a request that is not a sale request.
 pub async fn call_any_node<T, F>(sim: &Arc<Sim>, send: impl FnOnce(Service) -> F) -> Option<T>
+where
+    T: Send + 'static,
+    F: Future<Output = T> + Send + 'static,
+{
+    call_any_process(sim, |process| send(process.service)).await
+}
+
+/// Sends a request to a random node. Returns `None` if no response arrives.
+pub async fn call_any_process<T, F>(sim: &Arc<Sim>, send: impl FnOnce(Process) -> F) -> Option<T>
 where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,
 {
     sleep(Duration::from_micros(Random.random_range(50..500))).await;
     let process = sim.any_process()?;
-    let responding = process.life.spawn(send(process.service.clone()));
+    let responding = process.life.spawn(send(process.clone()));
     let response = timeout(TIMEOUT, responding).await.ok()?.ok()?;
     sleep(Duration::from_micros(Random.random_range(50..500))).await;
     // A response is lost if its process dies while it is in transit.
@@ -307,10 +317,22 @@ pub async fn promotion_command(
     promotion: &PromotionId,
     command: Command,
 ) -> Option<Result<PromotionView, Refusal>> {
+    if command.is_read() {
+        let response = call_any_process(sim, |process| process.send(command)).await?;
+        return Some(response.map(view_in));
+    }
     let id = promotion.clone();
     let of_it = move |service: Service| async move { service.promotion(&id, command).await };
     let response = call_any_node(sim, of_it).await?;
     Some(response.map(|(view, _)| view))
+}
+
+/// The promotion that a read has returned.
+pub fn view_in(answer: Answer) -> PromotionView {
+    match answer {
+        Answer::Promotion { view, .. } => *view,
+        other => panic!("a read of a promotion got {other:?}"),
+    }
 }
 
 /// Sends or retries a grab. Returns whether the result is definite.
@@ -326,13 +348,12 @@ pub async fn grab(sim: &Arc<Sim>, order: &str) -> bool {
 /// Sends a grab and returns the response, if there is one.
 pub async fn send_grab(sim: &Arc<Sim>, order: &str) -> Option<Result<Granted, Refusal>> {
     let (requested, request) = begin(sim, order);
-    let grab = move |service: Service| async move { service.grab(request).await };
-    let response = call_any_node(sim, grab).await;
+    let response = call_any_process(sim, |process| process.grab(request)).await;
     requested.end(sim, response.clone());
     response
 }
 
-/// Grabs several orders in one batch.
+/// Grabs several orders in one batch or pipeline.
 pub async fn grab_all(sim: &Arc<Sim>, orders: &[String]) {
     if let [order] = orders {
         grab(sim, order).await;
@@ -340,11 +361,7 @@ pub async fn grab_all(sim: &Arc<Sim>, orders: &[String]) {
     }
     let begun = orders.iter().map(|order| begin(sim, order));
     let (requested, requests): (Vec<_>, Vec<_>) = begun.unzip();
-    let grab = move |service: Service| async move {
-        let responses = service.grab_batch(requests).await;
-        responses.collect::<Vec<_>>()
-    };
-    let responses = call_any_node(sim, grab).await;
+    let responses = call_any_process(sim, |process| process.grab_all(requests)).await;
     let mut responses = responses.map(Vec::into_iter);
     for requested in requested {
         let response = responses
@@ -548,10 +565,7 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
         promotion_ids: observed.items.iter().map(|(id, _)| id.clone()).collect(),
         promotion_id: promotion_hint(&observed),
     };
-    let response = call_any_node(sim, move |service| async move {
-        service.cancel_order(request).await
-    })
-    .await;
+    let response = call_any_process(sim, |process| process.order(request.into_command())).await;
     let what = if refund { "refund" } else { "cancel" };
     sim.trace.note(format_args!(
         "{what} {order} -> {}",
@@ -566,11 +580,11 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
 pub async fn confirm(sim: &Arc<Sim>, order: &str) {
     let observed = sim.observed(order);
     sim.update_observed(order, |observed| observed.confirm.begin());
-    let (id, promotion_hint) = (order_id(order), promotion_hint(&observed));
-    let response = call_any_node(sim, move |service| async move {
-        service.confirm_order(&id, promotion_hint.as_ref()).await
-    })
-    .await;
+    let confirm = Command::Confirm {
+        order_id: order_id(order),
+        promotion_hint: promotion_hint(&observed),
+    };
+    let response = call_any_process(sim, |process| process.order(confirm)).await;
     sim.trace.note(format_args!(
         "confirm {order} -> {}",
         short(response.as_ref())
@@ -581,12 +595,12 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
 /// Reads an order. On any node, the read must reflect everything that was acknowledged before it.
 async fn read_order(sim: &Arc<Sim>, order: &str) {
     let observed = sim.observed(order);
-    let (id, promotion_hint) = (order_id(order), promotion_hint(&observed));
-    let requested = promotion_hint.clone();
-    let response = call_any_node(sim, move |service| async move {
-        service.get_order(&id, requested.as_ref()).await
-    })
-    .await;
+    let promotion_hint = promotion_hint(&observed);
+    let read = Command::GetOrder {
+        order_id: order_id(order),
+        promotion_hint: promotion_hint.clone(),
+    };
+    let response = call_any_process(sim, |process| process.order(read)).await;
     sim.trace
         .note(format_args!("read {order} -> {}", short(response.as_ref())));
     let may_be_returned = observed.may_be_returned() || sim.observed(order).may_be_cancelled();

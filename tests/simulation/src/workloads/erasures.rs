@@ -14,12 +14,12 @@ use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, FlowRecord, OrderId, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
 use qiang_raft::{Flow, FlowQuery};
-use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::sleep;
 
+use crate::environment::machine::Process;
 use crate::sim::Sim;
-use crate::workloads::buyers::{call_any_node, order_id, short};
+use crate::workloads::buyers::{call_any_process, order_id, short};
 
 /// The prefix of this workload's order ids.
 const ORDER_PREFIX: &str = "to erase ";
@@ -67,9 +67,9 @@ async fn play(sim: Arc<Sim>) -> Option<()> {
                 ..Terms::default()
             }),
         };
-        let create = |service: Service| {
+        let create = |process: Process| {
             let (id, create) = (id.clone(), create.clone());
-            async move { service.promotion(&id, create).await.map(drop) }
+            async move { process.service.promotion(&id, create).await.map(drop) }
         };
         expect(&sim, "the creation", retry(&sim, create).await?, Ok(()))?;
     }
@@ -90,15 +90,18 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
         caller_limits: CallerLimits::default(),
         options: Since(None),
     };
-    let grab = |service: Service| {
+    let grab = |process: Process| {
         let grab = grab.clone();
-        async move { service.grab(grab).await.map(drop) }
+        async move { process.grab(grab).await.map(drop) }
     };
-    let confirm = |service: Service| {
-        let order = order.clone();
-        async move { service.confirm_order(&order, None).await.map(drop) }
+    let confirm = |process: Process| {
+        let confirm = Command::Confirm {
+            order_id: order.clone(),
+            promotion_hint: None,
+        };
+        async move { process.order(confirm).await.map(drop) }
     };
-    let erase = |service| erase_and_read(service, order.clone());
+    let erase = |process| erase_and_read(process, order.clone());
     expect(sim, "the grab", retry(sim, grab).await?, Ok(()))?;
     let refused = retry(sim, erase).await?;
     expect(sim, "an early erasure", refused, Err(Code::OpenOrders))?;
@@ -107,7 +110,8 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
 }
 
 /// Erases the order's buyer. Returns whether the same node then shows the buyer nowhere.
-async fn erase_and_read(service: Service, order: OrderId) -> Result<bool, Refusal> {
+async fn erase_and_read(process: Process, order: OrderId) -> Result<bool, Refusal> {
+    let service = process.service.clone();
     if !service
         .erase_pin(&pin_of(&order), Some("support"))
         .await?
@@ -115,7 +119,11 @@ async fn erase_and_read(service: Service, order: OrderId) -> Result<bool, Refusa
     {
         return Err(Refusal::OutcomeUnknown);
     }
-    let buyer = service.get_order(&order, None).await?.buyer;
+    let read = Command::GetOrder {
+        order_id: order.clone(),
+        promotion_hint: None,
+    };
+    let buyer = process.order(read).await?.buyer;
     let mut is_erased = buyer.is_some_and(|buyer| buyer.pin.is_erased() && buyer.ip == ERASED_IP);
     for promotion in promotions() {
         let query = FlowQuery {
@@ -137,7 +145,7 @@ async fn erase_and_read(service: Service, order: OrderId) -> Result<bool, Refusa
 }
 
 /// Retries on random nodes until the result is definite.
-async fn retry<T, F>(sim: &Arc<Sim>, send: impl Fn(Service) -> F) -> Option<Result<T, Code>>
+async fn retry<T, F>(sim: &Arc<Sim>, send: impl Fn(Process) -> F) -> Option<Result<T, Code>>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Refusal>> + Send + 'static,
@@ -145,7 +153,7 @@ where
     while !sim.is_stopping() {
         let pause_ms = Random.random_range(1..REQUEST_EVERY_MS);
         sleep(Duration::from_millis(pause_ms)).await;
-        let response = call_any_node(sim, &send).await;
+        let response = call_any_process(sim, &send).await;
         let summary = short(response.as_ref());
         sim.trace
             .note(format_args!("erasure workload -> {summary}"));

@@ -9,6 +9,7 @@ pub mod erasures;
 pub mod fair_sales;
 pub mod feed_reader;
 pub mod flow_readers;
+pub mod pipelines;
 pub mod purchase_limits;
 pub mod restock;
 pub mod stop_resume;

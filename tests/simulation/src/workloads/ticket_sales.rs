@@ -22,14 +22,14 @@ use qiang_engine::order::{Item, Order, Prices, ReturnReason, UnitPrice};
 use qiang_engine::promotion::{Channel, Limits, PromotionView, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal, UnixMs};
 use qiang_raft::runtime::Random;
-use qiang_server::service::Service;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
 use crate::checks::version_history::price;
+use crate::environment::machine::Process;
 use crate::sim::Sim;
-use crate::workloads::buyers::{call_any_node, order_id, short};
+use crate::workloads::buyers::{call_any_process, order_id, short};
 
 /// The prefix of this workload's promotion ids.
 const ID_PREFIX: &str = "演出/";
@@ -219,10 +219,14 @@ impl TicketSale {
                     change.restock = restock;
                 }
             }
-            let pending = self.retry((action, change), |service, (action, change)| async move {
+            let pending = self.retry((action, change), |process, (action, change)| async move {
+                let confirm = Command::Confirm {
+                    order_id: change.order_id.clone(),
+                    promotion_hint: None,
+                };
                 match action {
-                    OrderAction::Pay => service.confirm_order(&change.order_id, None).await,
-                    _ => service.change_order(change, Some("support")).await,
+                    OrderAction::Pay => process.order(confirm).await,
+                    _ => process.service.change_order(change, Some("support")).await,
                 }
             });
             let order = self.expect_ok(pending.await?)?;
@@ -263,8 +267,8 @@ impl TicketSale {
             state: None,
             pay_before: None,
         };
-        let found = self.retry(filter, |service, filter| async move {
-            match service.list_orders(filter, None, 2).await {
+        let found = self.retry(filter, |process, filter| async move {
+            match process.service.list_orders(filter, None, 2).await {
                 Ok(page) if page.next.is_none() => Ok(page.orders),
                 _ => Err(Refusal::Unavailable),
             }
@@ -278,8 +282,8 @@ impl TicketSale {
     /// stays paid.
     async fn call_off(&self, broken: u64) -> Option<()> {
         loop {
-            let called_off = self.retry(self.tickets.clone(), |service, id| async move {
-                service.call_off(&id, true, Some("admin")).await
+            let called_off = self.retry(self.tickets.clone(), |process, id| async move {
+                process.service.call_off(&id, true, Some("admin")).await
             });
             match called_off.await? {
                 Ok(called_off) if called_off.view.promotion.counters.remaining < UNITS => {}
@@ -318,10 +322,13 @@ impl TicketSale {
         promotion: &PromotionId,
         command: Command,
     ) -> Option<Result<PromotionView, Code>> {
-        let pending = self.retry(
-            (promotion.clone(), command),
-            |service, (id, command)| async move { Ok(service.promotion(&id, command).await?.0) },
-        );
+        let pending =
+            self.retry(
+                (promotion.clone(), command),
+                |process, (id, command)| async move {
+                    Ok(process.service.promotion(&id, command).await?.0)
+                },
+            );
         pending.await
     }
 
@@ -342,18 +349,14 @@ impl TicketSale {
             caller_limits: CallerLimits::default(),
             options: Since(None),
         };
-        let pending = self.retry(
-            grab,
-            |service, grab| async move { service.grab(grab).await },
-        );
-        pending.await
+        self.retry(grab, Process::grab).await
     }
 
     /// Retries on random nodes until the result is definite.
     async fn retry<Q: Clone + Debug, T, F>(
         &self,
         request: Q,
-        send: impl Fn(Service, Q) -> F,
+        send: impl Fn(Process, Q) -> F,
     ) -> Option<Result<T, Code>>
     where
         T: Send + 'static,
@@ -364,7 +367,8 @@ impl TicketSale {
                 Random.random_range(1..REQUEST_EVERY_MS),
             ))
             .await;
-            let response = call_any_node(&self.sim, |service| send(service, request.clone())).await;
+            let response =
+                call_any_process(&self.sim, |process| send(process, request.clone())).await;
             let summary = short(response.as_ref());
             self.sim
                 .trace

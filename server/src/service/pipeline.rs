@@ -1,24 +1,22 @@
 //! The sale requests of one connection that have no response yet.
 //!
-//! Invariant: the requests take effect in the order in which they were sent. The router keeps the
-//! order within one submission, but a retry of one submission can fall behind the next. So a
-//! connection has commands in several submissions at once only if all of them are grabs.
+//! Invariant: the requests take effect, and get their responses, in the order in which they were
+//! sent. The router keeps the order within one submission. These rules keep it otherwise:
+//!
+//! - A retry of one submission can fall behind the next. So a connection has commands in several
+//!   submissions at once only if all of them are grabs.
+//! - A read is not answered early while its connection has a command in flight.
+//! - A grab is not refused early while a command of any connection waits to be submitted.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mio::Token;
 use qiang_engine::command::CommandResult;
 use qiang_engine::{Answer, Command};
 
-use super::inbox::ReplyTo;
-use super::parsed::ResponseFormat;
-use super::submission::Submission;
-use crate::api::connection::idle::{InFlightRequest, OpenConnection};
-use crate::api::grabs::admit;
-use crate::api::{Problem, ServerContext};
-use crate::service::{CommandKind, GrabPermit};
+use super::sale::{CommandKind, RequestError};
+use super::submission::{ReplyTo, Submission};
+use super::{GrabPermit, Service};
 
 /// Maximum number of requests without a response. Reading resumes when some have completed.
 const REQUESTS_MAX: usize = 256;
@@ -28,11 +26,12 @@ const REQUESTS_MAX: usize = 256;
 /// missing after this extra time will never arrive.
 const RESULT_GRACE: Duration = Duration::from_millis(100);
 
-pub(super) struct Pipeline<'a> {
-    context: &'a ServerContext,
-    connection: Token,
-    tracker: Arc<OpenConnection>,
-    requests: VecDeque<PendingRequest<'a>>,
+/// The requests of one connection. `F` is whatever the caller needs to write a response, and `E` is
+/// its error type.
+pub struct Pipeline<'a, F, E> {
+    service: &'a Service,
+    connection: usize,
+    requests: VecDeque<PendingRequest<'a, F, E>>,
     /// The sequence number of the first request, counted from 0.
     first_sequence: u64,
     /// `None` while all requests have their results.
@@ -47,65 +46,67 @@ struct CommandsInFlight {
     is_submitted: bool,
     /// Whether the next request must wait for all of them.
     blocks_next: bool,
-    /// Keeps the connection from being closed as idle.
-    _busy: InFlightRequest,
 }
 
-struct PendingRequest<'a> {
+struct PendingRequest<'a, F, E> {
     started_at: Instant,
-    format: ResponseFormat,
-    progress: RequestProgress<'a>,
+    format: F,
+    progress: RequestProgress<'a, E>,
 }
 
-enum RequestProgress<'a> {
+enum RequestProgress<'a, E> {
     InFlight {
         kind: CommandKind,
         _permit: Option<GrabPermit<'a>>,
     },
     /// The request has its result. A grab's admission permit is already released, so a client that
     /// does not read its responses cannot block the grabs of other clients.
-    Done(Result<Answer, Problem>),
+    Done(Result<Answer, E>),
 }
 
 /// A request whose response can be written.
-pub(super) struct CompletedRequest {
-    pub(super) started_at: Instant,
-    pub(super) format: ResponseFormat,
-    pub(super) outcome: Result<Answer, Problem>,
+pub struct CompletedRequest<F, E> {
+    pub(crate) started_at: Instant,
+    /// As it was passed to [`Pipeline::start`].
+    pub format: F,
+    /// The request's result.
+    pub outcome: Result<Answer, E>,
 }
 
-impl<'a> Pipeline<'a> {
-    pub(super) fn new(
-        context: &'a ServerContext,
-        connection: Token,
-        tracker: Arc<OpenConnection>,
-    ) -> Self {
+impl<'a, F, E: RequestError> Pipeline<'a, F, E> {
+    /// An empty pipeline. The number `connection` must never be reused, because results may arrive
+    /// after a connection has closed.
+    pub fn new(service: &'a Service, connection: usize) -> Self {
         Pipeline {
-            context,
+            service,
             connection,
-            tracker,
             requests: VecDeque::new(),
             first_sequence: 0,
             in_flight: None,
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
+    /// Whether any request is waiting for its result.
+    pub(crate) fn has_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     /// Whether it is worth parsing another request.
-    pub(super) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         let is_blocked = self.in_flight.as_ref().is_some_and(|all| all.blocks_next);
         self.requests.len() < REQUESTS_MAX && !is_blocked
     }
 
     /// Starts a request. Returns false if it must wait for the earlier ones. The caller then leaves
     /// it in the input, and parses it again when the pipeline [has room](Pipeline::has_room).
-    pub(super) fn start(
+    pub fn start(
         &mut self,
-        command: Result<Command, Problem>,
-        format: ResponseFormat,
+        command: Result<Command, E>,
+        format: F,
         submission: &mut Submission<'a>,
     ) -> bool {
         if let (Some(in_flight), Ok(command)) = (&mut self.in_flight, &command)
@@ -117,7 +118,7 @@ impl<'a> Pipeline<'a> {
         }
         let progress = match command {
             Ok(command) => self.execute(command, submission),
-            Err(problem) => RequestProgress::Done(Err(problem)),
+            Err(error) => RequestProgress::Done(Err(error)),
         };
         self.requests.push_back(PendingRequest {
             started_at: submission.started_at,
@@ -132,7 +133,7 @@ impl<'a> Pipeline<'a> {
         &mut self,
         command: Command,
         submission: &mut Submission<'a>,
-    ) -> RequestProgress<'a> {
+    ) -> RequestProgress<'a, E> {
         let kind = CommandKind::of(&command);
         let is_grab = kind == CommandKind::Grab;
         // A read must not overtake the commands of its own connection. A refusal must not overtake
@@ -143,29 +144,27 @@ impl<'a> Pipeline<'a> {
             self.in_flight.is_some()
         };
         // An early refusal needs no permit, but a node at its limit refuses every grab with 429.
-        let service = &self.context.service;
-        let is_overloaded = is_grab && !self.context.admission.has_room(service.grabs_max());
+        let is_overloaded = is_grab && !self.service.would_admit_grab();
         if !overtakes
             && !is_overloaded
-            && let Some(result) = service.answer_early(&command, submission.agreed_time)
+            && let Some(result) = submission.answer_early(&command)
         {
-            return RequestProgress::Done(result.map_err(Problem::from));
+            return RequestProgress::Done(result.map_err(E::from));
         }
-        let permit = match is_grab.then(|| admit(self.context, 1)).transpose() {
+        let permit = match is_grab.then(|| self.service.admit(1)).transpose() {
             Ok(permit) => permit,
-            Err(problem) => return RequestProgress::Done(Err(problem)),
+            Err(refused) => return RequestProgress::Done(Err(refused.into())),
         };
         let reply_to = ReplyTo {
             connection: self.connection,
             sequence: self.first_sequence + self.requests.len() as u64,
         };
         submission.add(command, reply_to);
-        let in_flight = self.in_flight.get_or_insert_with(|| CommandsInFlight {
+        let in_flight = self.in_flight.get_or_insert(CommandsInFlight {
             count: 0,
             only_grabs: true,
             is_submitted: false,
             blocks_next: false,
-            _busy: self.tracker.begin(),
         });
         in_flight.count += 1;
         in_flight.only_grabs &= is_grab;
@@ -175,8 +174,8 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    /// Records that later requests go into another submission.
-    pub(super) fn end_submission(&mut self) {
+    /// Records that later requests go into another submission. Must be called before each submit.
+    pub fn end_submission(&mut self) {
         if let Some(in_flight) = &mut self.in_flight {
             in_flight.is_submitted = true;
             in_flight.blocks_next |= !in_flight.only_grabs;
@@ -184,7 +183,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Stores the result of the request with this sequence number.
-    pub(super) fn on_result(&mut self, sequence: u64, result: CommandResult) {
+    pub fn on_result(&mut self, sequence: u64, result: CommandResult) {
         // The request may have timed out and been removed.
         let at = sequence.checked_sub(self.first_sequence);
         if let Some(at) = at.and_then(|at| usize::try_from(at).ok()) {
@@ -193,9 +192,9 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Fails the requests whose results are overdue. Returns whether a response can be written.
-    pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
-        let timeout = self.context.service.request_timeout() + RESULT_GRACE;
-        let is_overdue = |request: &&PendingRequest<'_>| {
+    pub fn check_timeouts(&mut self, now: Instant) -> bool {
+        let timeout = self.service.request_timeout() + RESULT_GRACE;
+        let is_overdue = |request: &&PendingRequest<'_, F, E>| {
             now.saturating_duration_since(request.started_at) > timeout
         };
         for at in 0..self.requests.iter().take_while(is_overdue).count() {
@@ -210,7 +209,7 @@ impl<'a> Pipeline<'a> {
             return;
         };
         if let RequestProgress::InFlight { kind, .. } = request.progress {
-            request.progress = RequestProgress::Done(result(kind).map_err(Problem::from));
+            request.progress = RequestProgress::Done(result(kind).map_err(E::from));
             self.in_flight.take_if(|in_flight| {
                 in_flight.count -= 1;
                 in_flight.count == 0
@@ -219,7 +218,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Removes the oldest request, if it has its result.
-    pub(super) fn take_completed(&mut self) -> Option<CompletedRequest> {
+    pub fn take_completed(&mut self) -> Option<CompletedRequest<F, E>> {
         let request = self.requests.pop_front_if(|request| request.is_done())?;
         self.first_sequence += 1;
         let RequestProgress::Done(outcome) = request.progress else {
@@ -233,7 +232,7 @@ impl<'a> Pipeline<'a> {
     }
 }
 
-impl PendingRequest<'_> {
+impl<F, E> PendingRequest<'_, F, E> {
     fn is_done(&self) -> bool {
         matches!(self.progress, RequestProgress::Done(_))
     }

@@ -1,0 +1,115 @@
+//! The commands that a thread reads in one event-loop iteration, from all connections and both
+//! protocols. They are submitted together, with one callback.
+//!
+//! Invariant: the commands reach the sequencer in the order in which they were read. What one
+//! connection adds in one iteration is never divided between two submissions.
+
+use std::time::Instant;
+
+use qiang_engine::command::CommandResult;
+use qiang_engine::{Command, UnixMs};
+
+use super::Service;
+use super::sale::{CommandKind, SaleResults};
+
+/// With this many commands, a submission is sent before the next connection is read. Its commands
+/// are then decided while the rest are read.
+const COMMANDS_FULL: usize = 256;
+
+/// Where to deliver the result of a command.
+#[derive(Debug, Clone, Copy)]
+pub struct ReplyTo {
+    /// The number of the connection's [`Pipeline`](super::Pipeline).
+    pub connection: usize,
+    /// The request's sequence number on its connection.
+    pub sequence: u64,
+}
+
+/// The results of a submission, each with its recipient.
+pub struct SubmissionResults {
+    recipients: std::vec::IntoIter<ReplyTo>,
+    results: SaleResults,
+}
+
+impl Iterator for SubmissionResults {
+    type Item = (ReplyTo, CommandResult);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some((self.recipients.next()?, self.results.next()?))
+    }
+}
+
+/// Collects the commands of [pipelines](super::Pipeline). It is reused after each submit.
+pub struct Submission<'a> {
+    service: &'a Service,
+    /// When the iteration started. This counts as the arrival time of its requests.
+    pub(crate) started_at: Instant,
+    /// The cluster's time at `started_at`. Reading it for each refusal would be costly.
+    agreed_time: UnixMs,
+    commands: Vec<Command>,
+    recipients: Vec<ReplyTo>,
+}
+
+impl<'a> Submission<'a> {
+    /// An empty submission.
+    pub fn new(service: &'a Service, now: Instant) -> Self {
+        Submission {
+            service,
+            started_at: now,
+            agreed_time: service.now(),
+            commands: Vec::new(),
+            recipients: Vec::new(),
+        }
+    }
+
+    /// Starts an iteration. The deadline of its commands is counted from `now`.
+    pub fn begin(&mut self, now: Instant) {
+        self.started_at = now;
+        self.agreed_time = self.service.now();
+    }
+
+    /// Whether there is nothing to submit.
+    pub fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.commands.len() >= COMMANDS_FULL
+    }
+
+    /// Answers from the read view, without the sequencer, if the result is certain. The answer
+    /// overtakes the commands that were added but not submitted yet.
+    pub(super) fn answer_early(&self, command: &Command) -> Option<CommandResult> {
+        let result = self.service.node.answer_early(command)?;
+        let refusals = self.service.refusal_counter().at(self.agreed_time);
+        Some(CommandKind::of(command).settle(result, refusals))
+    }
+
+    pub(super) fn add(&mut self, command: Command, reply_to: ReplyTo) {
+        self.commands.push(command);
+        self.recipients.push(reply_to);
+    }
+
+    /// Submits the added commands, without a waiting task. `on_complete` gets their results, on the
+    /// thread that completes the last command. It may never run, so the pipelines have their own
+    /// [timeouts](super::Pipeline::check_timeouts).
+    pub fn submit(&mut self, on_complete: impl FnOnce(SubmissionResults) + Send + 'static) {
+        let count = self.commands.len();
+        if count == 0 {
+            return;
+        }
+        // The next submission is likely to have a similar size.
+        let commands = std::mem::replace(&mut self.commands, Vec::with_capacity(count));
+        let recipients = std::mem::replace(&mut self.recipients, Vec::with_capacity(count));
+        let deadline = (self.started_at + self.service.request_timeout()).into();
+        let settle = self.service.settler(&commands);
+        self.service
+            .node
+            .submit(commands, deadline, move |results| {
+                on_complete(SubmissionResults {
+                    recipients: recipients.into_iter(),
+                    results: settle(results),
+                });
+            });
+    }
+}
