@@ -32,9 +32,9 @@ fn write(store: &Store, steps: u64) {
 
 #[test]
 fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
-    let seed: u64 = std::env::var("QIANG_STORAGE_TEST_SEED")
+    let seed: u64 = std::env::var("TEST_SEED")
         .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    println!("QIANG_STORAGE_TEST_SEED={seed}");
+    println!("TEST_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     // Test a growing file and a recycled one. The memtables are so large that all writes stay in
     // that one file.

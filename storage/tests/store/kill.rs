@@ -19,7 +19,7 @@ use crate::common::{check, identity, log, small, values};
 const ROUNDS: usize = 20;
 const GROUPS: u16 = 4;
 const DIRECTORY: &str = "QIANG_STORAGE_TEST_KILL_DIRECTORY";
-const SEED: &str = "QIANG_STORAGE_TEST_SEED";
+const SEED: &str = "TEST_SEED";
 /// The maximum number of writes in flight per group.
 const PENDING_MAX: usize = 8;
 

@@ -18,9 +18,9 @@ use crate::common::{
 const RUNS: usize = 40;
 
 fn seeded() -> StdRng {
-    let seed: u64 = std::env::var("QIANG_STORAGE_TEST_SEED")
+    let seed: u64 = std::env::var("TEST_SEED")
         .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    println!("QIANG_STORAGE_TEST_SEED={seed}");
+    println!("TEST_SEED={seed}");
     StdRng::seed_from_u64(seed)
 }
 

@@ -1,0 +1,46 @@
+# The checks that are too slow for the gate: new seeds, the mutants and the upgrade test. See `./dev help`.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 19 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        parts: [properties features upgrade, simulation, mutants]
+    container:
+      # The tag equals the channel in rust-toolchain.toml.
+      image: docker.io/library/rust:1.95.0-bookworm
+      # Some tests create mount namespaces, and some need an init process that reaps orphans.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the programs that the tests need
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install --yes --no-install-recommends mariadb-server postgresql
+      - uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/qiang
+          key: crates-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'storage/rocksdb.sh') }}
+          restore-keys: crates-
+      - run: ./dev nightly ${{ matrix.parts }}
+        env:
+          TEST_REQUIRED_PROGRAMS: mariadb-server postgresql
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: nightly-${{ strategy.job-index }}
+          path: target/nightly

@@ -1,0 +1,266 @@
+# shellcheck shell=bash
+# The slow checks, which ./dev includes: `nightly`, `mutants` and `upgrade`.
+#
+# A run is a sequence of checks. Each result is printed and stored at once, so an interrupted run can be resumed.
+
+: "${CARGO_TARGET_DIR:?}" "${except_simulation:?}"
+
+results=$CARGO_TARGET_DIR/nightly # the results and the logs of the last run
+simulated_mutants=$PWD/tests/simulation/mutants
+audited_mutants=$PWD/loadtest/mutants
+
+# ---- Results ------------------------------------------------------------------------------------------------
+
+# Starts a run, or continues the last one if the argument is not empty.
+open_results() {
+    [[ -n $1 ]] || rm -rf "$results"
+    mkdir -p "$results"
+    touch "$results/summary"
+    failed_checks=()
+}
+
+has_passed() { grep -q "^passed|$1|" "$results/summary"; }
+
+# Usage: check NAME COMMAND... The command's last line of output describes its result. A failure does not end the run.
+check() {
+    local name=$1 log=$results/$1.log started=$SECONDS verdict=passed status
+    shift
+    if has_passed "$name"; then return; fi
+    # In a condition, the command would continue after its own errors.
+    set +e
+    (
+        set -e
+        "$@"
+    ) </dev/null >"$log" 2>&1
+    status=$?
+    set -e
+    if ((status)); then
+        verdict=FAILED
+        failed_checks+=("$name")
+        tail -n 100 "$log" >&2
+    fi
+    printf '%s|%s|%.8s|%d s|%s\n' "$verdict" "$name" "${BUILD_COMMIT:--}" $((SECONDS - started)) \
+        "$(grep -a . "$log" | tail -n1 | cut -c1-200)" | tee -a "$results/summary"
+}
+
+close_results() {
+    ((!${#failed_checks[@]})) || die "these checks failed; their logs are in $results: ${failed_checks[*]}"
+    say "all checks passed"
+}
+
+need_number() { [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || die "$1 takes a number, not '${2:-}'"; }
+
+# ---- Patched builds -----------------------------------------------------------------------------------------
+
+# Patched sources have their own folder and build, so that the developer's stay untouched.
+patched=$CARGO_TARGET_DIR/patched
+
+# Makes $patched/tree equal to HEAD with these patches. Only files that differ are written, so a rebuild is incremental.
+patch_tree() {
+    if [[ ! -e $patched/debug ]]; then
+        # Cargo compares file times, so the tree must be newer than the copied build.
+        rm -rf "$patched"
+        mkdir -p "$patched/tree" "$CARGO_TARGET_DIR/debug"
+        cp -a "$CARGO_TARGET_DIR/debug" "$patched/debug.part"
+        rm -rf "$patched/debug.part/incremental"
+        mv "$patched/debug.part" "$patched/debug"
+    fi
+    local wanted=$patched/wanted.index tree
+    GIT_INDEX_FILE=$wanted git read-tree HEAD
+    cat "$@" | GIT_INDEX_FILE=$wanted git apply --cached || die "the patches do not apply to HEAD; commit or update them"
+    tree=$(GIT_INDEX_FILE=$wanted git write-tree)
+    GIT_INDEX_FILE=$patched/tree.index git --work-tree="$patched/tree" read-tree --reset -u "$tree"
+}
+
+patched_cargo() { (cd "$patched/tree" && CARGO_TARGET_DIR=$patched run_cargo "$@"); }
+
+# The gate checks only that the patches still apply.
+check_patches() {
+    cat "$simulated_mutants"/{switch.diff,*.patch} "$audited_mutants"/*.patch | git apply --check ||
+        die "the mutants do not apply together; update the patch of the file above"
+    git apply --check tests/upgrade/next.patch || die "tests/upgrade/next.patch does not apply; update it"
+}
+
+# ---- Mutants ------------------------------------------------------------------------------------------------
+
+MUTANT_SEEDS=300
+
+run_mutants() {
+    local seeds=$MUTANT_SEEDS resume='' names=()
+    while (($#)); do
+        case $1 in
+            --seeds) need_number "$@" && seeds=$2 && shift ;;
+            --resume) resume=yes ;;
+            -*) die "mutants takes --seeds N, --resume and names of mutants, not '$1'" ;;
+            *)
+                [[ -f $simulated_mutants/$1.patch || -f $audited_mutants/$1.patch ]] ||
+                    die "there is no mutant '$1' in $simulated_mutants or $audited_mutants"
+                names+=("$1")
+                ;;
+        esac
+        shift
+    done
+    prepare
+    open_results "$resume"
+    check_mutants "$seeds" "${names[@]}"
+    close_results
+}
+
+# Usage: check_mutants SEEDS [NAME...]. All mutants share one build, in which the variable MUTANT selects one.
+check_mutants() {
+    local seeds=$1 patches=("$simulated_mutants"/*.patch "$audited_mutants"/*.patch) patch name named_test
+    shift
+    patch_tree "$simulated_mutants/switch.diff" "${patches[@]}"
+    for patch in "${patches[@]}"; do
+        name=$(basename "$patch" .patch)
+        if (($#)) && [[ " $* " != *" $name "* ]]; then continue; fi
+        named_test=$(sed -n 's/^Test: //p' "$patch")
+        if [[ -n $named_test ]]; then
+            check "$name" caught_by_test "$name" "$named_test"
+        elif [[ $patch == "$audited_mutants"/* ]]; then
+            check "$name" caught_by_audit "$name"
+        else
+            check "$name" caught_by_simulation "$name" "$seeds"
+        fi
+    done
+}
+
+# Usage: caught_by_simulation MUTANT SEEDS. The seed that catches the mutant must pass without it.
+caught_by_simulation() {
+    patched_cargo build --workspace --bin simulate
+    local simulate=$patched/debug/simulate last_seed=$patched/$1.seed output seed violation
+    # The seed that caught the mutant last time still does, unless the simulated code has changed.
+    if [[ ! -f $last_seed ]] || output=$(MUTANT=$1 "$simulate" --from "$(<"$last_seed")" --seeds 1); then
+        if output=$(MUTANT=$1 "$simulate" --seeds "$2" --fail-fast); then die "not caught in $2 seeds"; fi
+    fi
+    seed=$(sed -n '/^seed [0-9]*:/{s/^seed \([0-9]*\):.*/\1/p;q}' <<<"$output")
+    violation=$(sed -n '/^violated: /{s///p;q}' <<<"$output")
+    [[ -n $seed ]] || die "the simulation ended without a violation"
+    "$simulate" --from "$seed" --seeds 1 || die "seed $seed also fails without the mutant"
+    echo "$seed" >"$last_seed"
+    echo "seed $seed: $violation"
+}
+
+# Usage: caught_by_test MUTANT TEST. The test must fail with the mutant, and pass without it.
+caught_by_test() {
+    local run=(patched_cargo test --workspace --lib --test cluster "$2") output
+    "${run[@]}" || die "$2 fails without the mutant"
+    output=$(MUTANT=$1 "${run[@]}" 2>&1) || true
+    if ! grep -q "^test .*$2.* FAILED$" <<<"$output" || grep -q 'nothing was proved' <<<"$output"; then
+        die "not caught by $2"
+    fi
+    echo "$2: $(grep -A1 -m1 'panicked at' <<<"$output" | tail -n1)"
+}
+
+# Runs qiang-load against a node with the mutant. Its audit must find a mismatch.
+caught_by_audit() {
+    patched_cargo build --workspace --bin qiang --bin qiang-load
+    local address=127.0.0.1:47400 workload output status data
+    data=$(mktemp -d)
+    : >"$data/log"
+    MUTANT=$1 "$patched/debug/qiang" serve --bootstrap --data-dir "$data/node" --listen "$address" \
+        --peer-listen 127.0.0.1:47500 >"$data/log" 2>&1 &
+    local server=$!
+    until grep -q 'serving;' "$data/log"; do
+        kill -0 "$server" || die "the node did not start: $(cat "$data/log")"
+        sleep 0.1
+    done
+    for workload in stampede spread; do
+        status=0
+        output=$("$patched/debug/qiang-load" run "$workload" --target "$address" --count 20000) || status=$?
+        if ((status == 6)); then break; fi
+    done
+    kill "$server"
+    wait "$server" || true
+    rm -r "$data"
+    ((status == 6)) || die "not caught by the audit"
+    echo "$workload: $(grep -m 1 '^audit' <<<"$output")"
+}
+
+# ---- The upgrade test ---------------------------------------------------------------------------------------
+
+run_upgrade() {
+    (($# == 0)) || die "upgrade takes no arguments"
+    prepare
+    test_upgrade
+}
+
+test_upgrade() {
+    build_binary
+    run_cargo test --workspace --test black_box --no-run
+    patch_tree tests/upgrade/next.patch
+    patched_cargo build --workspace --bin qiang
+    local output pause_ms
+    output=$(NEXT_QIANG=$patched/debug/qiang run_cargo test --workspace --test black_box -- \
+        --ignored --nocapture cluster::upgrade) || die "the upgrade failed: $output"
+    printf '%s\n' "$output"
+    pause_ms=$(sed -n 's/.*longest pause: \([0-9]*\) ms.*/\1/p' <<<"$output")
+    [[ -n $pause_ms ]] || die "no upgrade was run"
+    ((pause_ms <= 1000)) || die "the sale paused for $pause_ms ms"
+    echo "the longest pause was $pause_ms ms"
+}
+
+# ---- The nightly run ----------------------------------------------------------------------------------------
+
+# The simulation's seeds are checked in groups of this size. A resumed run repeats at most one group.
+SEEDS_PER_CHECK=25
+
+run_nightly() {
+    local from='' seeds=1000 resume='' parts=() part
+    while (($#)); do
+        case $1 in
+            --from) need_number "$@" && from=$2 && shift ;;
+            --seeds) need_number "$@" && seeds=$2 && shift ;;
+            --resume) resume=yes ;;
+            properties | features | simulation | mutants | upgrade) parts+=("$1") ;;
+            *) die "nightly takes no argument '$1'; see ./dev help" ;;
+        esac
+        shift
+    done
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade)
+    prepare
+    open_results "$resume"
+    if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
+    from=$(<"$results/from")
+    say "to repeat this run: ./dev nightly --from $from --seeds $seeds"
+    for part in "${parts[@]}"; do
+        case $part in
+            properties) check "properties-$from" test_properties "$from" ;;
+            features) check "features-$from" test_features "$from" ;;
+            simulation) check_seeds "$from" "$seeds" ;;
+            mutants) check_mutants "$MUTANT_SEEDS" ;;
+            upgrade) check upgrade test_upgrade ;;
+        esac
+    done
+    close_results
+}
+
+# Runs the test targets that have property tests or other randomised tests.
+test_properties() {
+    use_seed "$1"
+    run_cargo test --workspace --no-fail-fast --lib --test engine --test store -- "${except_simulation[@]}"
+    echo "TEST_SEED=$1"
+}
+
+# Runs the test in which all features meet, for longer than the gate does.
+test_features() {
+    use_seed "$1"
+    build_binary
+    AGREEMENT_STRETCHES=40 run_cargo test --workspace --test black_box agreement::
+    echo "TEST_SEED=$1"
+}
+
+# Usage: check_seeds FROM COUNT
+check_seeds() {
+    local end=$(($1 + $2)) from count
+    for ((from = $1; from < end; from += count)); do
+        count=$((end - from < SEEDS_PER_CHECK ? end - from : SEEDS_PER_CHECK))
+        check "seeds-$from+$count" simulate_seeds --from "$from" --seeds "$count"
+        check "founding-$from+$count" simulate_seeds --from "$from" --seeds "$count" --founding
+    done
+}
+
+simulate_seeds() {
+    build_simulation
+    "$CARGO_TARGET_DIR/debug/simulate" "$@"
+}
