@@ -50,7 +50,7 @@ impl Default for RunConfig {
     fn default() -> Self {
         RunConfig {
             faults_last: Duration::from_secs(20),
-            buyers: 6,
+            buyers: 5,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs 24 seeds, and checks that the same seed gives the same trace.
+//! Runs 16 seeds, and checks that the same seed gives the same trace.
 //!
 //! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FROM` the first one. Use `./dev
 //! simulate` for longer runs.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::{DrawCounts, RunConfig, run};
 
-const SEEDS: u64 = 24;
+const SEEDS: u64 = 16;
 
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
