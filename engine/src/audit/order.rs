@@ -150,7 +150,7 @@ impl AuditedOrder {
         let mut pools: Vec<PromotionId> = links.iter().map(|link| link.pool.clone()).collect();
         pools.sort_unstable();
         pools.dedup();
-        // The order no longer lists a pool whose units an exchange added and this change released.
+        // The order no longer lists a pool whose directly requested units were all released.
         for emptied in pools.iter().map(|pool| item(pool, 0, None)) {
             let is_same = |item: &AuditedItem| item.promotion_id == emptied.promotion_id;
             if emptied.before > 0 && !items.iter().any(is_same) {

@@ -187,7 +187,8 @@ pub(crate) fn line_of<'a>(lines: &'a [OrderLine], id: &PromotionId) -> Option<&'
     lines.iter().find(|line| line.promotion_id == *id)
 }
 
-/// The buyer's own part of a line. `None` if the line has only ever served as a pool.
+/// The buyer's own part of a line. `None` if the line only serves as a pool. The first line always
+/// stays an item, because it identifies the order.
 fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<OrderLine> {
     let id = &line.promotion_id;
     let own = |units: fn(&OrderLine) -> u32| {
@@ -200,5 +201,5 @@ fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<Or
         ..line.clone()
     };
     let is_pool = links.iter().any(|link| link.pool == *id);
-    (!is_pool || item.quantity > 0 || item.granted_quantity > 0).then_some(item)
+    (!is_pool || item.quantity > 0 || all[0].promotion_id == *id).then_some(item)
 }
