@@ -81,6 +81,14 @@ async def _running(command: list[str], log: Path, ready: str, settings: dict[str
         if process.returncode is None:
             process.send_signal(signal.SIGINT)
         await process.wait()
+    await asyncio.to_thread(_assert_no_panic, log)
+
+
+def _assert_no_panic(log: Path) -> None:
+    """A demo keeps the logs of its nodes in a folder with the name of its own log."""
+    for path in [log, *log.with_suffix("").glob("node-*.log")]:
+        _, panic, rest = path.read_text(errors="replace").partition("panicked at")
+        assert not panic, f"{path} reports a panic at{rest[:1000]}"
 
 
 @contextlib.asynccontextmanager

@@ -55,7 +55,7 @@ pub use faults::clock::FakeClock;
 pub use faults::disk::SmallDisk;
 pub use faults::network::{Host, Network};
 pub use faults::proxy::TcpProxy;
-pub use qiang_testkit::{skip, skip_missing};
+pub use qiang_testkit::{assert_no_panic, assert_no_panic_in_logs, skip, skip_missing};
 pub use random::Random;
 pub use servers::ca::TestCa;
 pub use servers::cluster::Cluster;

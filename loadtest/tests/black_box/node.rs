@@ -1,6 +1,7 @@
 //! Helpers that start a `qiang` node and run `qiang-load` against it. A node is killed when its
-//! test ends.
+//! test ends, and a panic in its log fails the test.
 
+use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use loadtest::client::{AdminClient, Credentials};
+use qiang_testkit::assert_no_panic_in_logs;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
@@ -60,7 +62,7 @@ pub struct TestNode {
     pub address: String,
     /// The address of the Redis port.
     pub redis: String,
-    _home: TempDir,
+    home: TempDir,
 }
 
 impl TestNode {
@@ -73,6 +75,7 @@ impl TestNode {
         let redis = format!("127.0.0.1:{}", free_port());
         let home = TempDir::with_prefix("qiang-load-test-").expect("a temporary directory");
         let address = format!("127.0.0.1:{}", free_port());
+        let log = File::create(home.path().join("node.log")).expect("a log file");
         let child = Command::new(qiang())
             .args(["serve", "--bootstrap", "--data-dir"])
             .arg(home.path().join("data"))
@@ -83,14 +86,14 @@ impl TestNode {
             .envs(settings.iter().copied())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(log)
             .spawn()
             .expect("the qiang binary starts");
         let node = Self {
             child,
             address,
             redis,
-            _home: home,
+            home,
         };
         let deadline = Instant::now() + START_TIMEOUT;
         let ca = settings
@@ -150,6 +153,7 @@ impl Drop for TestNode {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
+        assert_no_panic_in_logs(self.home.path());
     }
 }
 

@@ -1,7 +1,9 @@
 //! Helpers for the tests of every crate. This crate depends on no other crate of the workspace.
 
+mod panics;
 mod skip;
 mod terminal;
 
+pub use panics::{assert_no_panic, assert_no_panic_in_logs};
 pub use skip::{skip, skip_missing};
 pub use terminal::render;

@@ -1,8 +1,9 @@
 //! Runs commands and captures their exit code, stdout and stderr separately.
 //!
-//! Invariant: a command that hangs is killed and fails the test. It never blocks the suite.
+//! Invariant: a command that hangs is killed and fails the test. It never blocks the suite. A
+//! command that panics fails the test too.
 
-use crate::{Node, binary, wait_until_by};
+use crate::{Node, assert_no_panic, binary, wait_until_by};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -96,6 +97,7 @@ fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration)
         Instant::now() <= deadline,
         "did not end within {within:?}: {run}"
     );
+    assert_no_panic(&run.command, &run.stderr);
     run
 }
 
@@ -133,7 +135,7 @@ impl Run {
         &self.stdout
     }
 
-    /// Asserts exit code `code`, and that stderr contains each of `parts` and no panic.
+    /// Asserts exit code `code`, and that stderr contains each of `parts`.
     #[track_caller]
     pub fn fails_naming(&self, code: i32, parts: &[&str]) {
         self.exits(code);
@@ -143,10 +145,6 @@ impl Run {
                 "stderr does not name {part:?}: {self}"
             );
         }
-        assert!(
-            !self.stderr.contains("panicked"),
-            "the command panicked: {self}"
-        );
     }
 
     /// Parses stdout as JSON.

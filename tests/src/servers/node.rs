@@ -1,9 +1,9 @@
 //! One node: a `qiang serve` process with its own ports and data directory.
 //!
 //! Invariant: a node never outlives the test that started it. If the test fails, the node's log is
-//! printed.
+//! printed. A panic in the log fails the test.
 
-use crate::{Client, Host, Run, TcpProxy, free_port, run, wait_until};
+use crate::{Client, Host, Run, TcpProxy, assert_no_panic, free_port, run, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -519,5 +519,6 @@ impl Drop for Node {
             }
             eprintln!("--- end of its output ---");
         }
+        assert_no_panic(&format!("the log of node {}", self.id), &self.log());
     }
 }

@@ -1,8 +1,8 @@
 //! `examples/shop`: a buyer's purchases in a browser, and the shop's recovery after a crash.
 
 use qiang_tests::{
-    Browser, Client, ClusterPermit, Node, binary, comes_true, free_port_range, has_python_venv,
-    rfc3339, run, skip_missing, wait_until,
+    Browser, Client, ClusterPermit, Node, assert_no_panic_in_logs, binary, comes_true,
+    free_port_range, has_python_venv, rfc3339, run, skip_missing, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -22,13 +22,17 @@ const WITHIN: Duration = Duration::from_mins(1);
 struct Shop {
     child: Child,
     log: NamedTempFile,
+    /// Holds the folder of the demo cluster, if the shop starts one.
+    temporary: TempDir,
 }
 
 impl Shop {
     fn start(arguments: &[&str]) -> Self {
         let log = NamedTempFile::new().expect("a temporary file");
         let output: File = log.as_file().try_clone().expect("a second handle");
+        let temporary = tempfile::tempdir().expect("a temporary directory");
         let child = Command::new(format!("{ROOT}/examples/shop/run"))
+            .env("TMPDIR", temporary.path())
             .args(["--port", "0"])
             .args(arguments)
             .env("QIANG_BINARY", binary())
@@ -38,7 +42,11 @@ impl Shop {
             .process_group(0)
             .spawn()
             .expect("the script starts");
-        let mut shop = Self { child, log };
+        let mut shop = Self {
+            child,
+            log,
+            temporary,
+        };
         wait_until(STARTS_WITHIN, "the shop is open", || {
             let log = shop.log();
             assert!(shop.is_running(), "the shop ended: {log}");
@@ -91,6 +99,16 @@ impl Drop for Shop {
     fn drop(&mut self) {
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.wait();
+        for folder in self
+            .temporary
+            .path()
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            assert_no_panic_in_logs(&folder.path());
+        }
     }
 }
 

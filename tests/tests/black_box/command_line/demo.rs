@@ -4,8 +4,8 @@
 //! Invariant: no node process outlives the demo.
 
 use qiang_tests::{
-    Client, ClusterPermit, RedisClient, Run, binary, comes_true, free_port_range, run,
-    run_with_closed_stdout, wait_until,
+    Client, ClusterPermit, RedisClient, Run, assert_no_panic, assert_no_panic_in_logs, binary,
+    comes_true, free_port_range, run, run_with_closed_stdout, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::{Value, json};
@@ -50,6 +50,19 @@ impl Files {
     fn err(&self) -> String {
         read(&self.home.path().join("err"))
     }
+
+    /// Checks the demo, its nodes, and the extra processes that log to its folder.
+    fn assert_no_panic(&self) {
+        assert_no_panic("the demo", &self.err());
+        assert_no_panic_in_logs(self.home.path());
+        assert_no_panic_in_logs(&self.home.path().join("data"));
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        self.assert_no_panic();
+    }
 }
 
 impl Demo {
@@ -62,6 +75,8 @@ impl Demo {
     }
 
     fn start_with(mut files: Files, nodes: u16, flags: &[&str]) -> Self {
+        // A start overwrites the logs of the previous one.
+        files.assert_no_panic();
         let (out, err) = (files.home.path().join("out"), files.home.path().join("err"));
         let base_port = *files
             .base_port

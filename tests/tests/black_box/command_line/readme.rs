@@ -19,8 +19,8 @@
 use super::manual::examples;
 use crate::redis::run_guide_examples;
 use qiang_tests::{
-    Block, ClusterPermit, DocExamples, Step, binary, comes_true, free_port_range, matches_printed,
-    run, wait_until,
+    Block, ClusterPermit, DocExamples, Step, assert_no_panic_in_logs, binary, comes_true,
+    free_port_range, matches_printed, run, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
@@ -272,6 +272,8 @@ impl Drop for Reader {
             }
             assert!(ended || std::thread::panicking(), "Ctrl-C stops all");
         }
+        assert_no_panic_in_logs(self.home.path());
+        assert_no_panic_in_logs(&self.home.path().join("demo"));
     }
 }
 
