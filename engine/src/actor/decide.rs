@@ -164,7 +164,9 @@ impl DecideJob {
             Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
-        if !context.allows(records) {
+        // Both obstacles are temporary, and the router retries the command.
+        let (first_shard, first) = &records[0];
+        if !context.allows(records) || shards.shard(*first_shard).interrupts_dismissal(first) {
             return Ok(Err(Refusal::Unavailable));
         }
         for (shard, record) in records {
@@ -177,7 +179,6 @@ impl DecideJob {
         accepted.changes += 1;
         accepted.first_chunk.get_or_insert(task.chunk as usize);
         let answer = self.shard_set(actors, task).answer_to(records, context);
-        let (first_shard, first) = &records[0];
         if context.protocol_version >= details::PROTOCOL
             && let Some(details) = OrderDetails::of(first, &answer, Some(command))
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)

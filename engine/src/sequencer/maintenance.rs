@@ -92,6 +92,7 @@ impl<R> Sequencer<R> {
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             while !self.batch_full()
                 && let Some(record) = self.replica.shard(shard).ended_early(now, latest.max(now))
+                && !self.replica.shard(shard).interrupts_dismissal(&record)
             {
                 let records: Records = smallvec![(shard, record)];
                 if !self.batch.context.allows(&records) {

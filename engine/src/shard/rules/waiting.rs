@@ -3,7 +3,10 @@
 //! Entries are served at the end of a batch, and a large release takes several batches. Until then
 //! the entries *claim* the free units, so that no grab can take them.
 //!
-//! Invariant: a list's claim is at least the units that serving it now would take.
+//! Invariants:
+//! - A list's claim is at least the units that serving it now would take.
+//! - When a list is removed or closed, all its entries are returned. That takes several batches too,
+//!   and the change cannot be undone until they are done.
 
 use super::checks::reject;
 use super::close_order::Closing;
@@ -13,7 +16,7 @@ use crate::command::{Code, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
 use crate::promotion::{Promotion, PromotionState};
-use crate::record::{FlowRecord, OrderReplaced};
+use crate::record::{FlowRecord, OrderReplaced, PromotionChanged};
 use crate::shard::Shard;
 use crate::shard::state::entry_tree::EntryKey;
 use crate::shard::state::waiting_lists::WaitingEntries;
@@ -246,5 +249,31 @@ impl<'a> ShardSet<'a> {
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
         let not_served = Closing::Returned(ReturnReason::NotServed);
         Some(self.close_sub_orders(&sub_orders, not_served, now))
+    }
+}
+
+impl Shard {
+    /// Whether a record would stop the dismissal of a list half-way, by restoring the list or by
+    /// reopening its promotion or a pool. The back of the list would then get the units of its
+    /// front. Such a record must wait until the list is empty.
+    #[inline]
+    pub(crate) fn interrupts_dismissal(&self, record: &FlowRecord) -> bool {
+        match record {
+            FlowRecord::PromotionReopened { changed, .. } => self
+                .promotion_number(&changed.promotion_id)
+                .is_some_and(|number| self.waiting.depends_on(number)),
+            FlowRecord::PromotionChanged(changed) => self.restores_list_with_entries(changed),
+            _ => false,
+        }
+    }
+
+    fn restores_list_with_entries(&self, changed: &PromotionChanged) -> bool {
+        let (Some(before), Some(after)) = (&changed.terms_before, &changed.terms_after) else {
+            return false;
+        };
+        let number = self.promotion_number(&changed.promotion_id);
+        before.waiting_list.is_none()
+            && after.waiting_list.is_some()
+            && number.is_some_and(|number| self.waiting.get(number).is_some())
     }
 }

@@ -48,6 +48,11 @@ impl WaitingLists {
         self.lists.get(&promotion)
     }
 
+    /// Whether an entry waits for units of this promotion, on its own list or on that of a member.
+    pub(crate) fn depends_on(&self, promotion: u32) -> bool {
+        self.lists.contains_key(&promotion) || self.members.contains_key(&promotion)
+    }
+
     /// The number of a promotion's entries.
     pub(crate) fn len_of(&self, promotion: u32) -> u32 {
         self.get(promotion).map_or(0, |entries| entries.tree.len())

@@ -112,6 +112,16 @@ impl Leader {
         self.perform_actions()
     }
 
+    /// Commits a batch without commands that reopens what a wrong clock has ended.
+    pub fn undo_early_ends(&mut self, context: DecisionContext) {
+        self.sequencer.begin_batch(context);
+        self.sequencer.undo_early_ends(context.now).unwrap();
+        self.sequencer.serve_waiting_lists().unwrap();
+        self.sequencer.end_batch(true);
+        let entry = self.perform_actions();
+        self.commit(entry.as_ref());
+    }
+
     /// Commits the entry of the last batch. Returns the results of its commands.
     pub fn commit(&mut self, entry: Option<&Bytes>) -> Vec<CommandResult> {
         if let Some(entry) = entry {

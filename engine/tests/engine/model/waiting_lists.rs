@@ -4,8 +4,9 @@
 use qiang_engine::command::Code;
 use qiang_engine::order::{OrderExtras, OrderState, ReturnReason, SubOrder};
 use qiang_engine::promotion::PromotionState;
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::waiting_list::{Listing, Ticket};
-use qiang_engine::{OrderId, PromotionId, Rejection, UnixMs};
+use qiang_engine::{Command, OrderId, PromotionId, Rejection, UnixMs};
 use sha2::{Digest, Sha256};
 
 use super::{Model, refuse, waits};
@@ -109,6 +110,29 @@ impl Model {
             return refuse(Code::SoldOut { remaining }, Some(id));
         }
         Ok(())
+    }
+
+    /// Whether a command would reopen a promotion or restore a list while entries that this should
+    /// have returned are still waiting.
+    pub fn interrupts_dismissal(&self, command: &Command, context: &DecisionContext) -> bool {
+        let Command::ChangePromotion {
+            promotion_id: id, ..
+        } = command
+        else {
+            return false;
+        };
+        let mut changed = self.clone();
+        if changed.execute(command, context).is_err() {
+            return false;
+        }
+        let (before, after) = (&self.sales[id], &changed.sales[id]);
+        let reopens = before.closed.is_some() && after.closed.is_none();
+        let restores = before.terms.waiting_list.is_none() && after.terms.waiting_list.is_some();
+        let is_affected = |list: &&PromotionId| {
+            *list == id && (reopens || restores) || reopens && self.pools_of(list).contains(id)
+        };
+        let mut lists = self.sales.keys().filter(is_affected);
+        lists.any(|list| !self.entries(list).is_empty())
     }
 
     /// The end of a batch: performs the draws that are due, returns the entries of closed lists,
