@@ -50,11 +50,8 @@ pub fn refuse(
             counts_as_attempt,
         })
     };
-    if let Some(code) = published.sale_rejection(&grab.channel, context.now) {
+    if let Err(code) = published.check_on_sale(grab, context.now) {
         return refused(code, false);
-    }
-    if terms.pending_draw().is_some() && !grab.waits() {
-        return refused(Code::DrawPending, false);
     }
     // Only the shard actor knows the waiting entries, the keys and the attempts of each caller.
     if grab.waits() && terms.waiting_list.is_some()

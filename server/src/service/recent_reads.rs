@@ -9,8 +9,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::promotion::PromotionView;
-use qiang_engine::{PromotionId, Refusal};
+use futures::future::try_join_all;
+use qiang_engine::availability::Availability;
+use qiang_engine::promotion::{Promotion, PromotionView};
+use qiang_engine::{PromotionId, Refusal, UnixMs};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -76,10 +78,7 @@ impl Checkpoints {
 impl Service {
     /// Reads a promotion from a replica if possible, and otherwise from the leader. Only the leader
     /// reports that a promotion does not exist, so a new promotion is found at once.
-    pub(crate) async fn recent_promotion(
-        &self,
-        id: &PromotionId,
-    ) -> Result<Option<PromotionView>, Refusal> {
+    async fn recent_promotion(&self, id: &PromotionId) -> Result<Option<PromotionView>, Refusal> {
         let read = async {
             if let Some(promotion) = self.replica_promotion(id) {
                 return Ok(Some(promotion));
@@ -89,6 +88,30 @@ impl Service {
         };
         let read = timeout_at(self.deadline(), read).await;
         read.unwrap_or(Err(Refusal::Unavailable))
+    }
+
+    /// Reads a promotion and its pools like [`Self::recent_promotion`], and predicts a grab. Also
+    /// returns the time for which the prediction holds.
+    pub(crate) async fn recent_availability(
+        &self,
+        id: &PromotionId,
+    ) -> Result<Option<(PromotionView, Availability, UnixMs)>, Refusal> {
+        let Some(mut view) = self.recent_promotion(id).await? else {
+            return Ok(None);
+        };
+        let pools = view.promotion.terms.pools.iter();
+        let pools = try_join_all(pools.map(|pool| self.recent_promotion(pool))).await?;
+        let pools: Vec<_> = pools
+            .into_iter()
+            .map(|pool| Some(pool?.promotion))
+            .collect();
+        // The pools may have changed since the first read, and the response must be consistent.
+        let remaining =
+            |pool: &Option<Promotion>| pool.as_ref().map_or(0, |it| it.counters.remaining);
+        view.pool_remaining.0 = pools.iter().map(remaining).min();
+        let (waiting, now) = (view.waiting.0.unwrap_or(0), self.now());
+        let availability = Availability::of(&view.promotion, waiting, &pools, now);
+        Ok(Some((view, availability, now)))
     }
 
     /// Reads a promotion from the local replica. Returns `None` if the replica does not have the

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crossbeam::atomic::AtomicCell;
 
-use crate::command::Code;
+use crate::command::{Code, Grab};
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{Channel, CloseReason, Counters, Promotion, PromotionState, Terms};
+use crate::promotion::{CloseReason, Counters, Promotion, Terms};
 use crate::shard::Shard;
 use crate::shard::state::attempts::Attempts;
 
@@ -177,9 +177,10 @@ impl PublishedPromotion {
         &self.promotion.terms
     }
 
-    /// The rejection code if the promotion is not on sale on this channel at `now`.
-    pub(crate) fn sale_rejection(&self, channel: &Channel, now: UnixMs) -> Option<Code> {
-        sale_rejection(&self.promotion, channel, now)
+    /// Checks that the promotion is on sale to this grab at `now`.
+    pub(crate) fn check_on_sale(&self, grab: &Grab, now: UnixMs) -> Result<(), Code> {
+        self.promotion
+            .check_on_sale(&grab.channel, grab.waits(), now)
     }
 
     /// The attempts in the current rate window.
@@ -303,23 +304,5 @@ impl Shard {
             kind,
             ends_change: affects_refusals,
         });
-    }
-}
-
-/// The first check of a grab. Returns the rejection code if the promotion is not on sale on this
-/// channel at `now`.
-pub(crate) fn sale_rejection(
-    promotion: &Promotion,
-    channel: &Channel,
-    now: UnixMs,
-) -> Option<Code> {
-    match promotion.state(now) {
-        PromotionState::Active | PromotionState::SoldOut => {
-            (!promotion.terms.channels.contains(*channel)).then_some(Code::ChannelClosed)
-        }
-        PromotionState::Scheduled => Some(Code::NotStarted),
-        PromotionState::Ended => Some(Code::Ended),
-        PromotionState::Stopped => Some(Code::Stopped),
-        PromotionState::Deleted => Some(Code::Deleted),
     }
 }

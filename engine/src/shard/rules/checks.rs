@@ -11,7 +11,6 @@ use crate::order::{items_of, listed_prices};
 use crate::pool::without_pools;
 use crate::promotion::{Channel, CloseReason, Promotion};
 use crate::record::{self, FlowRecord};
-use crate::shard::read::published::sale_rejection;
 use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::{DecisionContext, Shard};
 
@@ -228,8 +227,7 @@ impl Shard {
         }
     }
 
-    /// Checks that the promotion exists and is on sale on this channel. Before its draw, it accepts
-    /// only a buyer who waits. Returns its number.
+    /// Checks that the promotion exists and is on sale on this channel. Returns its number.
     #[inline]
     pub(crate) fn check_on_sale(
         &self,
@@ -239,12 +237,8 @@ impl Shard {
         now: UnixMs,
     ) -> Result<u32, Rejection> {
         let number = self.known_promotion(promotion_id)?;
-        let promotion = self.promotion_at(number);
-        if let Some(code) = sale_rejection(promotion, channel, now) {
+        if let Err(code) = self.promotion_at(number).check_on_sale(channel, waits, now) {
             return reject(code, Some(promotion_id));
-        }
-        if promotion.terms.pending_draw().is_some() && !waits {
-            return reject(Code::DrawPending, Some(promotion_id));
         }
         Ok(number)
     }

@@ -4,12 +4,15 @@
 //! - Responses, promotions, orders, the read view and early refusals match the reference model.
 //! - Deciding the commands in parallel gives the same log entry as deciding them one by one.
 //! - A follower that applies the entry equals the leader, and so does a loaded snapshot.
+//! - The availability of each promotion predicts the decision on a grab.
 //! - A refused entry is reverted completely.
 //! - The change events describe the model's changes, and the entry can be cut after each of them.
 
+mod availability;
 mod commands;
 mod coverage;
 mod entries;
+mod large_dismissal;
 mod large_release;
 mod leader;
 mod responses;
@@ -78,7 +81,8 @@ impl Scenario<'_> {
         for step in steps {
             let command = self.clients.command(step, &self.model, now);
             self.check_early_refusal(&command, &committed);
-            expected.push(self.expect(&command));
+            let must_wait = self.model.interrupts_dismissal(&command, &self.context);
+            expected.push((!must_wait).then(|| self.expect(&command)));
             commands.push(command);
         }
         self.model.pass_time(now, 1 << DEADLINE_BUCKET_MS_LOG2);
@@ -102,6 +106,10 @@ impl Scenario<'_> {
         let results = self.parallel.commit(entry.as_ref());
         assert_eq!(results.len(), commands.len());
         for ((result, expected), command) in results.into_iter().zip(expected).zip(&commands) {
+            let Some(expected) = expected else {
+                assert_eq!(result, Err(Refusal::Unavailable), "{command:?}");
+                continue;
+            };
             let found = result.map_err(|refusal| match refusal {
                 Refusal::Rejected(rejection) => rejection,
                 other => panic!("{other:?} for {command:?}"),
@@ -185,6 +193,7 @@ impl Scenario<'_> {
             );
             assert_eq!(published.promotion(), view.promotion, "the read view");
             assert_eq!(published.waiting(), view.waiting.0, "the read view");
+            availability::check(leader, &promotion_id, context, self.coverage);
             reads.push(Command::GetPromotion { promotion_id });
         }
         let all = ShardSet::new(leader.replica().shards());
@@ -237,7 +246,7 @@ fn scenarios_cover_every_rule() {
         RateLimited PoolsFixed NestedPool InvalidDraw pool_SoldOut pool_PinLimit pool_KeyLimit \
         pool_Stopped exchange_SoldOut exchange_PinLimit exchange_KeyLimit \
         exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending \
-        erased_with_extras";
+        erased_with_extras unavailable_because_of_a_pool";
     for name in all.split_whitespace() {
         let times = coverage.times(name);
         assert!(

@@ -23,7 +23,7 @@ const POOLS: [&str; 2] = ["A", "C"];
 /// The usual members. The first shares its shard with a pool, and the others have their own.
 const MEMBERS: [&str; 3] = ["B", "D", "E"];
 
-const KEY_NAMES: [&str; 2] = ["card", "device"];
+pub const KEY_NAMES: [&str; 2] = ["card", "device"];
 
 /// The commands of one log entry. Times in the commands count from the time of the batch.
 #[derive(Debug, Clone)]

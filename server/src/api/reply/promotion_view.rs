@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use qiang_engine::availability::Availability;
 use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::{Draw, WaitingList};
-use qiang_engine::{PromotionId, UnixMs};
+use qiang_engine::{PromotionId, Rejection, UnixMs};
 use serde::{Serialize, Serializer};
 
 use super::time::Time;
+use crate::api::Problem;
 use crate::hex::HexBytes;
 
 /// The terms of a promotion, as shown in promotions and in flows.
@@ -224,6 +226,10 @@ impl<'a> PromotionJson<'a> {
 pub(crate) struct AvailabilityJson<'a> {
     promotion_id: &'a PromotionId,
     state: &'static str,
+    buyable: bool,
+    /// The error code that a grab would get.
+    reason: Option<&'static str>,
+    waiting_list_open: bool,
     remaining: u64,
     available: u64,
     price_state: &'static str,
@@ -231,17 +237,22 @@ pub(crate) struct AvailabilityJson<'a> {
     currency: Option<&'a str>,
     starts_at: Option<Time>,
     ends_at: Option<Time>,
+    draw_at: Option<Time>,
 }
 
 impl<'a> AvailabilityJson<'a> {
     /// Builds the view, with the promotion's state at `now`.
-    pub(crate) fn new(view: &'a PromotionView, now: UnixMs) -> Self {
+    pub(crate) fn new(view: &'a PromotionView, availability: Availability, now: UnixMs) -> Self {
         let promotion = &view.promotion;
         let (terms, state) = (&*promotion.terms, view.state(now));
         let (price_state, current_price_cents) = current_price(terms, state);
+        let error_code = |code| Problem::from(Rejection::new(code, None)).code();
         AvailabilityJson {
             promotion_id: &promotion.id,
             state: state.as_str(),
+            buyable: availability.rejection.is_none(),
+            reason: availability.rejection.map(error_code),
+            waiting_list_open: availability.is_list_open,
             remaining: promotion.counters.remaining,
             available: view.available(),
             price_state,
@@ -249,6 +260,7 @@ impl<'a> AvailabilityJson<'a> {
             currency: terms.price.as_ref().map(|price| price.currency.as_str()),
             starts_at: terms.starts_at.map(Time),
             ends_at: terms.ends_at.map(Time),
+            draw_at: terms.draw.map(|draw| Time(draw.at)),
         }
     }
 }

@@ -44,10 +44,10 @@ pub(crate) async fn get(context: &ServerContext, request: ApiRequest<'_>) -> Api
     let id: Option<PromotionId> = query.take_id("promotion_id")?;
     query.finish()?;
     let id = id.ok_or_else(|| Problem::invalid("promotion_id", "this parameter is required"))?;
-    let promotion = context.service.recent_promotion(&id).await?;
-    let promotion = promotion.ok_or_else(|| Rejection::new(Code::PromotionNotFound, Some(id)))?;
-    let now = context.service.now();
-    let availability = AvailabilityJson::new(&promotion, now);
+    let read = context.service.recent_availability(&id).await?;
+    let (view, availability, now) =
+        read.ok_or_else(|| Rejection::new(Code::PromotionNotFound, Some(id)))?;
+    let availability = AvailabilityJson::new(&view, availability, now);
     let tag = entity_tag(&availability);
     let mut reply = if client_has(request.headers, &tag) {
         Reply::new(304, Media::Json, Bytes::new())

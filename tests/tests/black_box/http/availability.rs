@@ -1,7 +1,7 @@
 //! `GET /v1/availability`: its fields, caching, CORS, and freshness in a cluster.
 
 use qiang_tests::{Cluster, Node, RawConnection, Response, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const PATH: &str = "/v1/availability?promotion_id=A";
@@ -47,6 +47,7 @@ fn availability_shows_the_state_the_stock_and_the_current_price() {
     let response = node.get(PATH);
     let expected = json!({
         "promotion_id": "A", "state": "active", "remaining": 2, "available": 2,
+        "buyable": true, "reason": null, "waiting_list_open": false, "draw_at": null,
         "price_state": "promotion",
         "current_price_cents": 500, "currency": "CNY", "starts_at": null,
         "ends_at": sale["ends_at"], "server_time": response.header("qiang-server-time"),
@@ -57,6 +58,46 @@ fn availability_shows_the_state_the_stock_and_the_current_price() {
     let shown = node.get(PATH).expect(200);
     assert_eq!(shown["state"], "sold_out");
     assert_eq!(shown["current_price_cents"], 900);
+}
+
+/// Asserts that A is active but not buyable, and that a grab gets the reason that is shown.
+#[track_caller]
+fn assert_refused_as_shown(node: &Node, reason: &str) -> Value {
+    let shown = node.get(PATH).expect(200);
+    let verdict = json!([shown["state"], shown["buyable"], shown["reason"]]);
+    assert_eq!(verdict, json!(["active", false, reason]));
+    node.grab("refused", "bob").of("A", 1).refused(409, reason);
+    shown
+}
+
+#[test]
+fn before_a_draw_nothing_is_buyable_and_the_list_is_open_until_it_is_full() {
+    let node = Node::start();
+    let sale = node.promotion("A").waiting_list(1).draw_in_ms(3_600_000);
+    let sale = sale.create().view();
+    let shown = assert_refused_as_shown(&node, "draw_pending");
+    assert_eq!(shown["draw_at"], sale["draw"]["at"]);
+    assert_eq!(shown["waiting_list_open"], true);
+    node.grab("o-1", "alice").of("A", 1).waits();
+    assert_eq!(node.get(PATH).expect(200)["waiting_list_open"], false);
+}
+
+#[test]
+fn a_member_is_not_buyable_while_its_pool_is_not_on_sale() {
+    let node = Node::start();
+    let pool = node.promotion("pool").channels(&["web"]).create();
+    let member = node.promotion("A").pools(&["pool"]).channels(&["app"]);
+    let member = member.waiting_list(9).create();
+    assert_refused_as_shown(&node, "channel_closed");
+    member
+        .patch(&json!({"channels": ["app", "web"]}))
+        .expect(200);
+    assert_eq!(node.get(PATH).expect(200)["buyable"], true);
+    pool.stop().expect(200);
+    assert_refused_as_shown(&node, "stopped");
+    pool.call_off(false).expect(200);
+    let shown = assert_refused_as_shown(&node, "ended");
+    assert_eq!(shown["waiting_list_open"], false);
 }
 
 #[test]

@@ -1,0 +1,60 @@
+//! The availability of a promotion predicts what the rules decide about a grab.
+
+use qiang_engine::availability::Availability;
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Code, Grab, GrabOptions};
+use qiang_engine::keys::RequestKey;
+use qiang_engine::routing::shard_of;
+use qiang_engine::shard::{DecisionContext, ShardSet};
+use qiang_engine::{Command, PromotionId};
+
+use super::coverage::Coverage;
+use super::leader::Leader;
+use super::steps::KEY_NAMES;
+use crate::support::grab;
+
+/// Compares the availability in the read view with the decisions on the grabs of a new buyer.
+pub fn check(leader: &Leader, id: &PromotionId, context: &DecisionContext, seen: &mut Coverage) {
+    let published = &leader.published[id];
+    let promotion = published.promotion();
+    let pool = |id| leader.published.get(id).map(|pool| pool.promotion());
+    let pools: Vec<_> = promotion.terms.pools.iter().map(pool).collect();
+    let waiting = published.waiting().unwrap_or(0);
+    let shown = Availability::of(&promotion, waiting, &pools, context.now);
+
+    let shards = ShardSet::new(leader.replica().shards());
+    let decide_on_each_channel = |wait| -> Vec<Option<Code>> {
+        let decide = |channel| {
+            let command = Command::Grab(Grab {
+                channel,
+                ..new_buyers_grab(id, wait)
+            });
+            let decided = shards.decide(shard_of(id).shard_index(), &command, context);
+            decided.err().map(|rejection| rejection.code)
+        };
+        promotion.terms.channels.iter().map(decide).collect()
+    };
+    let [plain, waits] = [false, true].map(decide_on_each_channel);
+    let mut all = plain.iter().chain(&waits);
+    if all.any(|code| matches!(code, Some(Code::RateLimited { .. }))) {
+        return;
+    }
+    assert!(plain.contains(&shown.rejection), "{shown:?}: {plain:?}");
+    assert_eq!(shown.rejection.is_none(), plain.contains(&None));
+    let has_room = (promotion.terms.waiting_list).is_some_and(|list| waiting < list.max);
+    assert_eq!(shown.is_list_open, has_room && waits.contains(&None));
+    let is_pools_fault = shown.rejection == Some(Code::Stopped) && !promotion.stopped;
+    seen.note_if(is_pools_fault, "unavailable_because_of_a_pool");
+}
+
+fn new_buyers_grab(id: &PromotionId, wait: bool) -> Grab {
+    let key = |name: &str| RequestKey {
+        name: name.to_owned(),
+        value: "unused".to_owned(),
+    };
+    let keys = KEY_NAMES.map(key).into();
+    Grab {
+        options: Since(Some(Box::new(GrabOptions { wait, keys }))),
+        ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)])
+    }
+}
