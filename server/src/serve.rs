@@ -4,7 +4,11 @@
 mod cluster_start;
 mod memory_monitor;
 #[cfg(test)]
+mod panic_tests;
+#[cfg(test)]
 mod protocol_gate_tests;
+#[cfg(test)]
+mod test_node;
 
 use std::io;
 use std::net::SocketAddr;

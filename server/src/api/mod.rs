@@ -9,6 +9,7 @@ mod context;
 pub(crate) mod event_feed;
 pub(crate) mod grabs;
 pub(crate) mod orders;
+pub(crate) mod panics;
 mod protocol_gate;
 pub(crate) mod reply;
 pub(crate) mod request;

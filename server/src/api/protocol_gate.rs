@@ -21,6 +21,8 @@ impl ServerContext {
     /// 503 during a rolling upgrade.
     #[inline]
     pub(crate) fn check_protocol(&self, command: &Command) -> Result<(), Problem> {
+        #[cfg(test)]
+        super::panics::fail_point("parse", command.order_id());
         self.require_protocol(command.min_protocol_version())
     }
 

@@ -9,6 +9,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use tracing::Span;
 
 use super::reply::response::Reply;
+use crate::hex::to_hex;
 
 const REQUEST_ID_NAME: &str = "x-request-id";
 pub(crate) static REQUEST_ID: HeaderName = HeaderName::from_static(REQUEST_ID_NAME);
@@ -44,6 +45,16 @@ impl RequestIds {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.request_id.is_none() && self.trace_id.is_none()
+    }
+
+    /// Logs that the request failed with status 500. If the client sent no request id, this
+    /// generates one, so that the response can always be found in the log.
+    #[cold]
+    pub(crate) fn log_internal_error(&mut self, route: &str) {
+        let generate = || to_hex(&rand::random::<[u8; 16]>()).into();
+        self.request_id.get_or_insert_with(generate);
+        let _in_span = self.span().entered();
+        tracing::error!(route, "a request failed with an internal error");
     }
 
     /// Adds the ids to a response.

@@ -139,6 +139,8 @@ pub(crate) fn write_answer(
 ) -> Result<&'static str, Problem> {
     let written = match answer {
         Answer::Granted(granted) => {
+            #[cfg(test)]
+            super::panics::fail_point("reply", Some(&granted.order_id));
             write_granted(granted, out);
             return Ok(success_label(answer));
         }

@@ -12,6 +12,7 @@ use qiang_engine::Answer;
 
 use super::http_request::{self, HttpParse};
 use super::parsed::{Parsed, ResponseFormat};
+use crate::api::panics::catch;
 use crate::api::request_ids::RequestIds;
 use crate::api::request_trace::RequestTrace;
 use crate::api::{Problem, Route, ServerContext, sale};
@@ -55,8 +56,8 @@ pub(super) fn parse(context: &ServerContext, token_cache: &mut TokenCache, input
     let (route, caller) = (request.route, &request.caller);
     let identity = context.auth.identify(caller.token(), token_cache);
     let admitted = context.authorize(identity, route, &request.method, caller);
-    let command =
-        admitted.and_then(|()| sale::parse(context, identity, route, request.query, request.body));
+    let parse = || sale::parse(context, identity, route, request.query, request.body);
+    let command = admitted.and_then(|()| catch(parse).flatten());
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let method = if request.method == Method::GET {
         "GET"
@@ -96,7 +97,7 @@ impl HttpFormat {
     /// Appends the response to `out` and counts it in the metrics. With `closes`, the response has
     /// `Connection: close`.
     pub(super) fn write(
-        self,
+        mut self,
         context: &ServerContext,
         outcome: Result<Answer, Problem>,
         closes: bool,
@@ -105,8 +106,15 @@ impl HttpFormat {
         out: &mut Vec<u8>,
     ) {
         let body = &mut headers.body;
-        body.clear();
-        let mut reply = sale::reply(context, outcome, self.is_grab, self.to_admin, body);
+        let mut reply_to = |outcome| {
+            body.clear();
+            sale::reply(context, outcome, self.is_grab, self.to_admin, body)
+        };
+        let mut reply = catch(|| reply_to(outcome)).unwrap_or_else(|bug| reply_to(Err(bug)));
+        if reply.status == 500 {
+            let trace = self.trace.get_or_insert_default();
+            trace.ids.log_internal_error(self.route);
+        }
         reply.leader.clone_from(&headers.leader);
         reply.close |= closes;
         let metrics = &context.metrics;

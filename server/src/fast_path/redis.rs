@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use super::parsed::{Parsed, ResponseFormat};
 use crate::api::ServerContext;
+use crate::api::panics::{catch, catch_async};
 use crate::redis::{AfterCommand, Replies, Session, parse_pipelined, read_command, run};
 
 /// The session of a Redis client, and its running command.
@@ -78,13 +79,14 @@ impl<'a> RedisState<'a> {
             (Ok(None), _) => return Parsed::Incomplete,
             _ => return Parsed::Other,
         };
-        match parse_pipelined(&read.args, session, context) {
-            Some((command, format)) => Parsed::Sale {
+        // After a panic, the command runs alone, and gets its error reply there.
+        match catch(|| parse_pipelined(&read.args, session, context)) {
+            Ok(Some((command, format))) => Parsed::Sale {
                 length: read.bytes,
                 command,
                 format: ResponseFormat::Redis(format),
             },
-            None => Parsed::Other,
+            Ok(None) | Err(_) => Parsed::Other,
         }
     }
 
@@ -126,7 +128,13 @@ impl<'a> RedisState<'a> {
             self.command = Some(Box::pin(async move {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 let mut replies = Replies::new(session.protocol);
-                let after = run(&args, &mut session, context, &mut replies).await;
+                let after = catch_async(run(&args, &mut session, context, &mut replies)).await;
+                // The reply may be incomplete, and the session may be inconsistent.
+                let after = after.unwrap_or_else(|bug| {
+                    replies.bytes.clear();
+                    replies.error(bug.code(), bug.detail());
+                    AfterCommand::Close
+                });
                 (session, replies, after)
             }));
         }

@@ -5,6 +5,7 @@
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -26,6 +27,18 @@ impl AsyncStream {
 
     pub(super) fn deregister(self) -> Option<ClientStream> {
         self.0.try_map_socket(|socket| socket.0.into_std())
+    }
+
+    /// Makes closing the socket reset the connection, unless it was shut down first. The kernel also
+    /// does that if the process dies.
+    pub(super) fn reset_unless_shut_down(&self) {
+        self.set_linger(Some(Duration::ZERO));
+    }
+
+    #[expect(deprecated, reason = "only a linger time above zero blocks the thread")]
+    fn set_linger(&self, time: Option<Duration>) {
+        // This fails only if the connection is already broken.
+        let _ = self.0.socket.0.set_linger(time);
     }
 
     /// Repeats `write` whenever the socket is writable, until it does not block.
@@ -89,6 +102,7 @@ impl AsyncWrite for AsyncStream {
         if self.0.tls.is_some() {
             ready!(self.poll_writing(context, ClientStream::close_tls))?;
         }
+        self.set_linger(None);
         Pin::new(&mut self.0.socket.0).poll_shutdown(context)
     }
 }

@@ -174,11 +174,17 @@ async fn serve_requests(
             let route = Route::of(request.uri().path());
             let may_wait = route.may_wait();
             let is_fast = suits_fast_path(route, &request);
+            let lacks_chunks =
+                request.version() == Version::HTTP_10 && request.method() != Method::HEAD;
             let mut response = tokio::select! {
                 biased;
                 response = respond(context, request, tracker, token_cache) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
+            // In HTTP/1.0, which many proxies use, a normal close marks a streamed body as complete.
+            if lacks_chunks && response.body().size_hint().exact().is_none() {
+                socket.with_stream(AsyncStream::reset_unless_shut_down);
+            }
             // With these statuses, the request's body may not have been read to its end.
             let is_fast = is_fast && !matches!(response.status().as_u16(), 400..=403 | 408);
             let before = sale_requests.load(Ordering::Relaxed);

@@ -16,6 +16,7 @@ use super::router::{check_method, dispatch};
 use super::routes::availability;
 use crate::api::access_log::AccessEntry;
 use crate::api::connection::idle::OpenConnection;
+use crate::api::panics::catch_async;
 use crate::api::reply::response::ApiResult;
 use crate::api::reply::streamed::{ReplyBody, abort_on};
 use crate::api::request::ApiRequest;
@@ -37,7 +38,7 @@ pub(super) async fn respond(
     let (head, body) = request.into_parts();
     let route = Route::of(head.uri.path());
     let caller = Caller::of(&head.headers);
-    let ids = RequestIds::of(&head.headers);
+    let mut ids = RequestIds::of(&head.headers);
     let identify = || {
         let mut cache = token_cache.lock().unwrap_or_else(PoisonError::into_inner);
         context.auth.identify(caller.token(), &mut cache).clone()
@@ -73,8 +74,8 @@ pub(super) async fn respond(
                 tracker,
                 identity: &identity,
             };
-            let handled = dispatch_until_revoked(context, route, request);
-            handled.instrument(ids.span()).await
+            let handled = catch_async(dispatch_until_revoked(context, route, request));
+            handled.instrument(ids.span()).await.flatten()
         }
         Err(problem) => Err(problem.clone()),
     };
@@ -85,8 +86,12 @@ pub(super) async fn respond(
     } else {
         reply.leader = context.leader_elsewhere();
     }
-    // A shared cache would pass one client's ids on to all others.
-    if !context.is_made_public(route) {
+    let has_failed = reply.status == 500;
+    if has_failed {
+        ids.log_internal_error(route.name());
+    }
+    // A shared cache would pass one client's ids on to all others, but it does not store errors.
+    if has_failed || !context.is_made_public(route) {
         ids.echo(&mut reply);
     }
     let (status, code, took) = (reply.status, reply.code, started.elapsed());

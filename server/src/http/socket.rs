@@ -91,6 +91,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         buffered.is_between_requests() && buffered.write_buffer.is_empty()
     }
 
+    /// Gives access to the stream's options.
+    pub(crate) fn with_stream(&self, configure: impl FnOnce(&S)) {
+        configure(&self.lock().stream);
+    }
+
     /// Returns the stream, and the bytes that were read from it and not given to hyper.
     pub(crate) fn into_parts(self) -> (S, Bytes) {
         let buffered = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);

@@ -14,6 +14,7 @@ use super::rollback::Rollback;
 use super::session::Session;
 use super::{options, orders, script};
 use crate::api::authorization::{authorize_order_change, authorize_refund, authorize_route};
+use crate::api::panics::catch;
 use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::grab_body::{GrabFields, parse_grab_fields};
 use crate::api::request_ids::RequestIds;
@@ -195,8 +196,23 @@ impl RedisFormat {
         scratch: &mut Vec<u8>,
         replies: &mut Replies,
     ) {
+        let start = replies.bytes.len();
+        let written = catch(|| self.write_outcome(context, outcome, scratch, replies));
+        let written = written.inspect_err(|_| replies.bytes.truncate(start));
+        self.finish(context, written.flatten(), took, replies);
+    }
+
+    /// Appends the reply, unless it is an error. Returns its metric label.
+    #[inline]
+    fn write_outcome(
+        &self,
+        context: &ServerContext,
+        outcome: Result<Answer, Problem>,
+        scratch: &mut Vec<u8>,
+        replies: &mut Replies,
+    ) -> Result<&'static str, Problem> {
         let now = || context.service.now();
-        let written = match &self.shape {
+        match &self.shape {
             ReplyShape::Json => outcome.and_then(|answer| {
                 scratch.clear();
                 let label = write_answer(&answer, now, scratch)?;
@@ -216,8 +232,7 @@ impl RedisFormat {
                 fields.write(hash, replies);
                 "ok"
             }),
-        };
-        self.finish(context, written, took, replies);
+        }
     }
 
     /// Appends the reply to a call of `rollback.lua`.

@@ -3,29 +3,15 @@
 //! The binary cannot be held at an older protocol, so these tests run a node in the process.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
-use qiang_engine::protocol;
-use qiang_raft::{DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
-use crate::api::{ServerContext, ServerLimits, Workers};
-use crate::auth::Auth;
-use crate::fast_path::FastPath;
-use crate::service::{Service, initial_policy};
-use crate::settings::node_config::NodeConfig;
-use crate::timeline::Timeline;
-use crate::{http, redis};
+use super::test_node::{send_redis, with_node};
 
 /// Only the check before forwarding gives this reason. The leader's own refusal has another.
 const REASON: &str = "needs peer protocol 14";
-
-/// Long enough for a loaded machine.
-const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A request is `METHOD PATH BODY`, or `REDIS` and a command. The method `MERGE` stands for a
 /// `PATCH` with a merge patch.
@@ -142,20 +128,6 @@ async fn send_http(address: SocketAddr, request: &str) -> String {
     response
 }
 
-/// Returns the first line of the reply.
-async fn send_redis(address: SocketAddr, command: &str) -> String {
-    let mut stream = BufReader::new(TcpStream::connect(address).await.unwrap());
-    let args = command.split(' ');
-    let args: Vec<_> = args
-        .map(|arg| format!("${}\r\n{arg}\r\n", arg.len()))
-        .collect();
-    let text = format!("*{}\r\n{}", args.len(), args.concat());
-    stream.write_all(text.as_bytes()).await.unwrap();
-    let mut reply = String::new();
-    stream.read_line(&mut reply).await.unwrap();
-    reply
-}
-
 /// Whether the request succeeded, and every element if it is a batch.
 fn is_success(response: &str) -> bool {
     let has_failed_element = response.contains("\"status\":4") || response.contains("\"status\":5");
@@ -165,70 +137,16 @@ fn is_success(response: &str) -> bool {
 /// Starts a node that supports the protocols up to `newest`, and sends the setup and the requests.
 /// Returns the response to each request.
 async fn responses(newest: u16, requests: &[String]) -> Vec<String> {
-    let (dir, config) = (tempfile::tempdir().unwrap(), NodeConfig::default());
-    let options = NodeOptions {
-        node_id: 1,
-        info: NodeInfo {
-            peer_address: "unused:1".to_owned(),
-            http_address: "unused:2".to_owned(),
-            dc: "a".to_owned(),
-            name: "node-1".to_owned(),
-        },
-        data_dir: dir.path().join("data"),
-        start_mode: StartMode::Bootstrap,
-        discovery: DiscoveryOptions::default(),
-        snapshot_entries: 1_000,
-        entries_kept: 100,
-        shard_threads: 1,
-        timing: Timing {
-            election_ms_min: config.peer.election_timeout_ms,
-        },
-        version: "test".to_owned(),
-        protocols: protocol::OLDEST..=newest,
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..qiang_storage::Options::default()
-        },
-    };
-    let node = Node::start(options, initial_policy(), Environment::default());
-    let node = node.await.unwrap();
-    assert_eq!(node.protocol_version(), newest);
-    let mut service = Service::new(node.clone(), REQUEST_TIMEOUT);
-    let (timeline, recording) = Timeline::start(&mut service).unwrap();
-    let auth = Arc::new(Auth::load(&config.http).unwrap());
-    let (limits, workers) = (ServerLimits::from(&config.http), [Handle::current()]);
-    let (context, phase) =
-        ServerContext::new(service, timeline, limits, auth, None, Workers::new(workers));
-    let fast_path = FastPath::start(&context).unwrap();
-    let http_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let redis_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addresses = [&http_listener, &redis_listener].map(|it| it.local_addr().unwrap());
-    let handle = fast_path.handle();
-    let serve_redis = move |stream, client, session| handle.serve_redis(stream, client, session);
-    tokio::spawn(redis::serve(
-        redis_listener,
-        context.clone(),
-        false,
-        serve_redis,
-    ));
     let (setup, mut responses) = (setup(), Vec::new());
-    let send_all = async {
+    with_node(newest, async |addresses| {
         for request in setup.iter().chain(requests) {
             responses.push(match request.strip_prefix("REDIS ") {
-                Some(command) => send_redis(addresses[1], command).await,
-                None => send_http(addresses[0], request).await,
+                Some(command) => send_redis(addresses.redis, command).await,
+                None => send_http(addresses.http, request).await,
             });
         }
-    };
-    let handle = fast_path.handle();
-    let serve_http = move |stream, client| handle.serve_http(stream, client);
-    // The node serves until all requests have their responses.
-    let mut sending = Box::pin(send_all);
-    let served = http::serve(http_listener, context, phase, serve_http, &mut sending).await;
-    drop((sending, fast_path));
-    recording.end().await;
-    node.stop().await;
-    served.unwrap();
+    })
+    .await;
     for response in responses.drain(..setup.len()) {
         assert!(is_success(&response), "{response}");
     }

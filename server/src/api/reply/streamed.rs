@@ -184,6 +184,16 @@ mod tests {
         assert_eq!(error.to_string(), "the disk is gone");
     }
 
+    #[tokio::test]
+    async fn a_panic_of_the_writer_fails_the_body() {
+        let body = ReplyBody::Streamed(stream(|out| {
+            out.write_all(&vec![1; BLOCK_BYTES])?;
+            panic!("a test provoked this panic")
+        }));
+        let error = body.collect().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_body_without_its_end_marker_is_an_error() {
         let (to, blocks) = mpsc::channel(BLOCKS_MAX);

@@ -14,3 +14,4 @@ mod openapi;
 pub(crate) mod proxies;
 mod revocation;
 pub(crate) mod roles;
+mod streams;
