@@ -4,6 +4,7 @@
 //! Invariant: the commands reach the sequencer in the order in which they were read. What one
 //! connection adds in one iteration is never divided between two submissions.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use qiang_engine::command::CommandResult;
@@ -80,7 +81,9 @@ impl<'a> Submission<'a> {
     /// Answers from the read view, without the sequencer, if the result is certain. The answer
     /// overtakes the commands that were added but not submitted yet.
     pub(super) fn answer_early(&self, command: &Command) -> Option<CommandResult> {
-        let result = self.service.node.answer_early(command)?;
+        // After a panic, the sequencer answers instead.
+        let answer = AssertUnwindSafe(|| self.service.node.answer_early(command));
+        let result = catch_unwind(answer).ok()??;
         let refusals = self.service.refusal_counter().at(self.agreed_time);
         Some(CommandKind::of(command).settle(result, refusals))
     }

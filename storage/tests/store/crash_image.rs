@@ -32,8 +32,8 @@ fn write(store: &Store, steps: u64) {
 
 #[test]
 fn any_cut_of_the_newest_write_ahead_file_leaves_a_prefix_in_order() {
-    let seed: u64 = std::env::var("TEST_SEED")
-        .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let seed: u64 =
+        std::env::var("TEST_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("TEST_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     // Test a growing file and a recycled one. The memtables are so large that all writes stay in

@@ -18,8 +18,8 @@ use crate::common::{
 const RUNS: usize = 40;
 
 fn seeded() -> StdRng {
-    let seed: u64 = std::env::var("TEST_SEED")
-        .map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let seed: u64 =
+        std::env::var("TEST_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("TEST_SEED={seed}");
     StdRng::seed_from_u64(seed)
 }

@@ -228,9 +228,9 @@ fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32
 
 fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a> {
     let (released, taken) = moved_units(item, order);
-    let additions = order
-        .extras
-        .as_deref()
+    // As in an order, a pool shows no additions, because they include those of its members.
+    let additions = (order.extras.as_deref())
+        .filter(|extras| !extras.is_pool(&item.promotion_id))
         .map_or(&[][..], |extras| &extras.additions);
     EventItemJson {
         promotion_id: &item.promotion_id,
