@@ -15,3 +15,6 @@ pub const FAIR_SALES: u16 = 14;
 
 /// The protocol that added times of payment, refunded amounts and revenue.
 pub const EXACT_MONEY: u16 = 15;
+
+/// The protocol that added changes of a promotion's imported quantity, SKUs and kind.
+pub const REVISIONS: u16 = 15;

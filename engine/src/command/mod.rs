@@ -133,6 +133,20 @@ pub struct PromotionChange {
     pub price: Option<Option<Price>>,
     /// Set only if one of these terms changes.
     pub extras: Since<14, ExtraTermsChange>,
+    /// Set only if one of these terms changes.
+    pub revision: Since<15, Revision>,
+}
+
+/// A change of the terms that need [`protocol::REVISIONS`]. Fields that are `None` stay unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Revision {
+    /// New imported quantity. The stock changes by the difference to the previous one, so units
+    /// that were added or removed in other ways are kept, and a retry adds nothing.
+    pub quantity: Option<u64>,
+    /// New SKUs.
+    pub sku_ids: Option<Vec<String>>,
+    /// New kind number.
+    pub kind: Option<u32>,
 }
 
 /// A change of the terms that need [`protocol::FAIR_SALES`]. Fields that are `None` stay unchanged.
@@ -318,6 +332,9 @@ impl Command {
             Command::ChangeOrder(change) => change.exchange.0.is_some(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
             Command::ErasePin { .. } => return crate::erasure::PROTOCOL,
+            Command::ChangePromotion { change, .. } if change.revision.0.is_some() => {
+                return protocol::REVISIONS;
+            }
             Command::ChangePromotion { change, .. } => {
                 change.extras.0.is_some()
                     || change.limits.as_ref().is_some_and(Limits::has_extras)

@@ -132,27 +132,33 @@ pub(super) struct EncodedTerms {
 enum MoreTerms {
     Nothing,
     Price(Price),
-    WithExtras {
-        price: Option<Price>,
-        waiting_list: Option<WaitingList>,
-        draw: Option<Draw>,
-        pools: Vec<PromotionId>,
-        caller_rate: Option<CallerRate>,
-    },
+    WithExtras(ExtraTerms),
+    WithImportedQuantity(u64, ExtraTerms),
+}
+
+#[derive(Serialize, Deserialize)]
+struct ExtraTerms {
+    price: Option<Price>,
+    waiting_list: Option<WaitingList>,
+    draw: Option<Draw>,
+    pools: Vec<PromotionId>,
+    caller_rate: Option<CallerRate>,
 }
 
 impl From<Terms> for EncodedTerms {
     fn from(terms: Terms) -> Self {
-        let more = if terms.has_extras() {
-            MoreTerms::WithExtras {
-                price: terms.price,
-                waiting_list: terms.waiting_list,
-                draw: terms.draw,
-                pools: terms.pools,
-                caller_rate: terms.caller_rate,
-            }
-        } else {
-            terms.price.map_or(MoreTerms::Nothing, MoreTerms::Price)
+        let has_extras = terms.has_extras();
+        let extras = ExtraTerms {
+            price: terms.price,
+            waiting_list: terms.waiting_list,
+            draw: terms.draw,
+            pools: terms.pools,
+            caller_rate: terms.caller_rate,
+        };
+        let more = match terms.imported_quantity {
+            Some(quantity) => MoreTerms::WithImportedQuantity(quantity, extras),
+            None if has_extras => MoreTerms::WithExtras(extras),
+            None => extras.price.map_or(MoreTerms::Nothing, MoreTerms::Price),
         };
         EncodedTerms {
             kind: terms.kind,
@@ -183,26 +189,23 @@ impl From<EncodedTerms> for Terms {
             channels: stored.channels,
             ..Terms::default()
         };
-        match stored.more {
-            MoreTerms::Nothing => terms,
-            MoreTerms::Price(price) => Terms {
-                price: Some(price),
-                ..terms
-            },
-            MoreTerms::WithExtras {
-                price,
-                waiting_list,
-                draw,
-                pools,
-                caller_rate,
-            } => Terms {
-                price,
-                waiting_list,
-                draw,
-                pools,
-                caller_rate,
-                ..terms
-            },
+        let (imported_quantity, extras) = match stored.more {
+            MoreTerms::Nothing => return terms,
+            MoreTerms::Price(price) => {
+                let price = Some(price);
+                return Terms { price, ..terms };
+            }
+            MoreTerms::WithExtras(extras) => (None, extras),
+            MoreTerms::WithImportedQuantity(quantity, extras) => (Some(quantity), extras),
+        };
+        Terms {
+            price: extras.price,
+            waiting_list: extras.waiting_list,
+            draw: extras.draw,
+            pools: extras.pools,
+            caller_rate: extras.caller_rate,
+            imported_quantity,
+            ..terms
         }
     }
 }

@@ -113,6 +113,9 @@ pub struct Terms {
     pub pools: Vec<PromotionId>,
     /// The rate limit for each caller.
     pub caller_rate: Option<CallerRate>,
+    /// The quantity of the last import that corrected it. The difference to the quantity at
+    /// creation is part of [`Counters::added`].
+    pub imported_quantity: Option<u64>,
 }
 
 impl Terms {
@@ -126,7 +129,9 @@ impl Terms {
 
     /// The protocol version that a cluster must use before these terms may be sent or written.
     pub fn min_protocol_version(&self) -> u16 {
-        if self.has_extras() || self.limits.has_extras() || self.channels.has_declared() {
+        if self.imported_quantity.is_some() {
+            protocol::REVISIONS
+        } else if self.has_extras() || self.limits.has_extras() || self.channels.has_declared() {
             protocol::FAIR_SALES
         } else {
             protocol::OLDEST
@@ -181,6 +186,7 @@ impl Default for Terms {
             draw: None,
             pools: Vec::new(),
             caller_rate: None,
+            imported_quantity: None,
         }
     }
 }
@@ -292,6 +298,12 @@ pub struct Promotion {
 }
 
 impl Promotion {
+    /// The quantity that it was created with, or that an import has corrected since.
+    pub fn imported_quantity(&self) -> u64 {
+        let corrected = self.terms.imported_quantity;
+        corrected.unwrap_or(self.counters.original)
+    }
+
     /// Whether it was created with these values, so that a create with them is a retry.
     pub fn was_created_with(&self, quantity: u64, terms: &Terms) -> bool {
         let mut terms = terms.clone();

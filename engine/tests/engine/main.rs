@@ -25,6 +25,7 @@ mod records;
 mod replay;
 mod required_shards;
 mod retention;
+mod revisions;
 mod routing;
 mod sale_script;
 mod scenario;

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, Grab, OrderChange, OrderFilter, OrderSearch, OrderStage, PromotionChange,
-    sum_items,
+    Revision, sum_items,
 };
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::{Item, Items, ReturnReason, SubOrder};
@@ -535,8 +535,10 @@ prop_compose! {
         payment_timeout_ms in prop::option::weighted(0.2, payment_timeout_ms()),
         channels in prop::option::weighted(0.2, channels()),
         price in prop::option::weighted(0.2, price()),
+        imported in prop::option::weighted(0.15, 0..12u64),
     ) -> PromotionChange {
-        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, extras: Since::default(),}
+        let revision = imported.map(|quantity| Revision { quantity: Some(quantity), ..Revision::default() });
+        PromotionChange { expected_version, add_quantity, title, starts_at, ends_at, limits, rate, payment_timeout_ms, channels, price, extras: Since::default(), revision: Since(revision) }
     }
 }
 

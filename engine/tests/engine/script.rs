@@ -190,6 +190,7 @@ impl<'l> ScriptLine<'l> {
             channels: self.channels(),
             price: self.price().map(Some),
             extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
+            revision: Since::default(),
         }
     }
 

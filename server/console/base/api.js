@@ -47,8 +47,8 @@ export const api = {
 
   /** @type {(query: Query, file: Blob, signal: AbortSignal) => Promise<Preview>} */
   previewSheet: (query, body, signal) => ask("POST", `/v1/sheets/preview`, { query, body, signal, ...FILE }),
-  /** @type {(lines: Blob) => Promise<(Schemas["ImportResult"] | Schemas["Problem"])[]>} */
-  importPromotions: (body) => ask("POST", `/v1/promotions/import`, { body }),
+  /** @type {(lines: Blob, query: Query) => Promise<(Schemas["ImportResult"] | Schemas["Problem"])[]>} */
+  importPromotions: (body, query) => ask("POST", `/v1/promotions/import`, { query, body }),
   /** @type {(query: Query) => Promise<Blob>} */
   promotionsAsCsv: (query) => ask("GET", `/v1/promotions.csv`, { query, ...FILE }),
   /** @type {(query: Query) => Promise<Blob>} */

@@ -18,6 +18,8 @@ const LABELS = {
   kind: "terms.kind",
   sku_ids: "terms.skus",
   stock: "terms.quantity",
+  quantity: "terms.quantity",
+  imported_quantity: "audit.imported_quantity",
   starts_at: "terms.starts",
   ends_at: "terms.ends",
   channels: "terms.channels",
@@ -96,19 +98,22 @@ function details({ action, changes, released, handed_over, restocked }, promotio
   // An entry names the currency only if it changed, so amounts are shown without one.
   const currency = promotion.price?.currency ?? "";
   /** @param {Schemas["AuditChange"]} change */
-  const line = ({ field, old, new: value }) => {
-    const [before, after] = [old, value].map((one) => valueText(field, one, currency));
-    return t("word.named", {
-      name: label(field),
-      text: action === "promotion.created" ? after : `${before} → ${after}`,
-    });
-  };
+  const line = (change) => changeText(change, currency, action === "promotion.created");
   return [
     ...changes.filter(({ field }) => !IMPLIED.includes(field)).map(line),
     released && t("audit.released", released),
     handed_over && action !== "order.handed_over" && t("audited.order_handed_over"),
     restocked === false && t("audit.not_restocked"),
   ];
+}
+
+/**
+ * A field with its old and its new value.
+ * @type {(change: Schemas["AuditChange"], currency: string, isNew?: boolean) => string}
+ */
+export function changeText({ field, old, new: value }, currency, isNew) {
+  const [before, after] = [old, value].map((one) => valueText(field, one, currency));
+  return t("word.named", { name: label(field), text: isNew ? after : `${before} → ${after}` });
 }
 
 /** @param {string} field A field that only a newer node knows keeps its name. */

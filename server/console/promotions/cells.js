@@ -32,12 +32,19 @@ export const stockNotes = ({ remaining, available, waiting }) => [
   Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
 ];
 
+/**
+ * Whether there is an original price to strike out.
+ * @param {Schemas["NewPrice"]} price
+ */
+export const hasTwoPrices = ({ original_cents, promotion_cents }) =>
+  (original_cents ?? promotion_cents) !== promotion_cents;
+
 /** @param {Terms} terms */
 export const prices = ({ price }) =>
   price
     ? [
         money(price.promotion_cents, price.currency),
-        small(element("s", {}, money(price.original_cents, price.currency))),
+        hasTwoPrices(price) && small(element("s", {}, money(price.original_cents ?? 0, price.currency))),
       ]
     : "–";
 

@@ -13,7 +13,7 @@ export function doubtsOf({ starts_at, price, limits }) {
   const doubts = [];
   if (starts_at === null) doubts.push("starts_at_once");
   if (starts_at && Date.parse(starts_at) <= now()) doubts.push("started_in_the_past");
-  if (price && price.promotion_cents > price.original_cents) doubts.push("price_above_original");
+  if (price && price.promotion_cents > (price.original_cents ?? Infinity)) doubts.push("price_above_original");
   if (limits?.per_pin === null) doubts.push("no_limit_per_pin");
   return doubts;
 }
@@ -28,7 +28,7 @@ export function questions(terms) {
     time: time(starts_at),
     ago: starts_at && howFar(starts_at),
     sale: price && money(price.promotion_cents, price.currency),
-    usual: price && money(price.original_cents, price.currency),
+    usual: price && money(price.original_cents ?? price.promotion_cents, price.currency),
   };
   return doubtsOf(terms).map((doubt) => t(`question.${doubt}`, fillings));
 }

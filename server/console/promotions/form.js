@@ -13,6 +13,7 @@ import { timeField } from "../parts/fields.js";
 import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
+import { hasTwoPrices } from "./cells.js";
 import { questions } from "./doubts.js";
 import { fairFields, fairLimitsOf, fairTermsOf } from "./fair.js";
 
@@ -204,7 +205,8 @@ function laterFields(
   const amount = (name, label) => ({
     name: `price.${name}`,
     label,
-    value: price && toAmount(price[name], price.currency),
+    value:
+      price && (name === "promotion_cents" || hasTwoPrices(price)) ? toAmount(price[name] ?? 0, price.currency) : null,
     ...AMOUNT,
   });
   return [
@@ -297,8 +299,10 @@ function priceOf(values) {
   if (names.every((name) => !values[name])) return null;
   const currency = values["price.currency"].toUpperCase();
   if (!/^[A-Z]{3}$/.test(currency)) throw mistake("price.currency", t("mistake.currency"));
-  const [promotion_cents, original_cents] = names.map((name) => {
-    if (!values[name]) throw mistake(name, t("mistake.half_a_price"));
+  if (!values[names[0]]) throw mistake(names[0], t("mistake.half_a_price"));
+  // Without a usual price, the promotion has one price.
+  const given = names.filter((name) => values[name]);
+  const [promotion_cents, original_cents = promotion_cents] = given.map((name) => {
     const cents = toCents(values[name], currency);
     const isExact = Number(toAmount(cents, currency)) === Number(values[name]);
     if (!isExact) throw mistake(name, t("mistake.digits", { currency, digits: digits(currency) }));

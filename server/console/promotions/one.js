@@ -11,7 +11,7 @@ import { loadPicture, picture } from "../picture/picture.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions } from "./actions.js";
 import { auditTrail, loadAudit } from "./audit.js";
-import { limit, saleTime, stock } from "./cells.js";
+import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
 import { startOf } from "./find.js";
 import { revenueTiles } from "./revenue.js";
@@ -71,7 +71,7 @@ function terms(promotion) {
     [t("counter.granted"), count(promotion.granted)],
     [t("counter.returned"), count(promotion.returned)],
     [t("terms.sale_price"), price && money(price.promotion_cents, price.currency)],
-    [t("terms.usual_price"), price && money(price.original_cents, price.currency)],
+    [t("terms.usual_price"), price && hasTwoPrices(price) && money(price.original_cents, price.currency)],
     [t("terms.price_now"), price && money(promotion.current_price_cents ?? 0, price.currency)],
     [t("terms.skus"), promotion.sku_ids.join(", ")],
     [t("terms.rate"), rate ? rateText(rate) : t("terms.rate_of_the_cluster")],

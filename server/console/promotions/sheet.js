@@ -1,6 +1,6 @@
 // Imports promotions from a spreadsheet. A node reads the file, and the page previews each row.
 //
-// Invariant: the page creates exactly what the preview showed. While a row is invalid, it creates
+// Invariant: the page imports exactly what the preview showed. While a row is invalid, it imports
 // nothing unless the user chooses to skip the invalid rows.
 
 import { api, Problem } from "../base/api.js";
@@ -8,12 +8,12 @@ import { element, redraw, valuesOf } from "../base/dom.js";
 import { ZONE } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { save } from "../parts/download.js";
-import { button, choice, heading, link, pages, paragraph, small, subheading } from "../parts/parts.js";
+import { button, choice, heading, link, list, pages, paragraph, small, subheading } from "../parts/parts.js";
 import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
-import { doubtsOfRow, rowTable } from "./sheet_rows.js";
+import { doubtsOfRow, rowTable, unreadOf } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 
@@ -63,6 +63,7 @@ export const show = (_, place) => [
       t("terms.currency"),
       element("input", { name: "currency", value: settings.currency, size: 4, placeholder: "CNY" }),
     ),
+    formatChoice(),
     chosen.sheets && sheetChoice(chosen.sheets),
   ),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
@@ -83,6 +84,11 @@ function whyUnread(problem) {
 
 /** Excel needs the byte-order mark to recognise the file as UTF-8. */
 const saveTemplate = () => save(`${t("promotions.title")}.csv`, new Blob([`\ufeff${t("sheet.headings")}\r\n`]));
+
+function formatChoice() {
+  const options = { "": t("sheet.any_format"), shopify: "Shopify", woocommerce: "WooCommerce" };
+  return element("label", {}, t("sheet.format"), choice("mapping", t("sheet.format"), options, settings.mapping));
+}
 
 /** @param {string[]} sheets */
 function sheetChoice(sheets) {
@@ -108,6 +114,7 @@ function changeSettings(event) {
   readFile();
 }
 
+/** @returns {Promise<void>} */
 async function readFile() {
   reading.abort();
   reading = new AbortController();
@@ -119,13 +126,13 @@ async function readFile() {
   try {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
-    read = await api.previewSheet({ ...settings, ...mapping.query }, new Blob([bytes]), signal);
-    mapping.update(read, false);
+    read = await api.previewSheet({ ...settings, ...mapping.query, update: true }, new Blob([bytes]), signal);
+    if (mapping.update(read, false)) return readFile();
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
     read = { problem };
-    mapping.update(problem.told, true);
+    if (mapping.update(problem.told, true)) return readFile();
     chosen.sheets = problem.told.sheets ?? chosen.sheets;
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
@@ -135,62 +142,73 @@ async function readFile() {
 /** @type {(rows: Row[], place: Place) => Child} */
 function preview(rows, place) {
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
-  const [good, bad] = [outcomes.get("valid") ?? [], outcomes.get("refused") ?? []];
+  const [good, changed, bad] = /** @type {const} */ (["valid", "changed", "refused"]).map(
+    (name) => outcomes.get(name) ?? [],
+  );
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
   const ignored = read.ignored?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
-  const notes = read.skipped_notes?.map(({ text, cell }) => `${text} (${cell})`).join(", ");
+  const [unread, filtered] = [unreadOf(rows), read.filtered_rows?.length ?? 0];
   // Invalid rows come first, so that they are visible in a long file too.
   const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
   return [
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
-      good.length > 0 && button(t("sheet.create", { count: good.length }), () => askToCreate(good, bad.length), "main"),
+      changed.length > 0 && button(t("sheet.update", { count: changed.length }), () => ask(changed, bad.length, true)),
+      good.length > 0 && button(t("sheet.create", { count: good.length }), () => ask(good, bad.length, false), "main"),
     ),
-    ignored && paragraph("notice warning", t("sheet.ignored", { columns: ignored })),
-    sheets && paragraph("notice warning", t("sheet.ignored_sheets", { sheets })),
+    unread.length > 0 && element("div", { class: "notice warning" }, list(unread)),
+    ignored && paragraph("notice", t("sheet.ignored", { columns: ignored })),
+    sheets && paragraph("notice", t("sheet.ignored_sheets", { sheets })),
     totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
-    notes && paragraph("notice", t("sheet.skipped_notes", { notes })),
+    filtered > 0 && paragraph("notice", t("sheet.filtered_rows", { count: filtered })),
     rowTable(page.rows),
     pages(place, page.next),
   ];
 }
 
-/** @type {(rows: Row[], bad: number) => Node} */
-const askToCreate = (rows, bad) =>
-  openDialog({
-    title: t("sheet.create", { count: rows.length }),
-    about: [t("sheet.as_shown")],
+/**
+ * Asks once, and then creates or updates the promotions.
+ * @type {(rows: Row[], bad: number, update: boolean) => Node}
+ */
+function ask(rows, bad, update) {
+  const done = update ? "updated" : "created";
+  return openDialog({
+    title: t(update ? "sheet.update" : "sheet.create", { count: rows.length }),
+    about: [t(update ? "sheet.as_changed" : "sheet.as_shown")],
     fields: bad
       ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
       : [],
-    action: t("create.action"),
-    doubts: () =>
-      [...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
+    action: t(update ? "sheet.update_action" : "create.action"),
+    doubts: () => [
+      ...[...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
         t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),
       ),
+      ...unreadOf(rows),
+    ],
     send: async (_, tell) => {
       for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) {
-        tell(t("sheet.created", { count: at }));
-        await create(rows.slice(at, at + ROWS_AT_ONCE));
+        tell(t(`sheet.${done}`, { count: at }));
+        await send(rows.slice(at, at + ROWS_AT_ONCE), update);
       }
     },
-    done: () => t("sheet.created", { count: rows.filter(({ outcome }) => outcome === "created").length }),
+    done: () => t(`sheet.${done}`, { count: rows.filter(({ outcome }) => outcome === done).length }),
   });
+}
 
 /**
- * Creates the promotions, and records the result in each row.
- * @param {Row[]} rows
+ * Imports the promotions, and records the result in each row.
+ * @type {(rows: Row[], update: boolean) => Promise<void>}
  */
-async function create(rows) {
+async function send(rows, update) {
   const lines = new Blob(rows.map(({ promotion }) => `${JSON.stringify(promotion)}\n`));
   if (lines.size > BYTES_MAX && rows.length > 1) {
-    for (const row of rows) await create([row]);
+    for (const row of rows) await send([row], update);
     return;
   }
-  for (const [at, result] of (await api.importPromotions(lines)).entries()) {
-    if ("outcome" in result) rows[at].outcome = result.outcome;
+  for (const [at, result] of (await api.importPromotions(lines, { update })).entries()) {
+    if ("outcome" in result) Object.assign(rows[at], { outcome: result.outcome, changes: result.changes });
     // The row stays valid, because it is safe to retry an import.
     else if (result.status >= 429) throw new Problem(result);
     else Object.assign(rows[at], { outcome: "refused", problems: [result] });

@@ -4,17 +4,40 @@ import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { badge, link, moment, momentAndHowFar, numbers, small, table } from "../parts/parts.js";
 import { t, textIfKnown } from "../texts/language.js";
+import { changeText } from "./audit.js";
 import { flags, limit, prices } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 
 /** @typedef {Preview["rows"][number]} Read */
-/** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" }} Row */
+/** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" | "updated" }} Row */
 
 /**
  * The node's warnings plus the page's own, because a start may have passed since the file was read.
  * @param {Row} row
  */
-export const doubtsOfRow = ({ warnings, promotion }) => [...new Set([...warnings, ...doubtsOf(promotion ?? {})])];
+export function doubtsOfRow({ warnings, promotion, outcome, unread }) {
+  const own = outcome === "valid" ? doubtsOf(promotion ?? {}) : [];
+  // Unread content is shown with its text instead.
+  return [...new Set([...warnings, ...own])].filter((doubt) => !unread?.some(({ code }) => code === doubt));
+}
+
+/**
+ * The content of the rows that is not imported. A column appears once, with its first value.
+ * @param {Row[]} rows
+ */
+export function unreadOf(rows) {
+  const all = rows.flatMap(({ unread }) => unread ?? []);
+  const kinds = Map.groupBy(all, ({ code, cell, heading, text }) =>
+    heading === undefined ? `${code} ${cell ?? text}` : cell?.replace(/\d+$/, ""),
+  );
+  return [...kinds.values()].map(([first]) => t("sheet.unread", { what: unreadText(first) }));
+}
+
+/** @param {Schemas["SheetUnread"]} unread */
+function unreadText({ cell, heading, text }) {
+  const what = heading ? t("word.named", { name: heading, text }) : text;
+  return cell ? `${what} (${cell})` : `${t("sheet.sheet")} ${what}`;
+}
 
 /** @param {Row[]} rows */
 export function rowTable(rows) {
@@ -51,18 +74,30 @@ function goodRow(row) {
   /** @type {Terms} */
   const terms = row.promotion ?? {};
   const { promotion_id: id = "", title, sku_ids, quantity, starts_at, ends_at, limits } = terms;
-  const isPending = row.outcome === "valid";
+  const isNew = row.outcome === "valid";
+  const isPending = isNew || row.outcome === "changed";
+  const changes = row.changes?.map((change) => element("div", {}, changeText(change, terms.price?.currency ?? "")));
+  const ownUnread = row.unread?.filter(({ cell }) => cell?.replace(/^\D+/, "") === String(row.row));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
+  // An existing promotion keeps the terms that the file has no column for.
+  const isKept = (/** @type {unknown} */ term) => term === undefined && !isNew && row.outcome !== "created";
   const cells = [
-    [isPending ? element("strong", {}, name) : link(name, "promotion", { id }), name !== id && small(id), small(skus)],
+    [isNew ? element("strong", {}, name) : link(name, "promotion", { id }), name !== id && small(id), small(skus)],
     String(row.row),
-    [badge(row.outcome), isPending && flags(doubtsOfRow(row))],
+    [
+      badge(row.outcome),
+      changes,
+      isPending && [
+        flags(doubtsOfRow(row)),
+        ownUnread?.map((one) => element("small", { class: "doubt" }, unreadText(one))),
+      ],
+    ],
     count(quantity),
     prices(terms),
-    [limit(limits?.per_pin), otherLimits(limits)],
-    starts_at ? momentAndHowFar(starts_at) : t("word.at_once"),
-    ends_at ? moment(ends_at) : t("word.never"),
+    !isKept(limits?.per_pin) && [limit(limits?.per_pin), otherLimits(limits)],
+    !isKept(starts_at) && (starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
+    !isKept(ends_at) && (ends_at ? moment(ends_at) : t("word.never")),
   ];
   return { cells };
 }

@@ -7,6 +7,7 @@ mod import;
 mod import_report;
 mod lines;
 mod list;
+mod mapping;
 pub(super) mod shown;
 mod terms;
 mod verify_draw;
@@ -158,7 +159,7 @@ async fn update(
         prompt.confirm(&format!("End promotion {} now?", args.promotion))?;
     }
     let path = path(&args.promotion, "");
-    let before = if prompt.has_person() || args.terms.has_amounts() {
+    let before = if prompt.has_person() || args.terms.needs_current_price() {
         client.get(&path).await?.json()?
     } else {
         Value::Null

@@ -39,7 +39,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    fn rejected(&self, code: Code) -> Refusal {
+    pub(crate) fn rejected(&self, code: Code) -> Refusal {
         let promotion_id = Some(self.promotion_id.clone());
         Refusal::Rejected(Rejection::new(code, promotion_id))
     }
@@ -82,6 +82,10 @@ impl ImportStep {
             bytes: offer.terms.bytes(),
             command: offer.create().audited(by),
         }
+    }
+
+    fn look_up_offer(offer: &Offer) -> Self {
+        Self::look_up(&offer.promotion_id, offer.terms.bytes())
     }
 
     fn look_up(id: &PromotionId, bytes: usize) -> Self {
@@ -138,11 +142,31 @@ impl Service {
     pub async fn import_dry_run(&self, offers: &[Offer]) -> Vec<Result<Imported, Refusal>> {
         let pools = offers.iter().flat_map(|offer| &offer.terms.pools);
         let pools: Vec<&PromotionId> = pools.collect::<BTreeSet<_>>().into_iter().collect();
-        let of_offer =
-            |offer: &Offer| ImportStep::look_up(&offer.promotion_id, offer.terms.bytes());
         let of_pools = pools.iter().map(|id| ImportStep::look_up(id, POOL_BYTES));
-        let reads = offers.iter().map(of_offer).chain(of_pools);
-        let outcomes = self.execute_each(reads.collect(), self.deadline()).await;
+        let reads = offers.iter().map(ImportStep::look_up_offer).chain(of_pools);
+        let mut found = self.find(reads.collect()).await;
+        let pools = pools.into_iter().zip(found.split_off(offers.len()));
+        predict(offers, &found, &pools.collect())
+    }
+
+    /// The existing promotion with the id of each offer.
+    pub(crate) async fn find_existing(&self, offers: &[&Offer]) -> Vec<Found> {
+        let reads = offers.iter().copied().map(ImportStep::look_up_offer);
+        self.find(reads.collect()).await
+    }
+
+    /// Runs the commands that change the promotions of these offers.
+    pub(crate) async fn change_each(&self, changes: Vec<(&Offer, Command)>) -> Vec<CommandResult> {
+        let step = |(offer, command)| ImportStep {
+            command,
+            ..ImportStep::look_up_offer(offer)
+        };
+        self.execute_each(changes.into_iter().map(step).collect(), self.deadline())
+            .await
+    }
+
+    async fn find(&self, reads: Vec<ImportStep>) -> Vec<Found> {
+        let outcomes = self.execute_each(reads, self.deadline()).await;
         let found = outcomes.into_iter().map(|outcome| match outcome {
             Ok(Answer::Promotion { view, .. }) => Ok(Some(view.promotion)),
             Ok(_) => Err(Refusal::Unavailable),
@@ -151,9 +175,7 @@ impl Service {
             }
             Err(refusal) => Err(as_read(refusal)),
         });
-        let mut found: Vec<Found> = found.collect();
-        let pools = pools.into_iter().zip(found.split_off(offers.len()));
-        predict(offers, &found, &pools.collect())
+        found.collect()
     }
 
     /// Runs each command on its shard. The results are in the order of the steps.
@@ -225,7 +247,7 @@ fn creation_rounds(offers: &[Offer]) -> [Vec<usize>; 2] {
 }
 
 /// The existing promotion with some id, if any.
-type Found = Result<Option<Promotion>, Refusal>;
+pub(crate) type Found = Result<Option<Promotion>, Refusal>;
 
 /// Predicts the result of each offer. `found` has an element for each offer, and `pools` for each
 /// pool that an offer names.

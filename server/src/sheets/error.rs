@@ -13,27 +13,16 @@ pub(crate) enum SheetError {
     Damaged(String),
     #[error("it is too large, with {0}: split it into smaller files")]
     TooLarge(String),
-    #[error("it has no column for {}; row {row} reads {found:?}", missing(.layout))]
-    HeadingsMissing {
-        row: u32,
-        found: String,
-        layout: Box<Layout>,
-    },
-    #[error("the headings in {first} and {second} mean the same")]
-    HeadingTwice {
-        first: String,
-        second: String,
-        layout: Box<Layout>,
-    },
-    /// Columns or notes that are not understood could change money, time or stock.
+    #[error("it has no column for {fields}; row {1} reads {2:?}", fields = missing(.0))]
+    HeadingsMissing(Box<Layout>, u32, String),
+    #[error("the headings in {1} and {2} mean the same")]
+    HeadingTwice(Box<Layout>, String, String),
+    /// A heading or note states a unit that is not applied, or a column is hidden or struck out.
     #[error("{}", .0.problems().join("; "))]
     MappingNeeded(Box<Layout>),
-    /// The user's mapping does not fit the file. `parameter` is its name in the HTTP API.
-    #[error("{reason}")]
-    InvalidMapping {
-        parameter: &'static str,
-        reason: String,
-    },
+    /// The user's mapping does not fit the file: the parameter of the HTTP API, and the reason.
+    #[error("{1}")]
+    InvalidMapping(&'static str, String),
     #[error("the time {text:?} in cell {cell} has no time zone")]
     ZoneNeeded { cell: String, text: String },
     #[error("several of its sheets may have promotions: {}", .0.join(", "))]
@@ -46,8 +35,8 @@ impl SheetError {
     /// The columns of the table, if a column mapping can resolve the error.
     pub(crate) fn layout(&self) -> Option<&Layout> {
         match self {
-            SheetError::HeadingsMissing { layout, .. }
-            | SheetError::HeadingTwice { layout, .. }
+            SheetError::HeadingsMissing(layout, ..)
+            | SheetError::HeadingTwice(layout, ..)
             | SheetError::MappingNeeded(layout) => Some(layout),
             _ => None,
         }
@@ -55,9 +44,7 @@ impl SheetError {
 }
 
 fn missing(layout: &Layout) -> String {
-    let bilingual = layout.missing.iter().map(|field| match *field {
-        "quantity" => "quantity (数量)",
-        _ => "promotion_id (活动编号)",
-    });
-    bilingual.collect::<Vec<_>>().join(" or ")
+    let fields = layout.missing.join(" or ");
+    let fields = fields.replace("quantity", "quantity (数量)");
+    fields.replace("promotion_id", "promotion_id (活动编号)")
 }

@@ -5,8 +5,8 @@
 //! each column means, and `row` turns each row into a promotion. `cell` parses numbers, money and
 //! times. `preview` and `warnings` are what the user sees of a row. `write` is the export.
 //!
-//! Invariant: anything that could change money, time or stock, and that is not understood, stops
-//! the import and is named. Nothing ambiguous is guessed.
+//! Invariant: a cell that is read is understood completely, or its row is refused. Content that is
+//! not read gets a warning with a sample, and is not judged.
 
 pub(crate) mod cell;
 mod error;
@@ -19,16 +19,19 @@ mod tests;
 pub(crate) mod warnings;
 pub(crate) mod write;
 
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_engine::promotion::Channel;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 pub(crate) use error::SheetError;
 pub(crate) use headings::{Assignment, Layout, Mapping};
-pub(crate) use preview::{Outcome, Row, RowProblem};
+pub(crate) use preview::{Outcome, Row, Unread};
 
 use file::{FileBounds, Grid, Opened};
-use headings::{Candidate, Field, Fit, Table};
+use headings::{Candidate, Fit, Table};
+use warnings::Warning;
 
 /// What the user adds to a file.
 #[derive(Debug, Clone)]
@@ -39,7 +42,15 @@ pub(crate) struct SheetOptions {
     pub(crate) currency: Option<String>,
     /// The sheet of a workbook to import.
     pub(crate) sheet: Option<String>,
+    /// The decisions for this file. They override the `saved` ones.
     pub(crate) mapping: Mapping,
+    pub(crate) saved: Mapping,
+    /// Refuse the rows that have unread content.
+    pub(crate) strict: bool,
+    /// Existing promotions are updated, so an empty cell removes its term.
+    pub(crate) update: bool,
+    /// A date without a year is the next one from now.
+    pub(crate) now: Timestamp,
     pub(crate) bounds: FileBounds,
     /// The channels that the cluster declares. `None` if they are unknown, so that the node must
     /// check the names.
@@ -60,114 +71,89 @@ pub(crate) struct Sheet {
     /// The name of the sheet in its workbook.
     #[serde(rename = "sheet")]
     pub(crate) name: Option<String>,
-    /// The columns that are not read.
-    pub(crate) ignored: Vec<Ignored>,
+    /// The `cell` and `heading` of each column that is not read.
+    pub(crate) ignored: Vec<Value>,
     /// The other sheets of the workbook, except empty ones.
     pub(crate) ignored_sheets: Vec<String>,
     /// The numbers of the total and subtotal rows, which are skipped.
     pub(crate) total_rows: Vec<u32>,
+    /// The numbers of the rows that a filter leaves out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) filtered_rows: Vec<u32>,
     #[serde(flatten)]
     pub(crate) layout: Layout,
     /// Sorted by row number.
     pub(crate) rows: Vec<Row>,
-}
-
-/// A column that is not read.
-#[derive(Debug, Serialize)]
-pub(crate) struct Ignored {
-    pub(crate) cell: String,
-    pub(crate) heading: String,
+    /// What to save, to read the next file with these headings without a warning.
+    #[serde(skip)]
+    pub(crate) mapping: Mapping,
 }
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub(crate) fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content, SheetError> {
-    options.mapping.check()?;
+    let assignments = options.mapping.columns.iter().chain(&options.saved.columns);
+    let assignments: Result<Vec<_>, _> = assignments.map(|text| Assignment::parse(text)).collect();
+    let assignments = assignments.map_err(|why| SheetError::InvalidMapping("column", why))?;
     let score = |grid: &Grid| {
-        let score = Candidate::find(grid, &options.mapping).map(|found| found.score());
+        let score = Candidate::find(grid, &assignments).map(|found| found.score);
         (score.is_some_and(|(fit, ..)| fit > Fit::Incomplete), score)
     };
-    let (grid, ignored_sheets) = match file::open(bytes, options.bounds, score)? {
-        Opened::Lines(lines) => return Ok(Content::Lines(lines)),
-        Opened::Table(grid) => (grid, Vec::new()),
-        Opened::Workbook {
-            mut visible,
-            hidden,
-        } => {
-            let grid = visible.remove(choose_sheet(&visible, options)?);
-            let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
-            (
-                grid,
-                others.filter_map(|grid| grid.name).chain(hidden).collect(),
-            )
+    let (mut visible, hidden) = match file::open(bytes, options.bounds, score)? {
+        Opened::Lines(_) if options.mapping.filters.len() + options.saved.filters.len() > 0 => {
+            let reason = "a row filter needs a table, and this file is JSON".to_owned();
+            return Err(SheetError::InvalidMapping("where", reason));
         }
+        Opened::Lines(lines) => return Ok(Content::Lines(lines)),
+        Opened::Tables { visible, hidden } => (visible, hidden),
     };
-    let (table, layout) = Table::read(&grid, options)?;
-    let (rows, total_rows) = row::read_all(&table, options)?;
-    let unread = layout
-        .columns
-        .iter()
-        .filter(|column| column.field.is_none());
-    let ignored = unread.map(|column| Ignored {
-        cell: column.cell.clone(),
-        heading: column.heading.clone(),
-    });
+    let grid = visible.remove(choose_sheet(&visible, &assignments, options)?);
+    let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
+    let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
+    let table = Table::read(&grid, &assignments, options)?;
+    let (mut rows, total_rows) = row::read_all(&table)?;
+    let layout = table.layout(&rows)?;
+    let unchosen = others.iter().filter(|_| options.sheet.is_none());
+    let mut shared = layout.skipped_notes.clone();
+    shared.extend(unchosen.map(|name| Unread::new(Warning::UnreadSheet, None, None, name)));
+    for row in &mut rows {
+        row.add_unread(&shared, options.strict);
+        // The first row lists everything outside the table. The others have one sample of a kind.
+        shared.dedup_by_key(|unread| unread.code);
+    }
+    let unread = layout.columns.iter().filter(|own| own.field.is_none());
+    let ignored = unread.map(|column| json!({"cell": column.cell, "heading": column.heading}));
     Ok(Content::Sheet(Box::new(Sheet {
         name: grid.name.clone(),
         ignored: ignored.collect(),
-        layout,
-        ignored_sheets,
+        ignored_sheets: [others, hidden].concat(),
         total_rows,
+        mapping: table.mapping(),
+        filtered_rows: table.filtered_rows,
+        layout,
         rows,
     })))
 }
 
-/// The index of the sheet that the user has named, or else of the only one that may have
-/// promotions.
-fn choose_sheet(grids: &[Grid], options: &SheetOptions) -> Result<usize, SheetError> {
-    if let Some(name) = &options.sheet {
-        let names = || grids.iter().filter_map(|grid| grid.name.clone()).collect();
-        let found = grids.iter().position(|grid| grid.name == options.sheet);
-        return found.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names()));
+/// The index of the sheet that the user has named, or else of the only one whose headings fit best.
+fn choose_sheet(
+    grids: &[Grid],
+    assignments: &[Assignment],
+    options: &SheetOptions,
+) -> Result<usize, SheetError> {
+    let names: Vec<String> = grids.iter().filter_map(|grid| grid.name.clone()).collect();
+    if let Some(name) = options.sheet.as_ref().filter(|_| !names.is_empty()) {
+        let found = names.iter().position(|own| own == name);
+        return found.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names));
     }
-    let found: Vec<Option<Candidate>> = (grids.iter())
-        .map(|grid| Candidate::find(grid, &options.mapping))
-        .collect();
+    let score = |grid| Candidate::find(grid, assignments).map(|found| found.score);
+    let scores: Vec<_> = grids.iter().map(score).collect();
     let filled = (0..grids.len()).filter(|at| !grids[*at].rows.is_empty());
-    let score = |at: &usize| found[*at].as_ref().map(Candidate::score);
-    let best = filled
-        .clone()
-        .rev()
-        .max_by_key(score)
-        .ok_or(SheetError::Empty)?;
-    let is_rival = |at: &usize| match (&found[*at], &found[best]) {
-        _ if *at == best => true,
-        (Some(other), Some(best)) => may_have_promotions(&grids[*at], other, best),
-        _ => false,
-    };
-    let rivals = filled.filter(is_rival);
-    let names: Vec<String> = rivals.filter_map(|at| grids[at].name.clone()).collect();
-    if names.len() > 1 {
-        return Err(SheetError::SeveralSheets(names));
+    let best = filled.rev().max_by_key(|at| scores[*at]);
+    let best = best.ok_or(SheetError::Empty)?;
+    let fit = |at: usize| scores[at].map_or(Fit::Incomplete, |(fit, ..)| fit);
+    let rivals = (0..names.len()).filter(|at| fit(*at) == fit(best) && fit(best) > Fit::Incomplete);
+    match Vec::from_iter(rivals.map(|at| names[at].clone())) {
+        rivals if rivals.len() > 1 => Err(SheetError::SeveralSheets(rivals)),
+        _ => Ok(best),
     }
-    Ok(best)
-}
-
-/// Whether another sheet than the `best` one may have promotions too. A product list or a page of
-/// instructions does not.
-fn may_have_promotions(grid: &Grid, headings: &Candidate, best: &Candidate) -> bool {
-    if headings.fit == best.fit && best.fit > Fit::Incomplete {
-        return true;
-    }
-    let mut below = grid.rows.range(headings.row + 1..);
-    let has_numbers = below.any(|(_, cells)| headings::has_values(cells));
-    // A product list often has a column "ID", but not 活动编号 or a start.
-    let id = headings
-        .column(Field::Id)
-        .map(|at| cell::normalized(grid.at(headings.row, at)));
-    let has = |field| headings.column(field).is_some();
-    let is_about_a_sale = id.is_some_and(|id| !cell::is_one_of(&id, "id|编号"))
-        || has(Field::Start)
-        || has(Field::PerPin)
-        || headings.known.len() * 2 > best.known.len() && has(Field::Id);
-    has_numbers && is_about_a_sale && !headings::has_values(&grid.rows[&headings.row])
 }

@@ -2,8 +2,10 @@
 //!
 //! Invariant: a row is refused if, and only if, it has a problem.
 
+use std::fmt;
+
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::cell::{CellError, shortened};
@@ -12,29 +14,38 @@ use super::headings::Column;
 use super::warnings::Warning;
 
 /// A row and the result of importing it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct Row {
     /// The row number that the spreadsheet shows.
     #[serde(rename = "row")]
     pub(crate) number: u32,
     pub(crate) promotion_id: Option<String>,
     pub(crate) outcome: Outcome,
-    /// The request body for `POST /v1/promotions`, or `None` if a cell is invalid.
+    /// The line for `POST /v1/promotions/import`, or `None` if a cell is invalid.
     pub(crate) promotion: Option<Value>,
     pub(crate) problems: Vec<RowProblem>,
     pub(crate) warnings: Vec<Warning>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unread: Vec<Unread>,
+    /// The `field` and the `old` and `new` value of everything that an update changes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) changes: Vec<Value>,
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
-    pub(super) cell_warnings: Vec<Warning>,
+    pub(crate) cell_warnings: Vec<Warning>,
 }
 
 /// The result of importing a row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
     /// The promotion would be created.
+    #[default]
     Valid,
     Created,
+    /// The promotion would be updated.
+    Changed,
+    Updated,
     /// A promotion with the same id and terms already exists.
     Exists,
     Refused,
@@ -51,43 +62,48 @@ pub(crate) struct RowProblem {
     pub(crate) detail: String,
 }
 
-impl Row {
-    /// Whether the row has a cell with channels, valid or not.
-    pub(crate) fn names_channels(&self) -> bool {
-        let mut problems = self.problems.iter();
-        let promotion = self.promotion.as_ref();
-        promotion.is_some_and(|promotion| promotion.get("channels").is_some())
-            || problems.any(|problem| problem.code == "unknown_channel")
-    }
+/// Content that is not read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Unread {
+    pub(crate) code: Warning,
+    /// A sheet has no cell.
+    pub(crate) cell: Option<String>,
+    /// The heading, for a value in an unread column.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) heading: Option<String>,
+    text: String,
+}
 
-    /// A row that no node has checked yet.
-    pub(crate) fn new(
-        number: u32,
-        promotion_id: Option<String>,
-        promotion: Value,
-        problems: Vec<RowProblem>,
-    ) -> Self {
-        let is_valid = problems.is_empty();
-        Row {
-            number,
-            promotion_id,
-            outcome: if is_valid {
-                Outcome::Valid
-            } else {
-                Outcome::Refused
-            },
-            promotion: is_valid.then_some(promotion),
-            problems,
-            warnings: Vec::new(),
-            cell_warnings: Vec::new(),
+impl Unread {
+    pub(super) fn new(code: Warning, cell: Option<String>, of: Option<&str>, text: &str) -> Self {
+        Unread {
+            code,
+            cell,
+            heading: of.map(str::to_owned),
+            text: shortened(text),
         }
     }
+}
 
-    /// Fills in the warnings. Call this once a node has found that it would create the promotion.
-    pub(crate) fn warn(&mut self, now: Timestamp) {
-        if let Some(promotion) = &self.promotion {
-            self.warnings = Warning::all_of(promotion, now);
-            self.warnings.extend(&self.cell_warnings);
+impl fmt::Display for Unread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (text, cell) = (&self.text, self.cell.as_deref().unwrap_or_default());
+        match (self.code, &self.heading) {
+            (_, Some(heading)) => write!(f, "the column {heading:?} with {text:?} in {cell}"),
+            (Warning::UnreadSheet, _) => write!(f, "the sheet {text:?}"),
+            (Warning::UnreadComment, _) => write!(f, "the comment {text:?} on {cell}"),
+            _ => write!(f, "the note {text:?} in {cell}"),
+        }
+    }
+}
+
+impl Row {
+    /// Records a node's result. For a dry run, it also fills in the warnings.
+    pub(crate) fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
+        (self.outcome, self.changes) = (outcome, changes);
+        if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
+            self.warnings = Warning::of_changes(promotion, &self.changes, now);
+            self.warnings.append(&mut self.cell_warnings);
         }
     }
 
@@ -96,11 +112,30 @@ impl Row {
         self.outcome = Outcome::Refused;
         self.problems.push(RowProblem::of_row(code, detail));
     }
+
+    pub(super) fn warn(&mut self, warning: Warning) {
+        if !self.cell_warnings.contains(&warning) {
+            self.cell_warnings.push(warning);
+        }
+    }
+
+    /// Adds the unread content that all rows share. Then warns of all unread content, or refuses
+    /// the row for it if the import is `strict`.
+    pub(super) fn add_unread(&mut self, shared: &[Unread], strict: bool) {
+        let all = [&self.unread, shared].concat();
+        for unread in &all {
+            self.warn(unread.code);
+            if strict {
+                self.refuse("unread", &format!("{unread} is not read"));
+            }
+        }
+        self.unread = all;
+    }
 }
 
 impl RowProblem {
     /// A problem that does not belong to a single cell.
-    pub(crate) fn of_row(code: &str, detail: &str) -> Self {
+    fn of_row(code: &str, detail: &str) -> Self {
         RowProblem {
             code: code.to_owned(),
             detail: detail.to_owned(),

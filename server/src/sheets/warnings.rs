@@ -9,95 +9,85 @@ use super::cell::time::time_of;
 /// A sale price is implausible if the original price is more than this many times as high.
 const DISCOUNT_FACTOR_MAX: u64 = 20;
 
-/// A likely mistake.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// A likely mistake. Its text is the rest of a sentence whose subject is the promotion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Warning {
+    #[error("begins at once")]
     StartsAtOnce,
+    #[error("began in the past")]
     StartedInThePast,
+    #[error("is over already")]
     AlreadyOver,
+    #[error("costs more than its original price")]
     PriceAboveOriginal,
+    #[error("has no limit per person")]
     NoLimitPerPin,
+    #[error("is free, or costs less than 5% of its original price")]
     PriceNearZero,
+    #[error("has a purchase limit above its quantity")]
     LimitAboveQuantity,
-    /// The end is a date without a time. Most people mean to include that day.
+    #[error("ends at 0:00 of its last day (write 23:59:59 to include that day)")]
     EndsAsDayBegins,
-    /// A workbook stores a date as UTC, but spreadsheets show it without converting it.
+    #[error("has a date without a year, which is read as its next occurrence")]
+    YearAssumed,
+    #[error("has a time that is stored as UTC but is read as the spreadsheet shows it")]
     UtcMarkIgnored,
+    #[error("has a number with more decimals than its cell shows")]
     RoundedByFormat,
+    #[error("has digits with a space between them, which are read as one number")]
+    SpaceInNumber,
+    #[error("looks like the total of the rows above")]
     LooksLikeTotal,
-    UnreadRemark,
+    #[error("is on a short last line (the file may be cut off)")]
     ShortLastLine,
+    #[error("has a quoted cell that may contain other rows (check the quotation marks)")]
     QuotedLineBreak,
+    #[error("has text whose encoding was guessed (check it, or save the file as UTF-8)")]
     DoubtfulEncoding,
+    #[error("has a value in a column that is not read")]
+    UnreadRemark,
+    #[error("has a title or note that is not read")]
+    UnreadNote,
+    #[error("has a cell comment that is not read")]
+    UnreadComment,
+    #[error("is in a workbook with another sheet that is not read")]
+    UnreadSheet,
 }
 
 impl Warning {
     /// The warnings for a promotion in the API's JSON format.
     pub(crate) fn all_of(promotion: &Value, now: Timestamp) -> Vec<Warning> {
-        let is_past = |key| time_of(&promotion[key]).is_some_and(|at| at <= now);
-        let cents = |key| promotion["price"][key].as_u64();
-        let is_near_zero = |(sale, original): (u64, u64)| {
-            sale == 0 || sale.saturating_mul(DISCOUNT_FACTOR_MAX) < original
-        };
-        let quantity = promotion["quantity"].as_i64();
-        let quantity =
-            quantity.map(|units| units.saturating_add(promotion["added"].as_i64().unwrap_or(0)));
-        let limits =
-            ["per_pin", "per_order", "per_ip"].map(|key| promotion["limits"][key].as_i64());
-        let checks = [
-            (Warning::StartsAtOnce, promotion["starts_at"].is_null()),
-            (Warning::StartedInThePast, is_past("starts_at")),
-            (Warning::AlreadyOver, is_past("ends_at")),
-            (
-                Warning::PriceAboveOriginal,
-                cents("promotion_cents") > cents("original_cents"),
-            ),
-            (
-                Warning::NoLimitPerPin,
-                promotion["limits"]["per_pin"].is_null(),
-            ),
-            (
-                Warning::PriceNearZero,
-                (cents("promotion_cents").zip(cents("original_cents"))).is_some_and(is_near_zero),
-            ),
-            (
-                Warning::LimitAboveQuantity,
-                quantity.is_some() && limits.iter().any(|limit| *limit > quantity),
-            ),
-        ];
-        checks
-            .into_iter()
-            .filter_map(|(warning, applies)| applies.then_some(warning))
-            .collect()
+        Self::of_changes(promotion, &[], now)
     }
 
-    /// The rest of a sentence whose subject is the promotion.
-    pub(crate) fn words(self) -> &'static str {
-        match self {
-            Warning::StartsAtOnce => "begins at once",
-            Warning::StartedInThePast => "began in the past",
-            Warning::AlreadyOver => "is over already",
-            Warning::PriceAboveOriginal => "costs more than its original price",
-            Warning::NoLimitPerPin => "has no limit per person",
-            Warning::PriceNearZero => "costs less than 5% of its original price",
-            Warning::LimitAboveQuantity => "has a purchase limit above its quantity",
-            Warning::EndsAsDayBegins => {
-                "ends at 0:00 of its last day (write 23:59:59 to include that day)"
-            }
-            Warning::UtcMarkIgnored => {
-                "has a time that is stored as UTC but is read as the spreadsheet shows it"
-            }
-            Warning::RoundedByFormat => "has a number with more decimals than its cell shows",
-            Warning::LooksLikeTotal => "looks like the total of the rows above",
-            Warning::UnreadRemark => "has a remark about its terms in a column that is not read",
-            Warning::ShortLastLine => "is on a short last line (the file may be cut off)",
-            Warning::QuotedLineBreak => {
-                "has a quoted cell that may contain other rows (check the quotation marks)"
-            }
-            Warning::DoubtfulEncoding => {
-                "has text whose encoding was guessed (check it, or save the file as UTF-8)"
-            }
-        }
+    /// The warnings about the fields that an update `changes`, or about all if it has no changes.
+    pub(super) fn of_changes(promotion: &Value, changes: &[Value], now: Timestamp) -> Vec<Warning> {
+        let is_past = |key| time_of(&promotion[key]).is_some_and(|at| at <= now);
+        let sale = promotion["price"]["promotion_cents"].as_u64();
+        let original = promotion["price"]["original_cents"].as_u64().or(sale);
+        let is_near_zero =
+            |sale: u64| sale == 0 || Some(sale.saturating_mul(DISCOUNT_FACTOR_MAX)) < original;
+        let added = promotion["added"].as_i64().unwrap_or(0);
+        let quantity = (promotion["quantity"].as_i64()).map(|units| units.saturating_add(added));
+        let limits =
+            ["per_pin", "per_order", "per_ip"].map(|key| promotion["limits"][key].as_i64());
+        let is_above = quantity.is_some() && limits.iter().any(|limit| *limit > quantity);
+        let has_no_start = promotion["starts_at"].is_null();
+        let checks = [
+            (Self::StartsAtOnce, "starts_at", has_no_start),
+            (Self::StartedInThePast, "starts_at", is_past("starts_at")),
+            (Self::AlreadyOver, "ends_at", is_past("ends_at")),
+            (Self::PriceAboveOriginal, "price", sale > original),
+            (Self::NoLimitPerPin, "limits.per_pin", limits[0].is_none()),
+            (Self::PriceNearZero, "price", sale.is_some_and(is_near_zero)),
+            (Self::LimitAboveQuantity, "", is_above),
+        ];
+        let is_concerned = |field| {
+            let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
+            changes.is_empty() || changed.any(|name| name.starts_with(field))
+        };
+        let found = (checks.into_iter()).filter(|(_, field, is)| *is && is_concerned(*field));
+        found.map(|(warning, ..)| warning).collect()
     }
 }

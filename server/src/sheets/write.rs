@@ -87,6 +87,11 @@ const ORDERS: &[ExportColumn] = &[
     ("reason", "退回原因", "/reason", Plain),
 ];
 
+/// Whether the export of promotions has a column with this heading.
+pub(super) fn is_heading(text: &str) -> bool {
+    (PROMOTIONS.iter()).any(|(english, chinese, ..)| [*english, *chinese].contains(&text))
+}
+
 /// The language of headings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Language {
@@ -125,7 +130,7 @@ impl CsvTable {
                 .collect()
         };
         match self {
-            CsvTable::Promotions => lines(listed.iter().map(row)),
+            CsvTable::Promotions => lines(listed.iter().map(|own| row(&as_imported(own)))),
             CsvTable::Orders(only) => {
                 let items = listed
                     .iter()
@@ -141,6 +146,18 @@ impl CsvTable {
             CsvTable::Orders(_) => ORDERS,
         }
     }
+}
+
+/// Moves an import's correction from `added` to `quantity`, so that importing the export changes
+/// nothing.
+fn as_imported(promotion: &Value) -> Value {
+    let mut promotion = promotion.clone();
+    let units = ["imported_quantity", "quantity", "added"].map(|name| promotion[name].as_i64());
+    if let [Some(imported), Some(created), Some(added)] = units {
+        promotion["quantity"] = imported.into();
+        promotion["added"] = (created + added - imported).into();
+    }
+    promotion
 }
 
 /// One copy of the order per item, with that item under `item`. An order without items stays as is.

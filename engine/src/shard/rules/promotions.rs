@@ -69,32 +69,12 @@ impl Shard {
         let terms = changed_terms(&promotion.terms, change);
         check_change(promotion, change, &terms, context.now)
             .or_else(|code| reject(code, Some(promotion_id)))?;
-        if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
-            && end <= start
-        {
-            return reject(Code::EndBeforeStart, Some(promotion_id));
-        }
-        if terms.has_draw_outside_sale() && !promotion.terms.has_draw_outside_sale() {
-            return reject(Code::InvalidDraw, Some(promotion_id));
-        }
         let has_sold = self.promotions.has_orders(number) || promotion.counters.granted > 0;
         if has_sold && terms.pools != promotion.terms.pools {
             return reject(Code::PoolsFixed, Some(promotion_id));
         }
-        let add = change.add_quantity.unwrap_or(0);
-        let counters = &promotion.counters;
-        if counters.remaining.checked_add_signed(add).is_none() {
-            return reject(
-                Code::InsufficientRemaining {
-                    remaining: counters.remaining,
-                },
-                Some(promotion_id),
-            );
-        }
-        let offered = i128::from(counters.original) + i128::from(counters.added) + i128::from(add);
-        if offered > i128::from(QUANTITY_MAX) {
-            return reject(Code::QuantityTooLarge, Some(promotion_id));
-        }
+        let add = units_to_add(promotion, change, &terms)
+            .or_else(|code| reject(code, Some(promotion_id)))?;
         let same_terms = terms == *promotion.terms;
         if same_terms && add == 0 && promotion.closed.is_none() {
             return Ok(PromotionDecision::Answer(
@@ -269,6 +249,22 @@ impl Shard {
     }
 }
 
+impl Promotion {
+    /// Predicts whether a change would be accepted at `now`, for a dry run.
+    ///
+    /// # Errors
+    /// The code of the rejection. Rejections that depend on orders or on other promotions are not
+    /// predicted.
+    pub fn predict_change(&self, change: &PromotionChange, now: UnixMs) -> Result<(), Code> {
+        let terms = changed_terms(&self.terms, change);
+        check_change(self, change, &terms, now)?;
+        if self.counters.granted > 0 && terms.pools != self.terms.pools {
+            return Err(Code::PoolsFixed);
+        }
+        units_to_add(self, change, &terms).map(drop)
+    }
+}
+
 /// Checks that the promotion may be changed to `terms` now. An ended promotion accepts only a
 /// change that reopens it.
 fn check_change(
@@ -297,9 +293,37 @@ fn check_change(
         || terms.pending_draw().is_some() && terms.waiting_list.is_none()
     {
         Err(Code::InvalidDraw)
+    } else if (terms.starts_at.zip(terms.ends_at)).is_some_and(|(start, end)| end <= start) {
+        Err(Code::EndBeforeStart)
+    } else if terms.has_draw_outside_sale() && !promotion.terms.has_draw_outside_sale() {
+        Err(Code::InvalidDraw)
     } else {
         Ok(())
     }
+}
+
+/// The units that a change to `terms` adds: those that it names, and the difference between the
+/// new and the previous imported quantity.
+fn units_to_add(
+    promotion: &Promotion,
+    change: &PromotionChange,
+    terms: &Terms,
+) -> Result<i64, Code> {
+    let Counters {
+        original,
+        added,
+        remaining,
+        ..
+    } = promotion.counters;
+    let imported = terms.imported_quantity.unwrap_or(original);
+    let correction = i128::from(imported) - i128::from(promotion.imported_quantity());
+    let add = i128::from(change.add_quantity.unwrap_or(0)) + correction;
+    if i128::from(remaining) + add < 0 {
+        return Err(Code::InsufficientRemaining { remaining });
+    }
+    let fits = i128::from(original) + i128::from(added) + add <= i128::from(QUANTITY_MAX);
+    let add = i64::try_from(add).ok().filter(|_| fits);
+    add.ok_or(Code::QuantityTooLarge)
 }
 
 fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
@@ -327,6 +351,11 @@ fn changed_terms(terms: &Terms, change: &PromotionChange) -> Terms {
     }
     if let Some(price) = &change.price {
         terms.price.clone_from(price);
+    }
+    if let Some(revision) = change.revision.0.clone() {
+        terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
+        terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
+        terms.kind = revision.kind.unwrap_or(terms.kind);
     }
     let Some(extras) = &change.extras.0 else {
         return terms;

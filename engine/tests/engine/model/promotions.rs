@@ -105,6 +105,7 @@ impl Model {
             channels,
             price,
             extras,
+            revision,
         } = change.clone();
         let version = sale.version;
         if expected_version.is_some_and(|expected| expected != version) {
@@ -131,6 +132,12 @@ impl Model {
         terms.payment_timeout_ms = payment_timeout_ms.unwrap_or(terms.payment_timeout_ms);
         terms.channels = channels.unwrap_or(terms.channels);
         terms.price = price.unwrap_or(terms.price);
+        let revision = revision.0.unwrap_or_default();
+        let imported_before = terms.imported_quantity.unwrap_or(sale.original);
+        let imported = revision.quantity.unwrap_or(imported_before);
+        terms.imported_quantity = revision.quantity.or(terms.imported_quantity);
+        terms.sku_ids = revision.sku_ids.unwrap_or(terms.sku_ids);
+        terms.kind = revision.kind.unwrap_or(terms.kind);
         if let (Some(start), Some(end)) = (terms.starts_at, terms.ends_at)
             && end <= start
         {
@@ -138,19 +145,20 @@ impl Model {
         }
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
         let sale = self.sale(promotion_id)?;
-        let add = add_quantity.unwrap_or(0);
-        if i128::from(remaining) + i128::from(add) < 0 {
+        let correction = i128::from(imported) - i128::from(imported_before);
+        let add = i128::from(add_quantity.unwrap_or(0)) + correction;
+        if i128::from(remaining) + add < 0 {
             return refuse(
                 Code::InsufficientRemaining { remaining },
                 Some(promotion_id),
             );
         }
-        if i128::from(sale.original) + i128::from(sale.added) + i128::from(add) > 1 << 31 {
+        if i128::from(sale.original) + i128::from(sale.added) + add > 1 << 31 {
             return refuse(Code::QuantityTooLarge, Some(promotion_id));
         }
         if add != 0 || terms != sale.terms || sale.closed.take().is_some() {
             sale.closed = None;
-            sale.added += add;
+            sale.added += i64::try_from(add).unwrap();
             sale.terms = terms;
             sale.version += 1;
         }

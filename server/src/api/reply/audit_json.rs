@@ -38,8 +38,8 @@ pub(crate) struct AuditEntryJson<'a> {
 
 /// The old and the new value of one field. The names of nested fields are joined with dots.
 #[derive(Debug, PartialEq, Serialize)]
-struct FieldChange {
-    field: String,
+pub(crate) struct FieldChange {
+    pub(crate) field: String,
     old: Value,
     new: Value,
 }
@@ -206,7 +206,7 @@ fn cluster_view(cluster: &Cluster) -> Value {
 
 /// Appends the fields below `field` whose values differ, sorted by name. An absent field counts as
 /// null, and a list counts as one value.
-fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<FieldChange>) {
+pub(crate) fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<FieldChange>) {
     let is_nested = |value: &Value| value.is_object() || value.is_null();
     if old == new {
         return;

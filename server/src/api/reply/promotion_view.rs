@@ -35,6 +35,8 @@ pub(crate) struct TermsJson<'a> {
     draw: Option<DrawJson>,
     #[serde(skip_serializing_if = "<[PromotionId]>::is_empty")]
     pools: &'a [PromotionId],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported_quantity: Option<u64>,
 }
 
 /// The terms with which a promotion was created. A retry of that request is compared with them.
@@ -113,6 +115,7 @@ impl<'a> From<&'a Terms> for TermsJson<'a> {
             waiting_list: terms.waiting_list,
             draw: terms.draw.as_ref().map(DrawJson::from),
             pools: &terms.pools,
+            imported_quantity: terms.imported_quantity,
         }
     }
 }

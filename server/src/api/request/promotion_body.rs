@@ -140,7 +140,8 @@ impl<'de> Deserialize<'de> for PoolIds {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PriceBody {
-    original_cents: BoundedUint<0, CENTS_MAX>,
+    /// Absent or null for a promotion with one price.
+    original_cents: Option<BoundedUint<0, CENTS_MAX>>,
     promotion_cents: BoundedUint<0, CENTS_MAX>,
     currency: Currency,
 }
@@ -224,7 +225,7 @@ fn new_draw(Object(body): Object<DrawBody>) -> Result<Draw, Problem> {
 impl From<Object<PriceBody>> for Price {
     fn from(Object(body): Object<PriceBody>) -> Self {
         Price {
-            original_cents: body.original_cents.0,
+            original_cents: body.original_cents.unwrap_or(body.promotion_cents).0,
             promotion_cents: body.promotion_cents.0,
             currency: body.currency.0,
         }
@@ -267,6 +268,7 @@ fn parse_offer(
         draw: body.draw.map(new_draw).transpose()?,
         pools: body.pools.unwrap_or_default().0,
         caller_rate,
+        imported_quantity: None,
     };
     check_order(terms.starts_at, terms.ends_at)?;
     check_draw(&terms)?;
@@ -323,6 +325,7 @@ pub(crate) fn parse_change(
             .transpose()?,
         price: body.price.map(|price| price.0.map(Price::from)),
         extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
+        revision: Since(None),
     })
 }
 

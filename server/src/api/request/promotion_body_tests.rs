@@ -151,8 +151,8 @@ fn each_invalid_field_of_a_promotion_is_named() {
         ),
         ("channels", with("channels", json!("app"))),
         (
-            "price.original_cents",
-            with("price", json!({"promotion_cents": 1, "currency": "CNY"})),
+            "price.promotion_cents",
+            with("price", json!({"original_cents": 1, "currency": "CNY"})),
         ),
         (
             "price.promotion_cents",

@@ -1,4 +1,4 @@
-//! `qiang promo import`: creates promotions from a spreadsheet or from JSON.
+//! `qiang promo import`: creates or updates promotions from a spreadsheet or from JSON.
 //!
 //! Invariant: nothing from a spreadsheet is created before all its rows have been checked and
 //! shown. Without `--skip-bad`, one refused row holds back all of them. JSON lines are independent
@@ -15,7 +15,8 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::import_report::{explain, print_left_out, print_table};
-use super::lines::{self, LineResult, Tally};
+use super::lines::{self, LineResult, Mode, Tally};
+use super::mapping::MappingArgs;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
 use crate::client::Client;
@@ -24,9 +25,7 @@ use crate::program::terminal::{print_stderr, printable};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::{FileBounds, has_json_lines};
 use crate::sheets::warnings::Warning;
-use crate::sheets::{
-    self, Assignment, Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions,
-};
+use crate::sheets::{self, Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
 
 /// The maximum size of a file that is read into memory. Only JSON lines can be longer.
 const FILE_BYTES_MAX: usize = 64 << 20;
@@ -43,33 +42,26 @@ pub(crate) struct ImportArgs {
     /// XLSX or CSV with one promotion per row, or JSON as for `POST /v1/promotions`; - for stdin
     file: PathBuf,
     /// Time zone for times that do not name one, such as Asia/Shanghai or +08:00
-    #[arg(long, value_name = "ZONE", value_parser = time::zone, allow_hyphen_values = true)]
-    time_zone: Option<TimeZone>,
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
+    #[arg(value_parser = |text: &str| time::zone(text).map(|_| text.to_owned()))]
+    time_zone: Option<String>,
     /// Currency for prices that do not name one (default: CNY)
     #[arg(long, value_name = "CODE", value_parser = money::currency)]
     currency: Option<String>,
     /// The sheet to import, if a workbook has several with promotions
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
-    /// Read a column as a field, such as quantity=促销库存 or quantity=C; can be repeated
+    #[command(flatten)]
+    mapping: MappingArgs,
+    /// Also update the promotions that exist, where a row differs from them
     ///
-    /// COLUMN is a heading or a column letter. The fields are `promotion_id`, `title`, `quantity`,
-    /// `starts_at`, `start_date`, `ends_at`, `end_date`, `time_zone`, `per_pin`, `per_order`,
-    /// `per_ip`, `unpaid_per_pin`, `ipv6_prefix`, `original_price`, `promotion_price`, `currency`,
-    /// `sku_ids`, `channels`, `payment_timeout`, `rate_attempts`, `rate_window`, `kind`,
-    /// `waiting_list`, `draw_at`, `pools`, `per_key`, `limit_period`, `unpaid_counts_cancels`,
-    /// `rate_per_pin` and `rate_per_ip`.
-    ///
-    /// A field can state the unit of the column: `promotion_price(cents)=D`, `quantity(万)=B`,
-    /// `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded.
-    #[arg(long = "column", value_name = "FIELD=COLUMN", value_parser = Assignment::parse)]
-    columns: Vec<Assignment>,
-    /// Leave out the column with this heading or letter; can be repeated
-    #[arg(long = "ignore-column", value_name = "COLUMN")]
-    ignored_columns: Vec<String>,
-    /// Disregard the title or footnote in this cell, such as A1; can be repeated
-    #[arg(long = "ignore-note", value_name = "CELL")]
-    ignored_notes: Vec<String>,
+    /// The stock changes by the difference to the quantity that was imported before. An empty cell
+    /// removes its term, and a term without a column stays as it is.
+    #[arg(long)]
+    update: bool,
+    /// Refuse rows with a column, note, comment or sheet that is not read, instead of warning
+    #[arg(long)]
+    strict: bool,
     /// Create the valid rows even if others are refused, and exit with 0
     #[arg(long)]
     skip_bad: bool,
@@ -87,22 +79,27 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
     let (start, rest) = args.open().map_err(unreadable)?;
+    let (options, mode) = (args.options()?, args.mode(args.dry_run));
     out.outlive_reader();
     let tally = if start.len() > FILE_BYTES_MAX {
-        if !has_json_lines(&start) {
+        let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
+        if !has_json_lines(&start) || has_filter {
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
             return Err(args.refusal(&SheetError::TooLarge(size)));
         }
         let whole = BufReader::new(start.as_slice().chain(rest));
-        lines::import(whole, args.dry_run, client, out).await?
+        lines::import(whole, mode, client, out).await?
     } else {
-        match read_file(&start, &args.options(), client).await {
-            Ok(Content::Sheet(sheet)) => import_sheet(*sheet, args, prompt, client, out).await?,
+        match read_file(&start, &options, client).await {
+            Ok(Content::Sheet(sheet)) => {
+                let zone = options.time_zone.unwrap_or_else(TimeZone::system);
+                import_sheet(*sheet, &zone, args, prompt, client, out).await?
+            }
             Ok(Content::Lines(text)) => {
                 if prompt.has_person() && !args.dry_run {
                     confirm_warnings(&text, prompt)?;
                 }
-                lines::import(text.as_slice(), args.dry_run, client, out).await?
+                lines::import(text.as_slice(), mode, client, out).await?
             }
             Err(error @ SheetError::Empty) => {
                 print_stderr(format_args!("{}: {error}", args.name()));
@@ -111,7 +108,7 @@ pub(super) async fn run(
             Err(error) => return Err(args.refusal(&error)),
         }
     };
-    tally.end(args.dry_run, args.skip_bad)
+    tally.end(mode, args.skip_bad)
 }
 
 /// Reads a file. If it names channels, it is read again with those that the cluster declares.
@@ -121,7 +118,7 @@ async fn read_file(
     client: &Client,
 ) -> Result<Content, SheetError> {
     let content = sheets::read(file, options)?;
-    if !matches!(&content, Content::Sheet(sheet) if sheet.rows.iter().any(Row::names_channels)) {
+    if !matches!(&content, Content::Sheet(sheet) if sheet.rows.iter().any(names_channels)) {
         return Ok(content);
     }
     // Not every role may read the configuration. The node then checks the names in its dry run.
@@ -144,6 +141,13 @@ async fn read_file(
             ..options
         },
     )
+}
+
+/// Whether a row has a cell with channels, valid or not.
+fn names_channels(row: &Row) -> bool {
+    let mut problems = row.problems.iter();
+    (row.promotion.as_ref()).is_some_and(|promotion| promotion.get("channels").is_some())
+        || problems.any(|problem| problem.code == "unknown_channel")
 }
 
 impl ImportArgs {
@@ -173,19 +177,39 @@ impl ImportArgs {
         Ok((start, file))
     }
 
-    fn options(&self) -> SheetOptions {
-        SheetOptions {
-            time_zone: self.time_zone.clone(),
-            currency: self.currency.clone(),
+    fn options(&self) -> Result<SheetOptions, Failure> {
+        let saved = self.mapping.load(self.currency.is_some())?;
+        let invalid = |reason: String| Failure::Usage(format!("--mapping: {reason}"));
+        let zone = self.time_zone.as_ref().or(saved.time_zone.as_ref());
+        let currency = self.currency.as_ref().or(saved.currency.as_ref());
+        let currency = currency.map(|text| money::currency(text)).transpose();
+        Ok(SheetOptions {
+            time_zone: zone
+                .map(|text| time::zone(text))
+                .transpose()
+                .map_err(invalid)?,
+            currency: currency.map_err(|error| invalid(format!("currency: {error}")))?,
             sheet: self.sheet.clone(),
             channels: Some(Vec::new()),
-            mapping: Mapping {
-                columns: self.columns.clone(),
-                ignored_columns: self.ignored_columns.clone(),
-                ignored_notes: self.ignored_notes.clone(),
-            },
+            mapping: self.mapping.flags(),
+            saved,
+            strict: self.strict,
+            update: self.update,
+            now: Timestamp::now(),
             bounds: BOUNDS,
-        }
+        })
+    }
+
+    fn mode(&self, dry_run: bool) -> Mode {
+        let update = self.update;
+        Mode { dry_run, update }
+    }
+
+    /// Saves the mapping of a sheet if `--save-mapping` asks for it.
+    fn save_mapping(&self, mut mapping: Mapping) -> Result<(), Failure> {
+        mapping.time_zone = self.time_zone.clone().or(mapping.time_zone);
+        mapping.currency = self.currency.clone().or(mapping.currency);
+        self.mapping.save(&mapping)
     }
 
     fn refusal(&self, error: &SheetError) -> Failure {
@@ -195,41 +219,44 @@ impl ImportArgs {
 
 async fn import_sheet(
     mut sheet: Sheet,
+    zone: &TimeZone,
     args: &ImportArgs,
     prompt: Prompt,
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
-    let mut tally = send(&mut sheet.rows, true, client).await?;
+    let mut tally = send(&mut sheet.rows, args.mode(true), client).await?;
     // Print the table only if the cluster checked every row. Rows that failed with a server error
     // would wrongly appear as refused.
     if !out.is_json() && tally.failed == 0 {
-        let zone = args.time_zone.clone().unwrap_or_else(TimeZone::system);
-        print_table(&sheet.rows, &zone, out)?;
+        print_table(&sheet.rows, zone, out)?;
     }
-    print_left_out(&sheet);
+    let has_unread = print_left_out(&sheet);
+    let mut problems = sheet.rows.iter().flat_map(|row| &row.problems);
+    if !args.update && problems.any(|problem| problem.code == "promotion_exists") {
+        print_stderr("to change the promotions that exist, add --update");
+    }
     let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
-    if !args.dry_run && is_held_back {
+    let sends = !args.dry_run && !is_held_back && tally.created + tally.updated > 0;
+    if sends && prompt.has_person() {
+        prompt.confirm(&question(&tally, sheet.rows.len(), has_unread))?;
+    }
+    // A saved mapping ignores all that is unread now, so a refused import does not save it.
+    if !is_held_back {
+        args.save_mapping(sheet.mapping)?;
+    }
+    if sends {
+        tally = send(&mut sheet.rows, args.mode(false), client).await?;
+    } else if !args.dry_run && is_held_back {
         // The preview may have been redirected to a file, or have scrolled off the screen.
         if let Some(first) = sheet.rows.iter().find_map(|row| row.problems.first()) {
-            print_stderr(format_args!(
-                "the first problem: {}",
-                printable(&first.detail)
-            ));
+            let detail = printable(&first.detail);
+            print_stderr(format_args!("the first problem: {detail}"));
         }
         if tally.failed == 0 {
             print_stderr("nothing is created: correct the refused rows, or add --skip-bad");
         }
-        tally.created = 0;
-    } else if !args.dry_run && tally.created > 0 {
-        if prompt.has_person() {
-            prompt.confirm(&format!(
-                "Create {} of {}?",
-                tally.created,
-                sheet.rows.len()
-            ))?;
-        }
-        tally = send(&mut sheet.rows, false, client).await?;
+        (tally.created, tally.updated) = (0, 0);
     }
     if out.is_json() {
         sheet
@@ -240,13 +267,24 @@ async fn import_sheet(
     Ok(tally)
 }
 
+/// The one question that a person is asked about a sheet.
+fn question(tally: &Tally, rows: usize, has_unread: bool) -> String {
+    let action = match (tally.created, tally.updated) {
+        (created, 0) => format!("Create {created}"),
+        (0, updated) => format!("Update {updated}"),
+        (created, updated) => format!("Create {created} and update {updated}"),
+    };
+    let unread = has_unread.then_some(", without the content that is not read");
+    format!("{action} of {rows}{}?", unread.unwrap_or_default())
+}
+
 /// Sends the valid rows and records the node's result in each. The tally counts all rows.
-async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally, Failure> {
+async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Failure> {
     let count = |outcome| rows.iter().filter(|row| row.outcome == outcome).count() as u64;
     let (there_already, refused) = (count(Outcome::Exists), count(Outcome::Refused));
     let valid: Vec<&mut Row> = rows
         .iter_mut()
-        .filter(|row| row.outcome == Outcome::Valid)
+        .filter(|row| matches!(row.outcome, Outcome::Valid | Outcome::Changed))
         .collect();
     let promotions = valid.iter().filter_map(|row| row.promotion.as_ref());
     let text = promotions
@@ -258,22 +296,20 @@ async fn send(rows: &mut [Row], dry_run: bool, client: &Client) -> Result<Tally,
         let surplus =
             || Failure::Server(format!("{} sent more results than rows", client.server()));
         let row = valid.next().ok_or_else(surplus)?;
-        match result.outcome.as_deref() {
-            Some("valid") => row.warn(Timestamp::now()),
-            Some("exists") => row.outcome = Outcome::Exists,
-            Some(_) => row.outcome = Outcome::Created,
+        match result.outcome {
+            Some(outcome) => row.record(outcome, result.changes.clone(), Timestamp::now()),
             None => {
                 let detail = result.detail.as_deref().unwrap_or_default();
                 row.refuse(result.code.as_deref().unwrap_or_default(), detail);
                 // The preview showed this row as valid, so the refusal must be reported here.
-                if !dry_run {
+                if !mode.dry_run {
                     print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
                 }
             }
         }
         Ok(())
     };
-    let mut tally = lines::send(text.as_bytes(), dry_run, client, note).await?;
+    let mut tally = lines::send(text.as_bytes(), mode, client, note).await?;
     tally.there_already += there_already;
     tally.refused += refused;
     Ok(tally)
@@ -289,10 +325,7 @@ fn confirm_warnings(text: &[u8], prompt: Prompt) -> Result<(), Failure> {
         }
     }
     for (warning, count) in &counts {
-        print_stderr(format_args!(
-            "warning, {count} ×: a promotion {}",
-            warning.words()
-        ));
+        print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
     }
     if counts.is_empty() {
         Ok(())

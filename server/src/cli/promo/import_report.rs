@@ -1,6 +1,8 @@
 //! What `qiang promo import` prints about a spreadsheet: the preview, the parts of the file that it
 //! leaves out, and how to resolve an error.
 
+use std::collections::HashSet;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
@@ -9,7 +11,11 @@ use super::shown::{self, start_and_end};
 use crate::cli::output::Output;
 use crate::program::Failure;
 use crate::program::terminal::{cell, print_stderr, printable};
+use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::{Layout, Row, Sheet, SheetError};
+
+/// The number of columns, sheets or rows that one line lists.
+const LISTED_MAX: usize = 20;
 
 /// Prints the rows as a table, followed by their warnings and problems.
 pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
@@ -48,15 +54,20 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         .iana_name()
         .map_or_else(|| format!("UTC{}", offset()), str::to_owned);
     out.text(&format!("times are in {name}"))?;
-    for Row {
-        number, warnings, ..
-    } in rows.iter().filter(|row| !row.warnings.is_empty())
-    {
-        let words: Vec<&str> = warnings.iter().map(|warning| warning.words()).collect();
-        out.text(&format!(
-            "row {number}, warning: it {}",
-            words.join(", and ")
-        ))?;
+    for row in rows {
+        let number = row.number;
+        if let Some(promotion) = row.promotion.as_ref().filter(|_| !row.changes.is_empty()) {
+            let changes = describe_changes(&row.changes, &promotion["price"], zone);
+            out.text(&format!("row {number}, changed: {}", printable(&changes)))?;
+        }
+        // Unread content is listed once for the whole sheet.
+        let is_unread = |warning| row.unread.iter().any(|unread| unread.code == warning);
+        let warnings = row.warnings.iter().filter(|own| !is_unread(**own));
+        let words: Vec<String> = warnings.map(ToString::to_string).collect();
+        if !words.is_empty() {
+            let words = words.join(", and ");
+            out.text(&format!("row {number}, warning: it {words}"))?;
+        }
     }
     for row in rows {
         for problem in &row.problems {
@@ -70,29 +81,76 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     Ok(())
 }
 
-/// Lists the columns, sheets, notes and rows that are not imported, on stderr.
-pub(super) fn print_left_out(sheet: &Sheet) {
+/// The old and new values of an update, with times in `zone`. Amounts are money if the new `price`
+/// is known.
+pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone) -> String {
+    let currency = changes.iter().find(|own| own["field"] == "price.currency");
+    let old_price = currency.map_or(price.clone(), |own| json!({"currency": own["old"]}));
+    let describe = |change: &Value| {
+        let field = change["field"].as_str().unwrap_or_default();
+        let is_money = field.ends_with("_cents") && !price.is_null();
+        let text = |value: &Value, price: &Value| match time_of(value) {
+            _ if value.is_null() => "none".to_owned(),
+            _ if is_money => shown::money(value, price),
+            Some(at) if field.ends_with("at") => written(at, zone),
+            _ => value.to_string(),
+        };
+        let (old, new) = (
+            text(&change["old"], &old_price),
+            text(&change["new"], price),
+        );
+        let name = match field {
+            "price.promotion_cents" if is_money => "sale price",
+            "price.original_cents" if is_money => "original price",
+            other => other,
+        };
+        format!("{name} {old} → {new}")
+    };
+    changes.iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
+/// Lists the parts of the file that are not imported, on stderr. Returns whether there is content
+/// that the user has not chosen to leave out.
+pub(super) fn print_left_out(sheet: &Sheet) -> bool {
     let columns = sheet.ignored.iter();
-    let columns = columns.map(|column| format!("{} ({})", column.heading, column.cell));
-    let totals = sheet.total_rows.iter().map(u32::to_string);
-    let notes = sheet.layout.skipped_notes.iter();
-    let notes = notes.map(|note| format!("{} ({})", note.text, note.cell));
-    for (label, items) in [
+    let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));
+    let numbers = |rows: &[u32]| rows.iter().map(u32::to_string).collect();
+    for (label, mut items) in [
         ("columns that are not read", columns.collect()),
         ("sheets that are not read", sheet.ignored_sheets.clone()),
-        ("total rows that are skipped", totals.collect()),
-        ("notes that are skipped", notes.collect()),
+        ("total rows that are skipped", numbers(&sheet.total_rows)),
+        ("rows that are filtered out", numbers(&sheet.filtered_rows)),
     ] {
+        if items.len() > LISTED_MAX {
+            let more = items.split_off(LISTED_MAX).len();
+            items.push(format!("and {more} more"));
+        }
         if !items.is_empty() {
             print_stderr(printable(&format!("{label}: {}", items.join(", "))));
         }
     }
+    // A column is named once, with its first value.
+    let mut seen = HashSet::new();
+    for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
+        let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());
+        let column = column.map(|cell| cell.trim_end_matches(char::is_numeric).to_owned());
+        if seen.insert(column.unwrap_or_else(|| unread.to_string())) {
+            print_stderr(printable(&format!("warning: {unread} is not read")));
+        }
+    }
+    if !seen.is_empty() {
+        print_stderr(
+            "If such content matters, add --column FIELD=COLUMN or --where COLUMN=VALUE. If not, \
+             --save-mapping FILE keeps it from warning again.",
+        );
+    }
+    !seen.is_empty()
 }
 
 /// The message for a file that cannot be imported, with the flags that resolve the error.
 pub(super) fn explain(file: &str, error: &SheetError) -> String {
     let summary = match error {
-        SheetError::MappingNeeded(_) => "parts of it are not understood".to_owned(),
+        SheetError::MappingNeeded(_) => "parts of it need your decision".to_owned(),
         SheetError::ZoneNeeded { .. } => {
             let now = jiff::Zoned::now();
             let offset = now.strftime("%:z").to_string();
@@ -119,7 +177,7 @@ fn advice(layout: &Layout) -> Vec<String> {
             format!("Add the column, or name it with --column {field}=HEADING (or its letter).")
         }));
     }
-    if let Some(column) = layout.unclear_columns().next() {
+    if let Some(column) = layout.columns.iter().find(|own| own.problem.is_some()) {
         let (field, letters) = (column.field.unwrap_or("FIELD"), column.letters());
         advice.push(format!(
             "Read a column with --column {field}={letters}, or leave it out with --ignore-column \
@@ -131,7 +189,7 @@ fn advice(layout: &Layout) -> Vec<String> {
             "If a note applies, state it in the table, or with --currency, --time-zone or --column \
              'FIELD(UNIT)=COLUMN'. If it does not, or the table already says the same, add \
              --ignore-note {}.",
-            note.cell
+            note.cell.as_deref().unwrap_or_default()
         ));
     }
     advice

@@ -6,33 +6,45 @@
 
 use std::io::{BufRead, Read};
 
+use jiff::tz::TimeZone;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
+use super::import_report::describe_changes;
 use crate::cli::output::Output;
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::http::{IMPORT_BYTES_MAX, IMPORT_LINES_MAX};
 use crate::program::Failure;
 use crate::program::terminal::{print_stderr, printable};
+use crate::sheets::Outcome;
+
+/// What a node does with the lines.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Mode {
+    pub(super) dry_run: bool,
+    /// Promotions that exist are corrected.
+    pub(super) update: bool,
+}
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(
     lines: impl BufRead,
-    dry_run: bool,
+    mode: Mode,
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
     if out.is_json() {
-        return send(lines, dry_run, client, |_, text| out.json_line(text)).await;
+        return send(lines, mode, client, |_, text| out.json_line(text)).await;
     }
     out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
-    send(lines, dry_run, client, |result, _| out.text(&result.row())).await
+    send(lines, mode, client, |result, _| out.text(&result.row())).await
 }
 
 /// Sends the lines in chunks. Calls `each` with every result and its raw JSON line.
 pub(super) async fn send(
     lines: impl BufRead,
-    dry_run: bool,
+    mode: Mode,
     client: &Client,
     mut each: impl FnMut(&LineResult, &str) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
@@ -41,7 +53,8 @@ pub(super) async fn send(
     while let Some(part) = parts.next()? {
         let parameters = [
             ("first_line", Some(part.first_line.to_string())),
-            ("dry_run", dry_run.then(|| "true".to_owned())),
+            ("dry_run", mode.dry_run.then(|| "true".to_owned())),
+            ("update", mode.update.then(|| "true".to_owned())),
         ];
         let path = with_query("/v1/promotions/import", &parameters);
         let answer = client.post_lines(&path, part.text).await?;
@@ -121,7 +134,9 @@ pub(super) struct LineResult {
     line: u64,
     status: u16,
     promotion_id: Option<String>,
-    pub(super) outcome: Option<String>,
+    pub(super) outcome: Option<Outcome>,
+    #[serde(default)]
+    pub(super) changes: Vec<Value>,
     pub(super) code: Option<String>,
     pub(super) detail: Option<String>,
 }
@@ -138,9 +153,12 @@ impl LineResult {
 
     fn row(&self) -> String {
         let text = |text: Option<&str>| printable(text.unwrap_or("-"));
-        let outcome = text(self.outcome.as_deref().or(self.code.as_deref()));
+        let outcome = json!(self.outcome);
+        let outcome = text(outcome.as_str().or(self.code.as_deref()));
         let promotion = text(self.promotion_id.as_deref());
-        let detail = text(self.detail.as_deref());
+        let changes = describe_changes(&self.changes, &Value::Null, &TimeZone::system());
+        let changes = Some(changes.as_str()).filter(|changes| !changes.is_empty());
+        let detail = text(self.detail.as_deref().or(changes));
         columns([&self.line.to_string(), &outcome, &promotion, &detail])
     }
 }
@@ -155,6 +173,7 @@ fn columns([line, outcome, promotion, detail]: [&str; 4]) -> String {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) created: u64,
+    pub(super) updated: u64,
     pub(super) there_already: u64,
     pub(super) refused: u64,
     /// Lines that failed with a server error; a retry may succeed.
@@ -163,8 +182,9 @@ pub(super) struct Tally {
 
 impl Tally {
     fn count(&mut self, result: &LineResult, text: &str) {
-        let count = match result.outcome.as_deref() {
-            Some("exists") => &mut self.there_already,
+        let count = match result.outcome {
+            Some(Outcome::Exists) => &mut self.there_already,
+            Some(Outcome::Changed | Outcome::Updated) => &mut self.updated,
             Some(_) => &mut self.created,
             None => match Failure::from_problem(result.status, text.as_bytes()) {
                 Failure::Server(_) => &mut self.failed,
@@ -175,16 +195,20 @@ impl Tally {
     }
 
     /// Prints the totals. With `skip_bad`, refused lines do not make the command fail.
-    pub(super) fn end(&self, dry_run: bool, skip_bad: bool) -> Result<(), Failure> {
+    pub(super) fn end(&self, mode: Mode, skip_bad: bool) -> Result<(), Failure> {
         let Tally {
             created,
+            updated,
             there_already,
             refused,
             failed,
         } = self;
-        let would = if dry_run { "would be " } else { "" };
-        let mut told =
-            format!("{created} {would}created, {there_already} there already, {refused} refused");
+        let would = if mode.dry_run { "would be " } else { "" };
+        let mut told = format!("{created} {would}created");
+        if mode.update {
+            told = format!("{told}, {updated} {would}updated");
+        }
+        told = format!("{told}, {there_already} there already, {refused} refused");
         if *failed > 0 {
             told = format!("{told}, {failed} without a result: import the same file again");
         }
@@ -202,7 +226,6 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
 
     fn parts_of(text: &str) -> Vec<LineChunk> {
         let mut parts = Parts::of(text.as_bytes());
@@ -245,7 +268,7 @@ mod tests {
                 tally.count(&serde_json::from_str(&text).unwrap(), &text);
             }
             tally
-                .end(false, false)
+                .end(Mode::default(), false)
                 .map_err(|failure| failure.exit_code())
         };
         let created = json!({"line": 1, "status": 201, "outcome": "created"});

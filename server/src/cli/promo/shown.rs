@@ -16,7 +16,7 @@ use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;
 
 /// The fields of a promotion in display order.
-const MEMBERS: [&str; 31] = [
+const MEMBERS: [&str; 32] = [
     "promotion_id",
     "title",
     "state",
@@ -43,6 +43,7 @@ const MEMBERS: [&str; 31] = [
     "kind",
     "sku_ids",
     "quantity",
+    "imported_quantity",
     "added",
     "held",
     "created_at",
@@ -143,8 +144,8 @@ pub(super) fn ask_about(
         let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
     }
-    let mut doubts: Vec<&str> = warnings.into_iter().map(Warning::words).collect();
-    doubts.extend(is_dearer.then_some("costs more than before"));
+    let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    doubts.extend(is_dearer.then(|| "costs more than before".to_owned()));
     if doubts.is_empty() || !prompt.has_person() {
         return Ok(());
     }
@@ -169,6 +170,9 @@ fn prices(price: &Value) -> String {
     }
     let [sale, original] =
         ["promotion_cents", "original_cents"].map(|name| money(&price[name], price));
+    if sale == original {
+        return sale;
+    }
     format!("{sale}, else {original}")
 }
 

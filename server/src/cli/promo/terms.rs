@@ -50,7 +50,7 @@ pub(super) struct TermsArgs {
         conflicts_with_all = ["original_cents", "promotion_cents"]
     )]
     price: Option<String>,
-    /// Price outside the promotion
+    /// Price outside the promotion; without it, the promotion has one price
     #[arg(long, value_name = "AMOUNT", conflicts_with_all = ["original_cents", "promotion_cents"])]
     original_price: Option<String>,
     /// As --original-price, in minor units
@@ -58,7 +58,7 @@ pub(super) struct TermsArgs {
     #[arg(value_parser = clap::value_parser!(u64).range(..=money::CENTS_MAX))]
     original_cents: Option<u64>,
     /// As --price, in minor units
-    #[arg(long, value_name = "CENTS", requires_all = ["original_cents", "currency"])]
+    #[arg(long, value_name = "CENTS", requires = "currency")]
     #[arg(value_parser = clap::value_parser!(u64).range(..=money::CENTS_MAX))]
     promotion_cents: Option<u64>,
     /// ISO 4217 currency code; defaults to the promotion's current currency, or CNY
@@ -190,36 +190,54 @@ pub(crate) struct UpdateArgs {
 }
 
 impl TermsArgs {
-    /// Whether a price is given as a decimal amount, which may need the promotion's currency.
-    pub(super) fn has_amounts(&self) -> bool {
+    /// Whether the flags give only a part of the price, or leave its currency open.
+    pub(super) fn needs_current_price(&self) -> bool {
+        self.has_amounts() || self.promotion_cents.is_some() && self.original_cents.is_none()
+    }
+
+    /// Whether a price is given as a decimal amount.
+    fn has_amounts(&self) -> bool {
         self.price.is_some() || self.original_price.is_some()
     }
 
-    /// The price fields from the flags. One of the two prices is enough if the promotion had a
-    /// price `before`.
+    /// The price fields from the flags. A price that is not given keeps its value from `before`,
+    /// except that a promotion with one price keeps having one price.
     fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
-        if !self.has_amounts() {
-            let both = self.original_cents.zip(self.promotion_cents);
-            return Ok(both.map(|(original, sale)| {
-                json!({"original_cents": original, "promotion_cents": sale, "currency": self.currency})
-            }));
+        let mut price = json!({"currency": self.currency});
+        let mut amounts = [self.promotion_cents, self.original_cents];
+        if self.has_amounts() {
+            let currency = self.currency.as_deref().or(before["currency"].as_str());
+            let currency = money::currency(currency.unwrap_or(money::CURRENCY_DEFAULT))
+                .map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
+            let cents = |flag: &str, amount: Option<&str>| {
+                let wrong = |text, fault| Failure::Usage(format!("{flag} {text}: {fault}"));
+                let parse = |text| money::cents(text, &currency).map_err(|why| wrong(text, why));
+                amount.map(parse).transpose()
+            };
+            amounts = [
+                cents("--price", self.price.as_deref())?,
+                cents("--original-price", self.original_price.as_deref())?,
+            ];
+            price["currency"] = json!(currency);
         }
-        let currency = self.currency.as_deref().or(before["currency"].as_str());
-        let currency = money::currency(currency.unwrap_or(money::CURRENCY_DEFAULT));
-        let currency = currency.map_err(|fault| Failure::Usage(format!("--currency: {fault}")))?;
-        let mut price = json!({"currency": currency});
-        for (flag, member, amount) in [
-            ("--price", "promotion_cents", &self.price),
-            ("--original-price", "original_cents", &self.original_price),
-        ] {
-            if let Some(amount) = amount {
-                let wrong = |fault| Failure::Usage(format!("{flag} {amount}: {fault}"));
-                price[member] = json!(money::cents(amount, &currency).map_err(wrong)?);
-            } else if before["currency"] != currency {
-                return Err(Failure::Usage(format!(
-                    "a promotion has both prices or none: add {flag}"
-                )));
-            }
+        let is_same_currency = before["currency"] == price["currency"];
+        let had_one_price = before["original_cents"] == before["promotion_cents"];
+        let missing = match amounts {
+            [None, None] => return Ok(None),
+            [None, _] if !is_same_currency => Some("--price"),
+            [_, None] if !is_same_currency && !had_one_price => Some("--original-price"),
+            _ => None,
+        };
+        if let Some(flag) = missing {
+            let reason = format!("the promotion has no such price in this currency: add {flag}");
+            return Err(Failure::Usage(reason));
+        }
+        let [sale, original] = amounts;
+        if let Some(cents) = sale {
+            price["promotion_cents"] = json!(cents);
+        }
+        if let Some(cents) = original.or(sale.filter(|_| had_one_price)) {
+            price["original_cents"] = json!(cents);
         }
         Ok(Some(price))
     }

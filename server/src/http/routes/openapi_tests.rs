@@ -40,7 +40,7 @@ const BODIES: [(&str, &str); 25] = [
     ("CallOffBody", "CallOff"),
     ("LimitsBody", "Limits"),
     ("RateBody", "Rate"),
-    ("PriceBody", "Price"),
+    ("PriceBody", "NewPrice"),
     ("WaitingListBody", "WaitingList"),
     ("DrawBody", "DrawTime"),
     ("ClusterConfig", "ConfigPut"),

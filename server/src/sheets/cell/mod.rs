@@ -7,6 +7,7 @@ pub(super) mod number;
 pub(crate) mod time;
 pub(super) mod unit;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use qiang_engine::ids::check_id;
@@ -38,10 +39,8 @@ pub(crate) struct CellError {
 
 impl CellError {
     pub(super) fn new(code: &'static str, reason: impl Into<String>) -> Self {
-        CellError {
-            code,
-            reason: reason.into(),
-        }
+        let reason = reason.into();
+        CellError { code, reason }
     }
 }
 
@@ -66,10 +65,8 @@ pub(super) fn normalized(cell: &str) -> String {
         c if c.is_whitespace() => ' ',
         c => c,
     };
-    trimmed(cell)
-        .chars()
-        .map(|c| narrow(c).to_ascii_lowercase())
-        .collect()
+    let chars = trimmed(cell).chars();
+    chars.map(|c| narrow(c).to_ascii_lowercase()).collect()
 }
 
 /// Whether `text` equals one of `words`, which are separated by `|`.
@@ -91,10 +88,8 @@ pub(super) fn mentions(text: &str, words: &str) -> bool {
 
 /// Whether the cell says "none" or "no limit".
 pub(super) fn is_none(cell: &str) -> bool {
-    is_one_of(
-        &normalized(cell),
-        "-|--|—|/|无|不限|不限购|不限制|无限制|none|unlimited|no limit",
-    )
+    let words = "-|--|—|/|无|不限|不限购|不限制|无限制|none|unlimited|no limit";
+    is_one_of(&normalized(cell), words)
 }
 
 /// Whether the cell is exactly the label of a total row.
@@ -126,10 +121,8 @@ fn is_digits(text: &str) -> bool {
 fn is_mangled(text: &str) -> bool {
     text.split_once(['E', 'e']).is_some_and(|(number, power)| {
         let is_marked = power.starts_with('+') || number.contains(['.', ',']);
-        let mut digits = number
-            .splitn(2, ['.', ','])
-            .chain([power.trim_start_matches('+')]);
-        is_marked && digits.all(is_digits)
+        let mut digits = number.splitn(2, ['.', ',']);
+        is_marked && digits.all(is_digits) && is_digits(power.trim_start_matches('+'))
     })
 }
 
@@ -153,11 +146,9 @@ fn is_converted(text: &str) -> bool {
 /// Whether a spreadsheet or this importer would take the text for something other than text.
 fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
-    text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
-        || trimmed(text) != text
-        || [is_converted, is_error, mentions_total, is_none]
-            .iter()
-            .any(|is| is(text))
+    let is_formula = text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let tests = [is_converted, is_error, mentions_total, is_none];
+    is_formula || trimmed(text) != text || tests.iter().any(|is| is(text))
 }
 
 /// Prepares a text for export. An apostrophe is put in front where it is needed to keep it text.
@@ -200,29 +191,26 @@ pub(super) fn id(cell: &str) -> Result<String, CellError> {
     }
 }
 
-/// Parses a list of SKU ids: separated by any of the [`COMMAS`], or a JSON array if an id contains
-/// a comma.
+/// Parses a list of SKU ids.
 pub(crate) fn sku_ids(cell: &str) -> Result<Vec<String>, CellError> {
+    ids(cell, SKUS_MAX)
+}
+
+/// Parses at most `max` ids: separated by any of the [`COMMAS`], or a JSON array if an id contains
+/// a comma.
+pub(super) fn ids(cell: &str, max: usize) -> Result<Vec<String>, CellError> {
     let list = unguarded(cell).unwrap_or(trimmed(cell));
     // 100,012,043,978 is one number with thousands separators, not four ids.
     if is_mangled(list) || number::is_grouped(list, ',') && list.contains(",0") {
         return Err(mangled());
     }
-    let items = list
-        .split(COMMAS)
-        .map(trimmed)
-        .filter(|item| !item.is_empty());
+    let items = list.split(COMMAS).map(trimmed).filter(|id| !id.is_empty());
     let ids: Result<Vec<String>, CellError> = match serde_json::from_str::<Vec<String>>(list) {
         Ok(ids) => ids.iter().map(|id| checked_id(id)).collect(),
-        Err(_) => items.take(SKUS_MAX + 1).map(id).collect(),
+        Err(_) => items.take(max + 1).map(id).collect(),
     };
-    if ids.as_ref().is_ok_and(|ids| ids.len() > SKUS_MAX) {
-        return Err(CellError::new(
-            "too_long",
-            format!("has more than {SKUS_MAX} SKUs"),
-        ));
-    }
-    ids
+    let too_long = CellError::new("too_long", format!("has more than {max} ids"));
+    Some(ids?).filter(|ids| ids.len() <= max).ok_or(too_long)
 }
 
 /// Parses a list of channels into their API names. If the `declared` channels are unknown, any
@@ -238,29 +226,23 @@ pub(super) fn channels(
         let reason = format!("is not one of {} or all", names.join(", "));
         CellError::new("unknown_channel", reason)
     };
-    let mut channels = Vec::new();
+    let mut channels = BTreeSet::<Channel>::new();
     for word in normalized(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
-        if let Some(channel) = declared.iter().find(|channel| channel.as_str() == word) {
-            channels.push(*channel);
-            continue;
-        }
+        let own = declared.iter().find(|channel| channel.as_str() == word);
         match word {
+            _ if own.is_some() => channels.extend(own),
             "" => {}
             "all" | "全部" | "全渠道" | "所有" if !is_known => return Ok(None),
             "all" | "全部" | "全渠道" | "所有" => channels.extend(all()),
-            "app" | "客户端" => channels.push(Channel::App),
-            "wechat" | "weixin" | "微信" => channels.push(Channel::Wechat),
-            "qq" | "手q" => channels.push(Channel::Qq),
-            "web" | "pc" | "网页" | "网站" => channels.push(Channel::Web),
-            _ if !is_known => channels.push(word.parse().map_err(|_| unknown())?),
+            "app" | "客户端" => channels.extend([Channel::App]),
+            "wechat" | "weixin" | "微信" => channels.extend([Channel::Wechat]),
+            "qq" | "手q" => channels.extend([Channel::Qq]),
+            "web" | "pc" | "网页" | "网站" => channels.extend([Channel::Web]),
+            _ if !is_known => channels.extend([word.parse::<Channel>().map_err(|_| unknown())?]),
             _ => return Err(unknown()),
         }
     }
-    if channels.is_empty() {
-        return Err(unknown());
-    }
-    channels.sort();
-    channels.dedup();
+    channels.first().ok_or_else(unknown)?;
     let names = channels.iter().map(Channel::as_str);
     Ok(Some(names.map(str::to_owned).collect()))
 }

@@ -14,27 +14,13 @@ pub(crate) const CENTS_MAX: u64 = (1 << 53) - 1;
 
 /// Currency signs and names, each with the codes that it can stand for. The first code is the
 /// default. `$` has no default.
+#[rustfmt::skip]
 const SIGNS: [(&str, &str); 20] = [
-    ("¥", "CNY|JPY"),
-    ("元", "CNY|HKD|TWD|MOP"),
-    ("rmb|yuan|人民币|人民币元", "CNY"),
-    ("€|欧元", "EUR"),
-    ("£|英镑", "GBP"),
-    ("円|日元", "JPY"),
-    ("hk$|港币|港元", "HKD"),
-    ("nt$|台币|新台币", "TWD"),
-    ("us$|美元|美金", "USD"),
-    ("rm", "MYR"),
-    ("s$", "SGD"),
-    ("a$", "AUD"),
-    ("r$", "BRL"),
-    ("rp", "IDR"),
-    ("฿|泰铢", "THB"),
-    ("₩", "KRW"),
-    ("₹", "INR"),
-    ("₫", "VND"),
-    ("₱", "PHP"),
-    ("$", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
+    ("¥", "CNY|JPY"), ("元", "CNY|HKD|TWD|MOP"), ("rmb|yuan|人民币|人民币元", "CNY"),
+    ("€|欧元|euro|euros", "EUR"), ("£|英镑", "GBP"), ("円|日元", "JPY"), ("hk$|港币|港元", "HKD"),
+    ("nt$|台币|新台币", "TWD"), ("us$|美元|美金", "USD"), ("rm", "MYR"), ("s$", "SGD"), ("a$", "AUD"),
+    ("r$", "BRL"), ("rp", "IDR"), ("฿|泰铢", "THB"), ("₩", "KRW"), ("₹", "INR"), ("₫", "VND"),
+    ("₱", "PHP"), ("$|dollar|dollars", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
 /// The codes that are recognised next to an amount or in a heading. Not every three-letter word can
@@ -64,12 +50,8 @@ pub(crate) fn amount(cents: u64, currency: &str) -> String {
 /// The codes that a sign or code can stand for, separated by `|`.
 pub(super) fn codes_of(sign: &str) -> Option<&'static str> {
     let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
-    let known = known.map(|(_, currencies)| *currencies);
-    known.or_else(|| {
-        CODES
-            .split('|')
-            .find(|code| code.eq_ignore_ascii_case(sign))
-    })
+    let code = || CODES.split('|').find(|own| own.eq_ignore_ascii_case(sign));
+    known.map(|(_, currencies)| *currencies).or_else(code)
 }
 
 /// The default among `codes`, if there is one.
@@ -89,32 +71,24 @@ pub(crate) fn currency(cell: &str) -> Result<String, CellError> {
 
 /// Splits an amount into its prefix, its number and its suffix.
 fn parts(text: &str) -> (&str, &str, &str) {
-    let start = text
-        .find(|c: char| c.is_ascii_digit() || c == '-')
-        .unwrap_or(0);
-    let (number, after) = split_unit(&text[start..]);
-    (text[..start].trim(), number, after)
+    let start = text.find(|c: char| c.is_ascii_digit() || c == '-');
+    let (before, rest) = text.split_at(start.unwrap_or(0));
+    let (number, after) = split_unit(rest);
+    (before.trim(), number, after)
+}
+
+/// The codes that the sign next to an amount can stand for. `None` if it has no sign.
+pub(crate) fn codes_in(cell: &str) -> Option<&'static str> {
+    let text = normalized(cell);
+    let (before, number, after) = parts(&text);
+    let codes = codes_of(split_factor(after).1).or_else(|| codes_of(before));
+    codes.filter(|_| !number.is_empty())
 }
 
 /// The currency that the column's heading or the amount itself names.
-pub(in crate::sheets) fn currency_in(cell: &str, column: &Unit) -> Option<String> {
-    let text = normalized(cell);
-    let (before, number, after) = parts(&text);
-    let own = [split_factor(after).1, before]
-        .into_iter()
-        .filter_map(codes_of);
-    let named = column.currencies.iter().copied().chain(own);
-    named.filter(|_| !number.is_empty()).find_map(default_code)
-}
-
-/// Whether the cell is a number with a currency sign.
-pub(in crate::sheets) fn is_amount(cell: &str) -> bool {
-    let text = normalized(cell);
-    let (before, number, after) = parts(&text);
-    let has_sign = [before, split_factor(after).1]
-        .into_iter()
-        .find_map(codes_of);
-    !number.is_empty() && has_sign.is_some()
+pub(crate) fn currency_in(cell: &str, column: &Unit) -> Option<String> {
+    let mut named = column.currencies.iter().copied().chain(codes_in(cell));
+    named.find_map(default_code)
 }
 
 /// Parses an amount into minor units of `currency`.
@@ -123,11 +97,7 @@ pub(crate) fn cents(text: &str, currency: &str) -> Result<u64, CellError> {
 }
 
 /// Parses an amount into minor units of `currency`. A bare number has the unit of its column.
-pub(in crate::sheets) fn cents_in_column(
-    cell: &str,
-    column: &Unit,
-    currency: &str,
-) -> Result<u64, CellError> {
+pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Result<u64, CellError> {
     let invalid = || {
         let example = amount(499_900, currency);
         let reason = format!("is not an amount in {currency}, such as {example}");
@@ -137,19 +107,13 @@ pub(in crate::sheets) fn cents_in_column(
     let (before, number, after) = parts(&text);
     let (factor, after) = factor_in_column(after, column);
     let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
-    let named: Vec<&str> = signs
-        .map(codes_of)
-        .collect::<Option<_>>()
-        .ok_or_else(invalid)?;
+    let named: Option<Vec<&str>> = signs.map(codes_of).collect();
+    let named = named.ok_or_else(invalid)?;
     if column.is_minor && !named.is_empty() {
         let reason = "has a currency sign in a column of cents: write the cents as a plain number";
         return Err(CellError::new("unclear_format", reason));
     }
-    let decimals = if column.is_minor {
-        0
-    } else {
-        decimals(currency)
-    };
+    let decimals = decimals(currency) * u32::from(!column.is_minor);
     check_unambiguous(number, if decimals == 3 { ',' } else { '.' })?;
     let cents = multiply(number, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
     if let Some(name) = &column.unknown_name {
@@ -161,8 +125,6 @@ pub(in crate::sheets) fn cents_in_column(
         let reason = format!("is not in {currency}: state its currency, such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
-    let cents = u64::try_from(cents)
-        .ok()
-        .filter(|cents| *cents <= CENTS_MAX);
+    let cents = u64::try_from(cents).ok().filter(|own| *own <= CENTS_MAX);
     cents.ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
 }

@@ -5,6 +5,8 @@
 
 use std::ops::RangeInclusive;
 
+use qiang_engine::limits::QUANTITY_MAX;
+
 use super::unit::Unit;
 use super::{CellError, is_digits, is_one_of, normalized};
 
@@ -24,18 +26,12 @@ const DURATIONS: [(&str, u64); 5] = [
 ];
 
 /// Multipliers that may follow a number.
-const FACTORS: [(&str, u64); 7] = [
-    ("百万", 1_000_000),
-    ("万", 10_000),
-    ("萬", 10_000),
-    ("w", 10_000),
-    ("千", 1000),
-    ("k", 1000),
-    ("百", 100),
-];
+#[rustfmt::skip]
+const FACTORS: [(&str, u64); 7] =
+    [("百万", 1_000_000), ("万", 10_000), ("萬", 10_000), ("w", 10_000), ("千", 1000), ("k", 1000), ("百", 100)];
 
 /// Parses a count. A cell without a unit of its own has the unit of its column.
-pub(in crate::sheets) fn count(
+pub(crate) fn count(
     cell: &str,
     column: &Unit,
     range: RangeInclusive<u64>,
@@ -53,12 +49,7 @@ pub(in crate::sheets) fn count(
 
 /// Parses a purchase limit. The cell may repeat one of the column's `scopes`: `每人限购2件`,
 /// `2件/人`.
-pub(in crate::sheets) fn limit(
-    cell: &str,
-    column: &Unit,
-    scopes: &str,
-    max: u64,
-) -> Result<u64, CellError> {
+pub(crate) fn limit(cell: &str, column: &Unit, scopes: &str) -> Result<u64, CellError> {
     let text = normalized(cell);
     let without_scope = |scope: &str| {
         let rest = text.strip_prefix(&format!("每{scope}"));
@@ -70,13 +61,10 @@ pub(in crate::sheets) fn limit(
         let reason = "is a different kind of limit than its column";
         return Err(CellError::new("other_limit", reason));
     }
-    match count(text.trim_start_matches(['限', '购']), column, 0..=max)? {
-        0 => Err(CellError::new(
-            "zero_limit",
-            "would let nobody buy: leave it empty for no limit",
-        )),
-        units => Ok(units),
-    }
+    let text = text.trim_start_matches(['限', '购']);
+    let units = Some(count(text, column, 0..=QUANTITY_MAX)?).filter(|units| *units > 0);
+    let reason = "would let nobody buy: leave it empty for no limit";
+    units.ok_or_else(|| CellError::new("zero_limit", reason))
 }
 
 /// The length of a unit of time in milliseconds.
@@ -86,33 +74,19 @@ pub(super) fn duration_unit(word: &str) -> Option<u64> {
 }
 
 /// Parses a duration into milliseconds. The cell or its column must state the unit.
-pub(in crate::sheets) fn duration(
-    cell: &str,
-    column: &Unit,
-    max_ms: u64,
-) -> Result<u64, CellError> {
-    let invalid = || {
-        CellError::new(
-            "not_a_duration",
-            "is not a duration with a unit, such as 15 min",
-        )
-    };
+pub(crate) fn duration(cell: &str, column: &Unit, max_ms: u64) -> Result<u64, CellError> {
+    let reason = "is not a duration with a unit, such as 15 min";
     let text = normalized(cell);
-    let (number, unit_ms) = match split_unit(&text) {
-        (number, "") => (number, column.duration_ms),
-        (number, suffix) => (number, duration_unit(suffix)),
-    };
-    let unit_ms = unit_ms.ok_or_else(invalid)?;
+    let (number, suffix) = split_unit(&text);
+    let unit_ms = duration_unit(suffix).or(column.duration_ms.filter(|_| suffix.is_empty()));
     check_unambiguous(number, '.')?;
-    within(
-        multiply(number, unit_ms).ok_or_else(invalid)?,
-        1..=max_ms,
-        " ms",
-    )
+    let ms = unit_ms.and_then(|unit_ms| multiply(number, unit_ms));
+    let ms = ms.ok_or_else(|| CellError::new("not_a_duration", reason))?;
+    within(ms, 1..=max_ms, " ms")
 }
 
 /// Whether the cell is a count, a fraction, a percentage or a discount such as `8折`.
-pub(in crate::sheets) fn is_numeric(cell: &str) -> bool {
+pub(crate) fn is_numeric(cell: &str) -> bool {
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
     let suffix = split_factor(suffix).1;
@@ -123,16 +97,9 @@ pub(in crate::sheets) fn is_numeric(cell: &str) -> bool {
 }
 
 fn within(number: i128, range: RangeInclusive<u64>, unit: &str) -> Result<u64, CellError> {
-    let number = u64::try_from(number)
-        .ok()
-        .filter(|number| range.contains(number));
-    let (min, max) = range.into_inner();
-    number.ok_or_else(|| {
-        CellError::new(
-            "out_of_range",
-            format!("is not between {min} and {max}{unit}"),
-        )
-    })
+    let reason = || format!("is not between {} and {}{unit}", range.start(), range.end());
+    let number = u64::try_from(number).ok().filter(|own| range.contains(own));
+    number.ok_or_else(|| CellError::new("out_of_range", reason()))
 }
 
 /// Splits a text after its last digit.
@@ -149,13 +116,17 @@ pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a 
     }
 }
 
-/// Whether the character is a digit or a Chinese numeral.
-pub(in crate::sheets) fn is_numeral(c: char) -> bool {
-    c.is_numeric() || "一二两三四五六七八九十百半".contains(c)
+/// The whitespace between two digits, which may separate two numbers.
+pub(crate) fn gap(cell: &str) -> Option<&str> {
+    let inner = cell.trim_matches(|c: char| !c.is_numeric());
+    let gaps = inner.split(char::is_numeric);
+    // A line break counts more than a space that groups the digits of the first number.
+    let gaps = gaps.filter(|gap| !gap.is_empty() && gap.trim().is_empty());
+    gaps.min_by_key(|gap| is_one_of(gap, " |\u{a0}|\u{202f}|\u{2009}"))
 }
 
 /// Splits `万件` into 10,000 and `件`. The factor is 1 if the word does not start with one.
-pub(in crate::sheets) fn split_factor(word: &str) -> (u64, &str) {
+pub(crate) fn split_factor(word: &str) -> (u64, &str) {
     let split = |(sign, factor): (&str, u64)| {
         let rest = word.strip_prefix(sign)?;
         // The k of KWD is not a factor.
@@ -169,10 +140,8 @@ pub(in crate::sheets) fn split_factor(word: &str) -> (u64, &str) {
 pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     number.split_once(mark).is_some_and(|(first, others)| {
         let is_group = |group: &str| group.len() == 3 && is_digits(group);
-        is_digits(first)
-            && first.len() <= 3
-            && !first.starts_with('0')
-            && others.split(mark).all(is_group)
+        let is_first = is_digits(first) && first.len() <= 3 && !first.starts_with('0');
+        is_first && others.split(mark).all(is_group)
     })
 }
 
@@ -206,21 +175,12 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     let parts = number.rsplit_once(['.', ',']).filter(|_| !is_whole);
     let (whole, decimals) = parts.unwrap_or((number, "0"));
     let point = number[whole.len()..].chars().next();
-    let mut marks = [',', '.', ' ', '\'']
-        .into_iter()
-        .filter(|mark| Some(*mark) != point);
-    if !is_digits(decimals) || !is_digits(whole) && !marks.any(|mark| is_grouped(whole, mark)) {
-        return None;
-    }
-    let digits: String = whole
-        .chars()
-        .filter(char::is_ascii_digit)
-        .chain(decimals.chars())
-        .collect();
-    let scaled = digits
-        .parse::<i128>()
-        .ok()?
-        .checked_mul(sign * i128::from(factor))?;
+    let is_grouped_by = |mark| Some(mark) != point && is_grouped(whole, mark);
+    let is_valid = is_digits(whole) || ",. '".chars().any(is_grouped_by);
+    let digits = whole.replace(|c: char| !c.is_ascii_digit(), "") + decimals;
+    let digits = digits.parse::<i128>().ok();
+    let digits = digits.filter(|_| is_valid && is_digits(decimals))?;
+    let scaled = digits.checked_mul(sign * i128::from(factor))?;
     let power = i32::from(power.parse::<i8>().ok()?) - i32::try_from(decimals.len()).ok()?;
     let shift = 10_i128.checked_pow(power.unsigned_abs())?;
     if power >= 0 {

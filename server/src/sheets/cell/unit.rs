@@ -8,7 +8,7 @@ use super::{is_one_of, mentions, money, number, time};
 
 /// What the cells of a column measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sheets) enum Measure {
+pub(crate) enum Measure {
     Count,
     Money,
     Time,
@@ -17,44 +17,44 @@ pub(in crate::sheets) enum Measure {
 
 /// Words that say nothing about the unit.
 const FILLERS: &str = "|per|in|of|each|total|net|gross|vat|tax|incl|incl.|excl|excl.|with|\
-    含税|不含税|未税|税后|含运费|包邮|总|共|合计|单价|数字|最多|上限|max";
+    含税|不含税|未税|税后|含运费|包邮|总|共|合计|单价|数字|最多|上限|max|必填|选填|required|optional";
 
 /// Weights and volumes. A promotion counts them like pieces, and 千克 is not a thousand.
 const WEIGHTS: &str = "千克|公斤|克|斤|吨|升|米|kg|g|lb|l";
 
-/// Words that mark a phrase as an instruction for filling in the column.
-const INSTRUCTIONS: &str = "必填|选填|可选|不填|留空|为空|不限|格式|示例|例:|如|整数|小数|精确|不得|不能|\
-    不可|大于|小于|高于|低于|required|optional|mandatory|format|example|e|eg|blank|empty|integer|\
-    number|must";
+/// Units that qiang knows but cannot apply.
+pub(crate) const OTHER_UNITS: &str = "打|角|亿|美分|欧分|韩元|dozen|dozens|hundreds|\
+    million|millions|pence|zł|kr|kč";
 
-/// Words that can change the meaning of a number, even inside an instruction.
-const SCALES: &str =
-    "分|角|元|币|百|千|万|亿|倍|折|比|率|%|单位|每|cent|hundred|thousand|million|dozen|per|percent";
+/// Words in a heading that scale its numbers.
+const OTHER_SCALES: &str = "%|折|折扣|倍|百分比|percent|hundred|m|mn";
+
+/// Words in a heading that make a quantity or limit apply to a person or a period.
+const OTHER_SCOPES: &str = "人|天|日|周|月|per|daily|weekly";
 
 /// Words that introduce a unit, as in `金额单位：分`.
-const INTRODUCTIONS: [&str; 12] = [
-    "单位", "币种", "货币", "时区", "填写", "请填", "为", "是", "按", "以", "in ", ":",
-];
+const INTRODUCTIONS: &str = "单位|币种|货币|时区|填写|请填|为|是|按|以|in |:|金额|价格|数量|时间|均|\
+    unit:|currency:";
 
 /// The unit of a column. The default means that the heading states none.
 #[derive(Debug, Clone, Default)]
-pub(in crate::sheets) struct Unit {
+pub(crate) struct Unit {
     /// The multiplier for bare numbers: 10,000 for `万`.
-    pub(in crate::sheets) factor: Option<u64>,
+    pub(crate) factor: Option<u64>,
     /// Bare amounts are in minor units, such as cents.
-    pub(in crate::sheets) is_minor: bool,
+    pub(crate) is_minor: bool,
     /// For each currency sign, the codes that it can stand for, separated by `|`.
-    pub(in crate::sheets) currencies: Vec<&'static str>,
-    pub(in crate::sheets) duration_ms: Option<u64>,
-    pub(in crate::sheets) zone: Option<TimeZone>,
+    pub(crate) currencies: Vec<&'static str>,
+    pub(crate) duration_ms: Option<u64>,
+    pub(crate) zone: Option<TimeZone>,
     /// A word that names a currency or time zone that qiang does not know. Every cell that depends
     /// on it is refused.
-    pub(in crate::sheets) unknown_name: Option<String>,
+    pub(crate) unknown_name: Option<String>,
 }
 
 impl Unit {
     /// Adds what a normalized phrase states. Returns false if a part of it is not understood.
-    pub(in crate::sheets) fn add_phrase(&mut self, measure: Measure, phrase: &str) -> bool {
+    pub(crate) fn add_phrase(&mut self, measure: Measure, phrase: &str) -> bool {
         let joined = phrase.replace(" +", "+").replace(" -", "-");
         let mut trial = self.clone();
         if trial.add_word(measure, &joined) {
@@ -62,16 +62,11 @@ impl Unit {
             return true;
         }
         let words = joined.split([' ', '/', '_']);
-        let unknown = words.filter(|word| !self.add_word(measure, word)).count();
-        let risky = match measure {
-            Measure::Time => "时区|utc|gmt|zone",
-            _ => SCALES,
-        };
-        unknown == 0 || mentions(phrase, INSTRUCTIONS) && !mentions(phrase, risky)
+        words.filter(|word| !self.add_word(measure, word)).count() == 0
     }
 
     /// Adds what one normalized word states. Returns false if the word is not understood.
-    pub(in crate::sheets) fn add_word(&mut self, measure: Measure, word: &str) -> bool {
+    pub(crate) fn add_word(&mut self, measure: Measure, word: &str) -> bool {
         // An offset such as +08:00 contains a colon, which also introduces units.
         if measure == Measure::Time && self.add_zone(word) {
             return true;
@@ -79,17 +74,16 @@ impl Unit {
         let is_bound = word.starts_with(['>', '<', '≥', '≤']) && word.ends_with(char::is_numeric);
         let is_filler = is_bound || is_one_of(word, FILLERS);
         let word = without_introduction(word);
-        is_filler
-            || word.is_empty()
-            || match measure {
-                Measure::Count => is_piece(word) || self.add_factor(word, is_piece),
-                Measure::Money => self.add_money(word),
-                Measure::Time => self.add_time(word),
-                Measure::Duration => {
-                    self.duration_ms = self.duration_ms.or(number::duration_unit(word));
-                    number::duration_unit(word).is_some()
-                }
+        match measure {
+            _ if is_filler || word.is_empty() => true,
+            Measure::Count => is_piece(word) || self.add_factor(word, is_piece),
+            Measure::Money => self.add_money(word),
+            Measure::Time => self.add_time(word),
+            Measure::Duration => {
+                self.duration_ms = self.duration_ms.or(number::duration_unit(word));
+                number::duration_unit(word).is_some()
             }
+        }
     }
 
     fn add_factor(&mut self, word: &str, is_unit: impl Fn(&str) -> bool) -> bool {
@@ -141,15 +135,38 @@ impl Unit {
         is_zone
     }
 
-    pub(in crate::sheets) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let names = self.duration_ms.is_some() || self.zone.is_some();
         !self.scales() && self.currencies.is_empty() && !names
     }
 
     /// Whether it changes the value of a bare number.
-    pub(in crate::sheets) fn scales(&self) -> bool {
+    pub(crate) fn scales(&self) -> bool {
         self.factor.is_some() || self.is_minor
     }
+}
+
+/// Whether a phrase that is not understood states a unit, rather than being a remark.
+pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
+    let is_unit = |word: &str| {
+        let is_scope = word.starts_with('每') || is_one_of(word, OTHER_SCOPES);
+        let is_symbol = word.chars().all(is_sign) && !word.is_empty();
+        let is_scale = is_one_of(word, OTHER_SCALES) || word.starts_with(['百', '千', '万']);
+        is_one_of(word, OTHER_UNITS)
+            || is_symbol
+            || is_scale
+            || is_scope && measure == Measure::Count
+    };
+    let mut words = phrase.split([' ', '/']).map(without_introduction);
+    match measure {
+        Measure::Time => mentions(phrase, "时区|utc|gmt|zone"),
+        _ => words.any(is_unit) || mentions(phrase, "单位|cent|thousand"),
+    }
+}
+
+/// Whether a character is a currency or percent sign.
+pub(crate) fn is_sign(c: char) -> bool {
+    "$¥£%฿".contains(c) || ('₠'..='₿').contains(&c)
 }
 
 fn is_piece(word: &str) -> bool {
@@ -157,15 +174,12 @@ fn is_piece(word: &str) -> bool {
 }
 
 /// Reduces `单位为分`, `以分为单位` and `in cents` to the unit.
-pub(in crate::sheets) fn without_introduction(phrase: &str) -> &str {
+pub(crate) fn without_introduction(phrase: &str) -> &str {
     let endings = ["为单位", "为准", "计价", "结算", "计算", "填写", "计"];
     let phrase = phrase.trim_matches([':', '*', ' ']);
     let ended = endings.iter().find_map(|end| phrase.strip_suffix(end));
     let mut rest = ended.unwrap_or(phrase);
-    let subjects = ["金额", "价格", "数量", "时间", "均", "unit:", "currency:"];
-    while let Some(shorter) =
-        (INTRODUCTIONS.iter().chain(&subjects)).find_map(|start| rest.strip_prefix(start))
-    {
+    while let Some(shorter) = (INTRODUCTIONS.split('|')).find_map(|word| rest.strip_prefix(word)) {
         rest = shorter.trim_start();
     }
     rest

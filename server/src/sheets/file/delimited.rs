@@ -5,7 +5,7 @@
 
 use csv::{Position, ReaderBuilder, StringRecord};
 
-use super::grid::Budget;
+use super::grid::{Budget, Style};
 use super::{FileBounds, Grid, Oddity};
 use crate::sheets::error::SheetError;
 
@@ -26,21 +26,16 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid
         row += 1 + rest.iter().take_while(|byte| **byte == b'\n').count() as u32;
         spans_lines = record.as_slice().contains('\n');
         let oddity = spans_lines.then(|| quoted_rows(&record, separator));
-        for (column, field) in (0..)
-            .zip(&record)
-            .filter(|(_, field)| !field.trim().is_empty())
-        {
-            let cells = grid.rows.entry(row).or_default();
-            cells.fields = record.len();
-            cells.oddity = oddity.flatten();
-            budget.put(cells, column, field)?;
+        let fields = (0..).zip(&record);
+        for (column, field) in fields.filter(|(_, field)| !field.trim().is_empty()) {
+            let cells = budget.put(&mut grid, (row, column), field, &Style::default())?;
+            (cells.fields, cells.oddity) = (record.len(), oddity.flatten());
         }
     }
     // An unclosed quotation mark has put all later rows into one cell.
     if spans_lines && memchr::memchr_iter(b'"', rest).count() % 2 == 1 {
-        return Err(SheetError::Damaged(format!(
-            "a quotation mark in row {row} is never closed"
-        )));
+        let reason = format!("a quotation mark in row {row} is never closed");
+        return Err(SheetError::Damaged(reason));
     }
     if let Some(last) = grid.rows.get_mut(&row).filter(|_| !text.ends_with('\n')) {
         last.oddity.get_or_insert(Oddity::Unterminated);

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 
 use super::{Confidence, FileBounds};
 use crate::sheets::error::SheetError;
@@ -13,50 +14,50 @@ const CELL_BYTES: usize = 48;
 
 /// A CSV file, or one sheet of a workbook.
 #[derive(Debug, Default)]
-pub(in crate::sheets) struct Grid {
-    pub(in crate::sheets) name: Option<String>,
+pub(crate) struct Grid {
+    pub(crate) name: Option<String>,
     /// The rows that are not empty.
-    pub(in crate::sheets) rows: BTreeMap<u32, Cells>,
-    pub(in crate::sheets) encoding: Confidence,
+    pub(crate) rows: BTreeMap<u32, Cells>,
+    pub(crate) encoding: Confidence,
+    /// The comments on cells, by row and column.
+    pub(crate) comments: BTreeMap<(u32, u32), String>,
     /// Keyed by row and column. Plain cells have no entry.
     pub(super) styles: HashMap<(u32, u32), Style>,
     pub(super) hidden_columns: Vec<RangeInclusive<u32>>,
 }
 
 impl Grid {
-    pub(in crate::sheets) fn style(&self, row: u32, column: u32) -> &Style {
-        static PLAIN: Style = Style::PLAIN;
+    pub(crate) fn style(&self, row: u32, column: u32) -> &Style {
+        static PLAIN: LazyLock<Style> = LazyLock::new(Style::default);
         self.styles.get(&(row, column)).unwrap_or(&PLAIN)
     }
 
-    pub(super) fn style_mut(&mut self, row: u32, column: u32) -> &mut Style {
-        self.styles.entry((row, column)).or_insert(Style::PLAIN)
-    }
-
-    pub(in crate::sheets) fn is_hidden(&self, column: u32) -> bool {
+    pub(crate) fn is_hidden(&self, column: u32) -> bool {
         let mut hidden = self.hidden_columns.iter();
         hidden.any(|range| range.contains(&column))
     }
 
     /// The text of a cell, or an empty string.
-    pub(in crate::sheets) fn at(&self, row: u32, column: u32) -> &str {
+    pub(crate) fn at(&self, row: u32, column: u32) -> &str {
         self.rows.get(&row).map_or("", |cells| cells.at(column))
     }
 }
 
 /// One row.
 #[derive(Debug, Default)]
-pub(in crate::sheets) struct Cells {
+pub(crate) struct Cells {
     /// The cells that are not empty, sorted by column.
-    pub(in crate::sheets) filled: Vec<(u32, String)>,
+    pub(crate) filled: Vec<(u32, String)>,
     /// The number of fields in a CSV line, including empty ones. It is 0 in a workbook.
-    pub(in crate::sheets) fields: usize,
-    pub(in crate::sheets) oddity: Option<Oddity>,
+    pub(crate) fields: usize,
+    pub(crate) oddity: Option<Oddity>,
 }
 
 impl Cells {
     /// The text in a column, or an empty string.
-    pub(in crate::sheets) fn at(&self, column: u32) -> &str {
+    pub(crate) fn at(&self, column: u32) -> &str {
+        #[cfg(test)]
+        crate::sheets::tests::count_visit();
         let found = self.filled.binary_search_by_key(&column, |(at, _)| *at);
         found.map_or("", |at| &self.filled[at].1)
     }
@@ -64,7 +65,7 @@ impl Cells {
 
 /// A reason to distrust a whole row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sheets) enum Oddity {
+pub(crate) enum Oddity {
     /// The row is hidden, by hand or by a filter.
     Hidden,
     /// A quoted cell spans several lines, and each line has as many fields as a whole row.
@@ -76,35 +77,34 @@ pub(in crate::sheets) enum Oddity {
 }
 
 /// How a cell of a workbook is displayed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sheets) struct Style {
-    pub(in crate::sheets) shown: Shown,
-    pub(in crate::sheets) strike: Option<Strike>,
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Style {
+    pub(crate) shown: Shown,
+    pub(crate) strike: Option<Strike>,
     /// The rows that the cell is merged over, if it is merged.
-    pub(in crate::sheets) merged_rows: Option<RangeInclusive<u32>>,
+    pub(crate) merged_rows: Option<RangeInclusive<u32>>,
     /// The last column that the cell is merged over, or 0.
-    pub(in crate::sheets) merged_to_column: u32,
+    pub(crate) merged_to_column: u32,
     /// The number format hides some decimals.
-    pub(in crate::sheets) is_rounded: bool,
+    pub(crate) is_rounded: bool,
     /// The date is stored with a `Z`, which spreadsheets ignore.
-    pub(in crate::sheets) is_marked_utc: bool,
+    pub(crate) is_marked_utc: bool,
 }
 
 impl Style {
-    const PLAIN: Style = Style {
-        shown: Shown::Value,
-        strike: None,
-        merged_rows: None,
-        merged_to_column: 0,
-        is_rounded: false,
-        is_marked_utc: false,
-    };
+    pub(super) fn bytes(&self) -> usize {
+        match &self.shown {
+            Shown::Text(shown) => size_of::<Self>() + shown.len(),
+            _ => size_of::<Self>(),
+        }
+    }
 }
 
 /// What a number format makes of a number.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sheets) enum Shown {
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Shown {
     /// The number itself.
+    #[default]
     Value,
     /// The number with a sign or a unit, such as `$49`, `85%` or `2万`.
     Text(String),
@@ -114,7 +114,7 @@ pub(in crate::sheets) enum Shown {
 
 /// How much of a cell is struck out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sheets) enum Strike {
+pub(crate) enum Strike {
     Whole,
     Part,
 }
@@ -127,38 +127,41 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) fn new(bounds: FileBounds) -> Self {
-        Budget {
-            used: 0,
-            bytes_max: bounds.bytes,
-        }
+        let bytes_max = bounds.bytes;
+        Budget { used: 0, bytes_max }
     }
 
     /// Accounts for one cell with `text_bytes` of text.
     pub(super) fn charge(&mut self, text_bytes: usize) -> Result<(), SheetError> {
         self.used += CELL_BYTES + text_bytes;
         if self.used > self.bytes_max {
-            let mib = self.bytes_max >> 20;
-            return Err(SheetError::TooLarge(format!(
-                "more than {mib} MiB in its cells"
-            )));
+            let size = format!("more than {} MiB in its cells", self.bytes_max >> 20);
+            return Err(SheetError::TooLarge(size));
         }
         Ok(())
     }
 
-    pub(super) fn put(
+    /// Adds a cell to a grid, and returns its row.
+    pub(super) fn put<'a>(
         &mut self,
-        cells: &mut Cells,
-        column: u32,
+        grid: &'a mut Grid,
+        (row, column): (u32, u32),
         text: &str,
-    ) -> Result<(), SheetError> {
+        style: &Style,
+    ) -> Result<&'a mut Cells, SheetError> {
         self.charge(text.len())?;
+        if *style != Style::default() {
+            self.charge(style.bytes())?;
+            grid.styles.insert((row, column), style.clone());
+        }
+        let cells = grid.rows.entry(row).or_default();
         cells.filled.push((column, text.to_owned()));
-        Ok(())
+        Ok(cells)
     }
 }
 
 /// The letters of a column: `C` for column 2.
-pub(in crate::sheets) fn column_letters(column: u32) -> String {
+pub(crate) fn column_letters(column: u32) -> String {
     let mut letters = String::new();
     let mut left = u64::from(column) + 1;
     while left > 0 {
@@ -169,12 +172,12 @@ pub(in crate::sheets) fn column_letters(column: u32) -> String {
 }
 
 /// The name of a cell: `C7` for column 2 in row 7.
-pub(in crate::sheets) fn cell_name(column: u32, row: u32) -> String {
+pub(crate) fn cell_name(column: u32, row: u32) -> String {
     format!("{}{row}", column_letters(column))
 }
 
 /// Parses `C7` into its column and row, and `C` into its column alone.
-pub(in crate::sheets) fn parse_cell_name(name: &str) -> Option<(u32, Option<u32>)> {
+pub(crate) fn parse_cell_name(name: &str) -> Option<(u32, Option<u32>)> {
     let letters = name.trim_end_matches(|c: char| c.is_ascii_digit());
     if !(1..=3).contains(&letters.len()) || !letters.bytes().all(|b| b.is_ascii_alphabetic()) {
         return None;

@@ -13,11 +13,8 @@ pub(crate) fn has_lines(bytes: &[u8]) -> bool {
     let is_json = |line: &[u8]| serde_json::from_slice::<IgnoredAny>(line).is_ok();
     // The last line of an array has no comma, so it is valid JSON. It must not be imported alone.
     let opens_array = |line: &[u8]| line.starts_with(b"[") && !is_json(line);
-    !lines
-        .clone()
-        .find(|line| !line.is_empty())
-        .is_some_and(opens_array)
-        && lines.any(|line| line.starts_with(b"{") && is_json(line))
+    let first = lines.clone().find(|line| !line.is_empty());
+    !first.is_some_and(opens_array) && lines.any(|line| line.starts_with(b"{") && is_json(line))
 }
 
 /// Rewrites a text that is entirely JSON with one object per line.

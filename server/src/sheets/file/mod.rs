@@ -18,11 +18,9 @@ pub(super) use text::{Confidence, OTHER_ENCODING};
 use super::error::SheetError;
 
 /// The first bytes of file types that people mistake for a spreadsheet or pick by accident.
+#[rustfmt::skip]
 const OTHER_KINDS: [(&[u8], &str); 10] = [
-    (
-        b"\xD0\xCF\x11\xE0",
-        "an old Excel or WPS file (.xls, .et), or one with a password",
-    ),
+    (b"\xD0\xCF\x11\xE0", "an old Excel or WPS file (.xls, .et), or one with a password"),
     (b"%PDF-", "a PDF document"),
     (b"\x89PNG", "a PNG image"),
     (b"\xFF\xD8\xFF", "a JPEG image"),
@@ -46,21 +44,16 @@ pub(crate) struct FileBounds {
 impl FileBounds {
     /// Fails if `rows` promotions are too many.
     pub(crate) fn check_rows(self, rows: usize) -> Result<(), SheetError> {
-        if rows > self.rows {
-            return Err(SheetError::TooLarge(format!(
-                "more than {} rows",
-                self.rows
-            )));
-        }
-        Ok(())
+        let too_large = || SheetError::TooLarge(format!("more than {} rows", self.rows));
+        (rows <= self.rows).then_some(()).ok_or_else(too_large)
     }
 }
 
 /// The content of a file.
 pub(super) enum Opened {
     Lines(Vec<u8>),
-    Table(Grid),
-    Workbook {
+    /// The sheets of a workbook, or the one table of a CSV file.
+    Tables {
         visible: Vec<Grid>,
         /// The names of the hidden sheets, which are not read.
         hidden: Vec<String>,
@@ -77,10 +70,7 @@ pub(super) fn open<Score: Ord>(
     if bytes.starts_with(b"PK\x03\x04") {
         return workbook::read(bytes, bounds);
     }
-    if let Some((_, kind)) = OTHER_KINDS
-        .iter()
-        .find(|(start, _)| bytes.starts_with(start))
-    {
+    if let Some((_, kind)) = OTHER_KINDS.iter().find(|own| bytes.starts_with(own.0)) {
         return Err(SheetError::OtherKind(kind));
     }
     let (text, encoding) = match text::decode_with_confidence(bytes) {
@@ -98,25 +88,22 @@ pub(super) fn open<Score: Ord>(
     if json::has_lines(text.as_bytes()) {
         return Ok(Opened::Lines(text.into_bytes()));
     }
-    let (mut best, mut first_error) = (None, None);
+    let (mut best, mut error) = (None::<((bool, Score), Grid)>, None);
     for separator in delimited::SEPARATORS {
-        match delimited::read(&text, separator, bounds) {
-            Ok(grid) => {
-                let score = score(&grid);
-                if best.as_ref().is_none_or(|(best, _)| score > *best) {
-                    best = Some((score, Grid { encoding, ..grid }));
-                }
-            }
-            Err(error) => first_error = first_error.or(Some(error)),
+        match delimited::read(&text, separator, bounds).map(|grid| (score(&grid), grid)) {
+            Ok(own) if best.as_ref().is_none_or(|(best, _)| own.0 > *best) => best = Some(own),
+            other => error = error.or(other.err()),
         }
     }
-    match (best, text.trim_start().chars().next(), first_error) {
-        (Some(((true, _), grid)), ..) => Ok(Opened::Table(grid)),
-        (_, Some('{' | '['), _) => Err(SheetError::Damaged(format!("not JSON: {json_error}"))),
-        (_, Some('<'), _) => Err(SheetError::OtherKind("a web page (HTML) or XML")),
-        (_, _, Some(error)) => Err(error),
-        (best, ..) => best
-            .map(|(_, grid)| Opened::Table(grid))
-            .ok_or(SheetError::Empty),
-    }
+    let has_headings = matches!(best, Some(((true, _), _)));
+    let error = match text.trim_start().chars().next() {
+        Some('{' | '[') => Some(SheetError::Damaged(format!("not JSON: {json_error}"))),
+        Some('<') => Some(SheetError::OtherKind("a web page (HTML) or XML")),
+        _ => error,
+    };
+    let Some((_, grid)) = best.filter(|_| has_headings || error.is_none()) else {
+        return Err(error.unwrap_or(SheetError::Empty));
+    };
+    let (visible, hidden) = (vec![Grid { encoding, ..grid }], Vec::new());
+    Ok(Opened::Tables { visible, hidden })
 }

@@ -14,7 +14,7 @@ use crate::sheets::error::SheetError;
 pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// The error for text in an encoding that is not supported.
-pub(in crate::sheets) const OTHER_ENCODING: SheetError =
+pub(crate) const OTHER_ENCODING: SheetError =
     SheetError::OtherKind("text in an encoding other than UTF-8, UTF-16 or GB18030");
 
 /// A text with fewer non-ASCII characters than this is too short to prove that it is GB18030.
@@ -33,7 +33,7 @@ const COMMON_HANGUL: &str = "가각간감갑강개거건검것게겨격결경계
 
 /// How sure the decoder is of the encoding.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::sheets) enum Confidence {
+pub(crate) enum Confidence {
     #[default]
     Certain,
     /// The text is plausible, but another encoding would give a plausible text too.
@@ -53,15 +53,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, SheetError> {
 pub(super) fn decode_with_confidence(
     bytes: &[u8],
 ) -> Result<(Cow<'_, str>, Confidence), SheetError> {
-    let ((encoding, confidence), start) = match Encoding::for_bom(bytes) {
-        Some((encoding, length)) => ((encoding, Confidence::Certain), length),
-        None => (guess(bytes), 0),
-    };
-    match decode_strictly(encoding, &bytes[start..]) {
+    let (marked, start) = Encoding::for_bom(bytes).unzip();
+    let (encoding, confidence) =
+        marked.map_or_else(|| guess(bytes), |own| (own, Confidence::Certain));
+    match decode_strictly(encoding, &bytes[start.unwrap_or(0)..]) {
         Some(text) if !text.contains('\0') => Ok((text, confidence)),
-        _ if bytes.contains(&0) => {
-            Err(SheetError::OtherKind("binary data, or text with NUL bytes"))
-        }
+        _ if bytes.contains(&0) => Err(SheetError::OtherKind("binary data or text with NUL bytes")),
         _ => Err(OTHER_ENCODING),
     }
 }
@@ -117,10 +114,8 @@ fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
             return (GB18030, Confidence::Doubtful);
         }
         // One or two letters of one script can be Chinese characters by chance.
-        if chars.len() <= 2
-            && !chars.iter().any(char::is_ascii)
-            && chars.iter().any(|c| c.is_alphabetic())
-        {
+        let is_short = chars.len() <= 2 && !chars.iter().any(char::is_ascii);
+        if is_short && word.contains(char::is_alphabetic) {
             confidence = Confidence::Doubtful;
         }
     }
@@ -145,48 +140,29 @@ fn is_double_byte(bytes: &[u8]) -> bool {
     invalid >= valid && alone * 2 < runs.count()
 }
 
-/// One double-byte character.
-struct Pair {
-    lead: u8,
-    trail: u8,
-    touches_ascii_letter: bool,
-}
-
-impl Pair {
-    /// Whether it is punctuation or one of the 3,755 most common characters in GBK.
-    fn is_common(&self) -> bool {
-        matches!(self.lead, 0xA1..=0xA3 | 0xB0..=0xD7) && self.trail >= 0xA1
-    }
-}
-
-fn pairs(bytes: &[u8]) -> impl Iterator<Item = Pair> {
-    let mut next = 0;
-    std::iter::from_fn(move || {
-        let at = next + bytes.get(next..)?.iter().position(|byte| *byte >= 0x80)?;
-        let before = bytes[next..at].last();
-        next = at + 2;
-        let neighbours = [before, bytes.get(next)];
-        Some(Pair {
-            lead: bytes[at],
-            trail: *bytes.get(at + 1)?,
-            touches_ascii_letter: neighbours.into_iter().flatten().any(u8::is_ascii_lowercase),
-        })
-    })
-}
-
 fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
-    let count = |test: fn(&Pair) -> bool| pairs(bytes).filter(test).count();
-    let (all, common) = (count(|_| true), count(Pair::is_common));
-    let is_big5 = common < all
-        && count(|pair| matches!(pair.lead, 0xA1..=0xC6)) * 20 >= all * 19
-        && decode_strictly(BIG5, bytes).is_some();
+    let (mut all, mut common, mut big5, mut kana, mut western, mut at) = (0, 0, 0, 0, 0, 0);
+    let mut follows_letter = false;
+    while let Some(&[lead, trail]) = bytes.get(at..at + 2) {
+        at += 1 + usize::from(!lead.is_ascii());
+        if !lead.is_ascii() {
+            // Punctuation, or one of the 3,755 most common characters in GBK.
+            let is_common = matches!(lead, 0xA1..=0xA3 | 0xB0..=0xD7) && trail >= 0xA1;
+            let is_in_word = follows_letter || bytes.get(at).is_some_and(u8::is_ascii_lowercase);
+            all += 1;
+            common += usize::from(is_common);
+            big5 += usize::from(matches!(lead, 0xA1..=0xC6));
+            kana += usize::from(matches!(lead, 0x82 | 0x83));
+            western += usize::from(is_in_word && !is_common);
+        }
+        follows_letter = lead.is_ascii_lowercase();
+    }
+    let is_big5 = common < all && big5 * 20 >= all * 19 && decode_strictly(BIG5, bytes).is_some();
     let is_korean = decode_strictly(EUC_KR, bytes).is_some_and(|text| {
         let is_frequent = |c: &char| !c.is_ascii() && COMMON_HANGUL.contains(*c);
         all >= 2 && text.chars().filter(is_frequent).count() * 4 >= all * 3
     });
-    let is_japanese = count(|pair| matches!(pair.lead, 0x82 | 0x83)) * 2 > all;
-    let is_western = count(|pair| pair.touches_ascii_letter && !pair.is_common()) * 2 > all;
-    if is_big5 || is_korean || is_japanese || is_western {
+    if is_big5 || is_korean || kana * 2 > all || western * 2 > all {
         Confidence::Unlikely
     } else if all < CERTAIN_CHARS_MIN || common * 5 < all * 4 {
         Confidence::Doubtful

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::field::Field;
-use super::mapping::{Mapping, is_same_heading};
-use super::names::Meaning;
-use crate::sheets::cell::time::shape;
+use super::mapping::{Assignment, is_same};
+use super::meaning::Meaning;
+use crate::sheets::cell::time::Written;
 use crate::sheets::cell::unit::{Measure, Unit};
 use crate::sheets::cell::{normalized, number, shortened};
 use crate::sheets::error::SheetError;
@@ -19,7 +19,7 @@ const COLUMNS_MAX: usize = 256;
 
 /// How well a row serves as the heading row, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::sheets) enum Fit {
+pub(crate) enum Fit {
     /// The id or the quantity is missing.
     Incomplete,
     /// It has a quantity and a product id, which can serve as the promotion id.
@@ -27,218 +27,157 @@ pub(in crate::sheets) enum Fit {
     Complete,
 }
 
-/// The row that looks most like the headings.
+/// A row that may hold the headings.
 #[derive(Debug)]
-pub(in crate::sheets) struct Candidate {
-    pub(in crate::sheets) row: u32,
-    pub(in crate::sheets) fit: Fit,
-    /// The columns whose headings are known.
-    pub(in crate::sheets) known: Vec<(u32, Field)>,
-    pub(in crate::sheets) cells: usize,
+pub(crate) struct Candidate {
+    pub(super) row: u32,
+    /// Its fit, and the numbers of its known headings and of all its cells.
+    pub(crate) score: (Fit, usize, usize),
+    /// The column of the promotion id, or else of the product id.
+    id: Option<u32>,
 }
 
 impl Candidate {
-    /// Returns `None` if no row could be a heading row.
-    pub(in crate::sheets) fn find(grid: &Grid, mapping: &Mapping) -> Option<Self> {
+    /// The row that looks most like the headings, if any does.
+    pub(crate) fn find(grid: &Grid, assignments: &[Assignment]) -> Option<Self> {
         let mut best: Option<Candidate> = None;
         for (row, cells) in grid.rows.iter().take(ROWS_SEARCHED) {
-            let candidate = Candidate::of(*row, cells, mapping);
-            if candidate.fit == Fit::Complete {
+            let candidate = Candidate::of(*row, cells, assignments);
+            let (fit, known, _) = candidate.score;
+            if fit == Fit::Complete {
                 return Some(candidate);
             }
-            let could_be_headings = !candidate.known.is_empty() || !has_values(cells);
-            if could_be_headings && best.as_ref().is_none_or(|b| candidate.score() > b.score()) {
+            let is_better = best.as_ref().is_none_or(|b| candidate.score > b.score);
+            if is_better && (known > 0 || !has_values(cells)) {
                 best = Some(candidate);
             }
         }
         best
     }
 
-    fn of(row: u32, cells: &Cells, mapping: &Mapping) -> Self {
+    fn of(row: u32, cells: &Cells, assignments: &[Assignment]) -> Self {
         let mut known = Vec::new();
         for (at, text) in cells.filled.iter().take(COLUMNS_MAX) {
-            let assigned = mapping.columns.iter();
-            let mut assigned = assigned.filter(|own| is_same_heading(&own.column, text));
-            let field = assigned.next().map(|own| own.meaning.field);
+            let assigned = assignments.iter().find(|own| is_same(&own.column, text));
+            let field = assigned.map(|own| own.meaning.field);
             let field = field.or_else(|| Some(Meaning::parse(&shortened(text))?.field));
             known.extend(field.map(|field| (*at, field)));
         }
-        let has = |wanted| known.iter().any(|(_, field)| *field == wanted);
-        let fit = match (has(Field::Quantity), has(Field::Id), has(Field::Skus)) {
-            (true, true, _) => Fit::Complete,
-            (true, false, true) => Fit::ProductId,
+        let [quantity, id, product] = [Field::Quantity, Field::Id, Field::Skus]
+            .map(|wanted| Some(known.iter().find(|(_, field)| *field == wanted)?.0));
+        let fit = match (quantity, id, product) {
+            (Some(_), Some(_), _) => Fit::Complete,
+            (Some(_), None, Some(_)) => Fit::ProductId,
             _ => Fit::Incomplete,
         };
-        let cells = cells.filled.len();
-        Candidate {
-            row,
-            fit,
-            known,
-            cells,
+        let (score, id) = ((fit, known.len(), cells.filled.len()), id.or(product));
+        Candidate { row, score, id }
+    }
+
+    /// Whether a row continues these headings, as in the CSV export of merged headings.
+    fn is_continued_by(&self, cells: &Cells, grid: &Grid) -> bool {
+        let is_heading = |(_, text): &(u32, String)| {
+            let phrase = normalized(&shortened(text));
+            let phrase = phrase.trim_matches(['(', ')']);
+            let is_unit = |measure| Unit::default().add_word(measure, phrase);
+            Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)
+        };
+        (self.id).is_some_and(|id| ["", grid.at(self.row, id)].contains(&cells.at(id)))
+            && !has_values(cells)
+            && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
+    }
+
+    /// The last heading row, and a heading for each column that has a heading or a value.
+    pub(super) fn headings(
+        &self,
+        grid: &Grid,
+        assignments: &[Assignment],
+    ) -> Result<(u32, Vec<Heading>), SheetError> {
+        let below = grid.rows.range(self.row + 1..).take(ROWS_SEARCHED);
+        let continued = below.take_while(|(row, cells)| {
+            let (fit, ..) = Candidate::of(**row, cells, assignments).score;
+            fit >= self.score.0.max(Fit::ProductId) || self.is_continued_by(cells, grid)
+        });
+        // The row directly above groups the headings, unless it is a title.
+        let first_column = |cells: &Cells| cells.filled.first().map(|(at, _)| *at);
+        let group = grid.rows.get(&(self.row - 1)).filter(|cells| {
+            let is_indented = first_column(cells) > first_column(&grid.rows[&self.row]);
+            (cells.filled.len() > 1 || is_indented) && !has_values(cells)
+        });
+        let mut rows = Vec::from_iter(self.row - u32::from(group.is_some())..=self.row);
+        rows.extend(continued.map(|(row, _)| *row));
+        let last = rows[rows.len() - 1];
+        // A stray cell in a row of its own is a note, not a column. A CSV line with more fields
+        // than the headings is a problem of that row.
+        let width = grid.rows[&last].fields;
+        let mut columns = BTreeSet::new();
+        for (row, cells) in grid.rows.range(self.row..) {
+            let fits = |at: u32| cells.filled.len() > 1 && (width == 0 || (at as usize) < width);
+            let filled = cells.filled.iter().map(|(at, _)| *at);
+            columns.extend(filled.filter(|at| *row <= last || fits(*at)));
         }
-    }
-
-    pub(in crate::sheets) fn score(&self) -> (Fit, usize, usize) {
-        (self.fit, self.known.len(), self.cells)
-    }
-
-    pub(in crate::sheets) fn column(&self, field: Field) -> Option<u32> {
-        let found = self.known.iter().find(|(_, own)| *own == field);
-        found.map(|(at, _)| *at)
+        if columns.len() > COLUMNS_MAX {
+            let size = format!("more than {COLUMNS_MAX} columns");
+            return Err(SheetError::TooLarge(size));
+        }
+        let headings = columns.into_iter().map(|at| Heading::read(grid, &rows, at));
+        Ok((last, headings.collect()))
     }
 }
 
 /// Whether a row contains a number or a date, which headings do not.
-pub(in crate::sheets) fn has_values(cells: &Cells) -> bool {
-    let is_value = |text| number::is_numeric(text) || shape::is_date_only(text);
+fn has_values(cells: &Cells) -> bool {
+    let is_value = |text| number::is_numeric(text) || Written::is_day(text);
     cells.filled.iter().any(|(_, text)| is_value(text))
 }
 
 /// The heading of one column.
 #[derive(Debug)]
-pub(super) struct Heading {
-    pub(super) at: u32,
+pub(crate) struct Heading {
+    pub(crate) at: u32,
     /// The text that identifies the column to the user. It is empty if the column has no heading.
-    pub(super) text: String,
+    pub(crate) text: String,
     /// The text of the lowest heading cell alone.
     pub(super) own_text: String,
     pub(super) meaning: Option<Meaning>,
 }
 
-/// The heading rows of a table.
-#[derive(Debug)]
-pub(super) struct HeadingRows {
-    /// The row with the names of the columns. A row that groups them may be above it.
-    pub(super) first_row: u32,
-    pub(super) last_row: u32,
-    /// One for each column that has a heading or a value, in column order.
-    pub(super) headings: Vec<Heading>,
-}
-
-impl HeadingRows {
-    pub(super) fn read(
-        grid: &Grid,
-        first: &Candidate,
-        mapping: &Mapping,
-    ) -> Result<Self, SheetError> {
-        let mut rows = vec![first.row];
-        for (row, cells) in grid.rows.range(first.row + 1..).take(ROWS_SEARCHED) {
-            let is_repeated =
-                Candidate::of(*row, cells, mapping).fit >= first.fit.max(Fit::ProductId);
-            if !is_repeated && !is_subheading(cells, grid, first) {
-                break;
+impl Heading {
+    /// Combines the cells of `rows` that stand above the column `at`. An upper cell that is not
+    /// understood, such as 基本信息, is left out and counts as a note.
+    fn read(grid: &Grid, rows: &[u32], at: u32) -> Self {
+        let mut texts: Vec<String> = Vec::new();
+        for row in rows.iter().rev() {
+            let text = shortened(match grid.at(*row, at) {
+                "" if !texts.is_empty() => spanning(grid, *row, at),
+                text => text,
+            });
+            if !text.is_empty() && !texts.contains(&text) {
+                texts.push(text);
             }
-            rows.push(*row);
         }
-        let last_row = rows[rows.len() - 1];
-        let above = first.row - 1;
-        if grid
-            .rows
-            .get(&above)
-            .is_some_and(|cells| is_group_row(cells, &grid.rows[&first.row]))
-        {
-            rows.insert(0, above);
+        let own_text = texts.first().cloned().unwrap_or_default();
+        let (mut text, mut meaning) = (own_text.clone(), Meaning::parse(&own_text));
+        for upper in texts.iter().skip(1) {
+            let named = Meaning::parse(upper);
+            let is_group = named.as_ref().is_some_and(|m| m.field.measure().is_some());
+            let join = |(meaning, note): (Option<Meaning>, &String)| {
+                let mut meaning = meaning?;
+                meaning.add(note);
+                (meaning.field.measure().is_some() && meaning.is_understood()).then_some(meaning)
+            };
+            let joined = join((meaning.clone(), upper)).or_else(|| join((named, &text)));
+            if is_group && (joined.is_some() || meaning.is_none()) {
+                text = format!("{upper} {text}");
+            }
+            meaning = joined.or(meaning);
         }
-        // A stray cell in a row of its own is a note, not a column.
-        let table = grid.rows.range(first.row..);
-        let table = table.filter(|(row, cells)| **row <= last_row || cells.filled.len() > 1);
-        // A CSV line with more fields than the headings is a problem of that row.
-        let width = grid.rows[&last_row].fields;
-        let columns: BTreeSet<u32> = table
-            .flat_map(|(row, cells)| cells.filled.iter().map(|(at, _)| (*row, *at)))
-            .filter(|(row, at)| *row <= last_row || width == 0 || (*at as usize) < width)
-            .map(|(_, at)| at)
-            .collect();
-        if columns.len() > COLUMNS_MAX {
-            return Err(SheetError::TooLarge(format!(
-                "more than {COLUMNS_MAX} columns"
-            )));
+        Heading {
+            at,
+            text,
+            own_text,
+            meaning,
         }
-        let headings = columns.into_iter().map(|at| heading(grid, &rows, at));
-        Ok(HeadingRows {
-            first_row: first.row,
-            last_row,
-            headings: headings.collect(),
-        })
-    }
-
-    /// Whether a cell with this text is part of a heading.
-    pub(super) fn includes(&self, row: u32, at: u32, text: &str) -> bool {
-        let is_group = |heading: &Heading| {
-            let lower = heading.text.strip_prefix(&shortened(text));
-            heading.at == at && lower.is_some_and(|lower| lower.starts_with(' '))
-        };
-        (self.first_row..=self.last_row).contains(&row)
-            || row + 1 == self.first_row && self.headings.iter().any(is_group)
-    }
-}
-
-/// Whether a row continues the headings above it, as in the CSV export of merged headings.
-fn is_subheading(cells: &Cells, grid: &Grid, first: &Candidate) -> bool {
-    let Some(id) = first.column(Field::Id).or(first.column(Field::Skus)) else {
-        return false;
-    };
-    let is_heading = |(_, text): &(u32, String)| {
-        let phrase = normalized(&shortened(text));
-        let phrase = phrase.trim_matches(['(', ')']);
-        let is_unit = |measure| Unit::default().add_word(measure, phrase);
-        Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)
-    };
-    ["", grid.at(first.row, id)].contains(&cells.at(id))
-        && !has_values(cells)
-        && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
-}
-
-/// Whether the row directly above the headings groups them, rather than being a title.
-fn is_group_row(cells: &Cells, headings: &Cells) -> bool {
-    let first_column = |cells: &Cells| cells.filled.first().map(|(at, _)| *at);
-    let is_title = cells.filled.len() == 1 && first_column(cells) <= first_column(headings);
-    !is_title && !has_values(cells)
-}
-
-/// Combines the cells of `rows` that stand above the column `at`.
-fn heading(grid: &Grid, rows: &[u32], at: u32) -> Heading {
-    let mut texts: Vec<String> = Vec::new();
-    for row in rows.iter().rev() {
-        let text = match grid.at(*row, at) {
-            "" if !texts.is_empty() => spanning(grid, *row, at),
-            text => text,
-        };
-        let text = shortened(text);
-        if !text.is_empty() && !texts.contains(&text) {
-            texts.push(text);
-        }
-    }
-    let own_text = texts.first().cloned().unwrap_or_default();
-    let (mut text, mut meaning) = (own_text.clone(), Meaning::parse(&own_text));
-    for upper in texts.iter().skip(1) {
-        let named = Meaning::parse(upper);
-        let topic = named.as_ref().and_then(|named| named.field.topic());
-        let lower = text.clone();
-        let joined = [(meaning.clone(), upper), (named, &lower)].into_iter();
-        let mut joined = joined.filter_map(|(meaning, note)| {
-            let mut meaning = meaning?;
-            meaning.add(note);
-            Some(meaning)
-        });
-        // 价格（美分） above 原价 belongs to the heading, although it is not understood. Other text
-        // that is not understood, such as 基本信息, is checked as a note.
-        let is_same_topic =
-            topic.is_some() && topic == meaning.as_ref().and_then(|m| m.field.topic());
-        let is_valid =
-            |joined: &Meaning| joined.field.measure().is_some() && joined.is_understood();
-        let found = joined.clone().find(is_valid);
-        let found = found.or_else(|| joined.next().filter(|_| is_same_topic));
-        if topic.is_some() && (found.is_some() || meaning.is_none()) {
-            text = format!("{upper} {lower}");
-        }
-        meaning = found.or(meaning);
-    }
-    Heading {
-        at,
-        text,
-        own_text,
-        meaning,
     }
 }
 
@@ -246,17 +185,15 @@ fn heading(grid: &Grid, rows: &[u32], at: u32) -> Heading {
 /// that far. CSV has no merged cells, so a known heading also extends over the empty cells after
 /// it.
 fn spanning(grid: &Grid, row: u32, at: u32) -> &str {
-    let mut cells = grid.rows[&row].filled.iter();
-    let Some((left, text)) = cells.rfind(|(left, _)| *left < at) else {
+    let Some((left, text)) = grid.rows[&row].filled.iter().rfind(|(left, _)| *left < at) else {
         return "";
     };
     let style = grid.style(row, *left);
     let spans = if style.merged_rows.is_some() {
         style.merged_to_column >= at
     } else {
-        let is_group = !grid.at(row + 1, *left).is_empty();
-        let meaning = Meaning::parse(&shortened(text));
-        is_group && meaning.is_some_and(|meaning| meaning.field.topic().is_some())
+        let measure = Meaning::parse(&shortened(text)).and_then(|own| own.field.measure());
+        measure.is_some() && !grid.at(row + 1, *left).is_empty()
     };
     if spans { text } else { "" }
 }

@@ -1,45 +1,51 @@
-//! The user's decisions about columns and notes: `--column`, `--ignore-column` and `--ignore-note`.
+//! The user's decisions about the columns, notes and rows of a table. They come from flags or
+//! parameters, or from a mapping file, which has the same syntax.
 
-use super::names::Meaning;
+use serde::{Deserialize, Serialize};
+
+use super::meaning::Meaning;
 use crate::sheets::cell::{normalized, shortened};
-use crate::sheets::error::SheetError;
+
+/// The mappings for the product exports of shop systems.
+const BUILT_IN: [(&str, &str); 2] = [
+    ("shopify", include_str!("../mappings/shopify.json")),
+    ("woocommerce", include_str!("../mappings/woocommerce.json")),
+];
 
 /// Overrides the importer's own reading of the headings.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Mapping {
-    pub(crate) columns: Vec<Assignment>,
+    /// Each is an [`Assignment`].
+    pub(crate) columns: Vec<String>,
     /// Columns to leave out, by heading or by letter.
-    pub(crate) ignored_columns: Vec<String>,
-    /// Notes that do not apply, by cell name.
-    pub(crate) ignored_notes: Vec<String>,
+    pub(crate) ignore_columns: Vec<String>,
+    /// Notes that do not apply, by cell name or by text.
+    pub(crate) ignore_notes: Vec<String>,
+    /// Conditions that a row must meet: `COLUMN=VALUE` or `COLUMN!=VALUE`.
+    #[serde(rename = "where")]
+    pub(crate) filters: Vec<String>,
+    /// Columns in which an empty cell has the value of the cell above it.
+    pub(crate) fill_down: Vec<String>,
+    /// The command line uses these two where its flags are absent.
+    pub(crate) time_zone: Option<String>,
+    pub(crate) currency: Option<String>,
 }
 
 impl Mapping {
-    /// Fails if two columns are mapped to the same field.
-    pub(in crate::sheets) fn check(&self) -> Result<(), SheetError> {
-        let mut fields = Vec::new();
-        for field in self.columns.iter().map(|column| column.meaning.field) {
-            if fields.contains(&field) {
-                let reason = format!("two columns are mapped to {}", field.name());
-                return Err(SheetError::InvalidMapping {
-                    parameter: "column",
-                    reason,
-                });
-            }
-            fields.push(field);
-        }
-        Ok(())
-    }
-
-    pub(super) fn ignores_note(&self, cell: &str) -> bool {
-        let mut names = self.ignored_notes.iter();
-        names.any(|name| name.trim().eq_ignore_ascii_case(cell))
+    /// The built-in mapping with this name. The exports do not state their currency, so the caller
+    /// must ask for it.
+    pub(crate) fn built_in(name: &str) -> Option<Self> {
+        let (_, json) = BUILT_IN.iter().find(|(own, _)| *own == name)?;
+        serde_json::from_str(json).ok()
     }
 }
 
 /// Reads one column as one field: `quantity=促销库存`, or `promotion_price(cents)=D`.
 #[derive(Debug, Clone)]
 pub(crate) struct Assignment {
+    /// The field and its unit, as the user wrote them.
+    pub(super) field: String,
     pub(super) meaning: Meaning,
     /// The heading or the letter of the column.
     pub(super) column: String,
@@ -54,6 +60,7 @@ impl Assignment {
         };
         match Meaning::parse(field) {
             Some(meaning) if meaning.is_understood() => Ok(Assignment {
+                field: field.to_owned(),
                 meaning,
                 column: column.trim().to_owned(),
             }),
@@ -69,9 +76,19 @@ impl Assignment {
     }
 }
 
-/// Whether the user's `name` for a column is this heading. Case, spaces and the width of
-/// characters do not matter.
-pub(super) fn is_same_heading(name: &str, heading: &str) -> bool {
-    let key = |text| normalized(&shortened(text)).replace(' ', "");
-    key(name) == key(heading)
+/// Whether a text equals what the user wrote. Case, spaces and the width of characters do not
+/// matter.
+pub(super) fn is_same(written: &str, text: &str) -> bool {
+    key(written) == key(text)
+}
+
+/// Like [`is_same`], but ` *` at the end of the pattern stands for any further text. The space
+/// tells it from the `*` that marks a required column.
+pub(super) fn matches(pattern: &str, text: &str) -> bool {
+    let start = pattern.strip_suffix(" *");
+    is_same(pattern, text) || start.is_some_and(|start| key(text).starts_with(&key(start)))
+}
+
+fn key(text: &str) -> String {
+    normalized(&shortened(text)).replace(' ', "")
 }

@@ -1,175 +1,183 @@
-//! Chooses the column that each field is read from.
+//! Chooses the column that each field is read from: first by the user's flags, then by the saved
+//! mapping, and then by the headings.
+//!
+//! A flag that names no column is an error. A saved mapping also serves files that lack some of its
+//! columns.
 
 use super::field::Field;
-use super::locate::{Heading, HeadingRows};
-use super::mapping::{Mapping, is_same_heading};
-use super::names::Meaning;
+use super::locate::Heading;
+use super::mapping::{Assignment, is_same, matches};
+use super::meaning::{Meaning, PUNCTUATION};
 use super::{Column, Table};
-use crate::sheets::cell::time::shape;
+use crate::sheets::cell::normalized;
+use crate::sheets::cell::time::Written;
 use crate::sheets::error::SheetError;
 use crate::sheets::file::{column_letters, parse_cell_name};
 
-/// The result of [`select`], apart from the columns that it adds to the table.
-#[derive(Debug, Default)]
-pub(super) struct Selection {
-    /// The columns that the user has told the importer to leave out.
-    pub(super) ignored: Vec<u32>,
-    /// Pairs of columns that have an equal claim to one field. The first of each pair is in the
-    /// table.
-    pub(super) ties: Vec<(u32, u32)>,
-}
-
-/// Fills `table.columns`: first with the user's assignments, then by the names of the headings.
-pub(super) fn select(
-    header: &HeadingRows,
-    mapping: &Mapping,
-    table: &mut Table<'_>,
-) -> Result<Selection, SheetError> {
-    let mut selection = Selection::default();
-    for name in &mapping.ignored_columns {
-        let headings = named(header, name, "ignore_column")?;
-        selection
-            .ignored
-            .extend(headings.iter().map(|heading| heading.at));
+impl Table<'_> {
+    /// Applies the assignments, those of the flags first, and the lists of ignored columns.
+    pub(super) fn assign(&mut self, assignments: &[Assignment]) -> Result<(), SheetError> {
+        let (flags, saved) = (&self.options.mapping, &self.options.saved);
+        let invalid = |reason| Err(SheetError::InvalidMapping("column", reason));
+        for name in &flags.ignore_columns {
+            self.ignored.extend(self.named(name, "ignore_column")?);
+        }
+        let (own, others) = assignments.split_at(flags.columns.len());
+        for assignment in own {
+            let (name, field) = (&assignment.column, assignment.meaning.field);
+            let [at] = self.named(name, "column")?[..] else {
+                return invalid(format!("several columns are named {name:?}: use a letter"));
+            };
+            if self.ignored.contains(&at) {
+                return invalid(format!("the column {name:?} is both mapped and ignored"));
+            } else if self.column(field).is_some() {
+                return invalid(format!("two columns are mapped to {}", field.name()));
+            }
+            self.columns.push(assigned(self.heading(at), assignment));
+        }
+        let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
+        for assignment in others {
+            // A new cell above the heading may state another unit, so the whole text must match.
+            let found = self.find(&assignment.column, |name, own| is_same(name, &own.text));
+            if let [at] = found[..]
+                && !taken.contains(&at)
+                && !self.ignored.contains(&at)
+                && self.column(assignment.meaning.field).is_none()
+            {
+                self.columns.push(assigned(self.heading(at), assignment));
+            }
+        }
+        for name in &saved.ignore_columns {
+            (self.ignored).extend(self.find(name, |name, own| matches(name, &own.text)));
+        }
+        Ok(())
     }
-    assign(header, mapping, &selection.ignored, table)?;
-    let is_free =
-        |heading: &&Heading| !selection.ignored.contains(&heading.at) && !table.reads(heading.at);
-    let free: Vec<&Heading> = header.headings.iter().filter(is_free).collect();
-    let named = |heading: &&Heading| Some(Column::new(heading, heading.meaning.clone()?));
-    let mut candidates: Vec<Column> = free.iter().filter_map(named).collect();
-    candidates.sort_by_key(|column| (column.meaning.rank, !column.meaning.is_understood()));
-    let mut others = Vec::new();
-    for column in candidates {
-        match table.column(column.meaning.field) {
-            None => table.columns.push(column),
-            Some(_) => others.push(column),
+
+    /// Reads the other columns by their headings. Returns the pairs of columns that have an equal
+    /// claim to one field.
+    pub(super) fn detect(&mut self) -> Vec<[u32; 2]> {
+        let free = self.headings.iter().filter(|own| self.is_unread(own.at));
+        let known = free.filter_map(|own| Some(Column::new(own, own.meaning.clone()?)));
+        let mut known: Vec<Column> = known.collect();
+        let rank = |own: &Meaning| (own.is_product_fact(), own.name.rank, !own.is_understood());
+        known.sort_by_key(|column| rank(&column.meaning));
+        let mut others = Vec::new();
+        for column in known {
+            // A recommended price needs a sale price, and a release date yields to a start date.
+            let fits = match column.meaning.field {
+                _ if !column.meaning.is_product_fact() => true,
+                Field::OriginalPrice => self.column(Field::Price).is_some(),
+                _ => self.column(Field::StartDay).is_none(),
+            };
+            match self.column(column.meaning.field) {
+                None if fits => self.columns.push(column),
+                _ => others.push(column),
+            }
+        }
+        self.pair_date_and_clock(Field::Start);
+        self.pair_date_and_clock(Field::End);
+        let mut ties = Vec::new();
+        for mut column in others {
+            let read = self.column(column.meaning.field);
+            let Some(read) = read.filter(|_| self.is_unread(column.at)) else {
+                continue;
+            };
+            if read.assigned.is_none() && read.meaning.name.rank == column.meaning.name.rank {
+                ties.push([read.at, column.at]);
+            } else if column.meaning.field == Field::Price
+                && column.meaning.is_generic()
+                && (read.assigned.is_some() || !read.meaning.is_generic())
+            {
+                // Next to 秒杀价, 售价 is the regular price, even if there is a recommended one.
+                let original = self.column(Field::OriginalPrice);
+                if original.is_none_or(|own| own.meaning.is_product_fact()) {
+                    column.meaning.field = Field::OriginalPrice;
+                    (self.columns).retain(|own| own.meaning.field != Field::OriginalPrice);
+                    self.columns.push(column);
+                }
+            }
+        }
+        if let (None, Some(product)) = (self.column(Field::Id), self.column(Field::Skus)) {
+            let mut id = product.clone();
+            (id.meaning.field, id.assigned) = (Field::Id, None);
+            self.columns.push(id);
+        }
+        // Problems are reported from left to right.
+        self.columns.sort_by_key(|column| column.at);
+        ties
+    }
+
+    /// Handles a time that is split over two columns whose headings do not say which is the date:
+    /// one has only dates, and the other only times of day. The second column either names the same
+    /// field, as 场次 next to 活动时间 does, or has no heading and is directly to the right.
+    fn pair_date_and_clock(&mut self, time: Field) {
+        let (Some(first), None) = (self.column(time), self.column(time.day())) else {
+            return;
+        };
+        let has_only = |at, test: fn(&str) -> bool| {
+            self.values(at).next().is_some() && self.values(at).all(test)
+        };
+        let partner = |heading: &Heading| {
+            let meaning = match &heading.meaning {
+                _ if !self.is_unread(heading.at) => return None,
+                Some(meaning) if meaning.field == time => meaning,
+                None if heading.text.is_empty() && heading.at == first.at + 1 => &first.meaning,
+                _ => return None,
+            };
+            let mut orders = [(first.at, heading.at), (heading.at, first.at)].into_iter();
+            let (date, _) = orders.find(|(date, clock)| {
+                has_only(*date, Written::is_day) && has_only(*clock, Written::is_clock)
+            })?;
+            Some((Column::new(heading, meaning.clone()), date))
+        };
+        if let Some((second, date)) = self.headings.iter().find_map(partner) {
+            self.columns.push(second);
+            for column in self.columns.iter_mut().filter(|column| column.at == date) {
+                (column.meaning.field, column.assigned) = (time.day(), None);
+            }
         }
     }
-    pair_date_and_clock((Field::StartDay, Field::Start), &free, table);
-    pair_date_and_clock((Field::EndDay, Field::End), &free, table);
-    for mut column in others {
-        let Some(read) = table
-            .column(column.meaning.field)
-            .filter(|_| !table.reads(column.at))
-        else {
-            continue;
-        };
-        if !read.is_assigned && read.meaning.rank == column.meaning.rank {
-            selection.ties.push((read.at, column.at));
-        } else if column.meaning.field == Field::Price
-            && column.meaning.is_generic()
-            && read.is_specific()
-            && table.column(Field::OriginalPrice).is_none()
-        {
-            // Next to 秒杀价, 售价 is the regular price.
-            column.meaning.field = Field::OriginalPrice;
-            table.columns.push(column);
+
+    /// The columns whose headings pass `test`, or else the column with that letter or heading cell.
+    pub(super) fn find(&self, name: &str, test: fn(&str, &Heading) -> bool) -> Vec<u32> {
+        let all = self.headings.iter();
+        let found = (all.clone()).filter(|own| !own.text.is_empty() && test(name, own));
+        let mut found: Vec<u32> = found.map(|heading| heading.at).collect();
+        if let (true, Some((at, _))) = (found.is_empty(), parse_cell_name(name.trim())) {
+            found.extend(all.map(|heading| heading.at).find(|own| *own == at));
+        }
+        found
+    }
+
+    /// The columns that a flag names. There is at least one.
+    pub(super) fn named(&self, name: &str, flag: &'static str) -> Result<Vec<u32>, SheetError> {
+        let test =
+            |name: &str, own: &Heading| matches(name, &own.text) || is_same(name, &own.own_text);
+        let found = self.find(name, test);
+        if found.is_empty() {
+            let label = |own: &Heading| format!("{} ({})", column_letters(own.at), own.text);
+            let list = Vec::from_iter(self.headings.iter().map(label)).join(", ");
+            let reason = format!("the table has no column {name:?}; its columns are {list}");
+            return Err(SheetError::InvalidMapping(flag, reason));
+        }
+        Ok(found)
+    }
+}
+
+/// The column with the meaning that the user has given it. Unless the user states a unit, the unit
+/// comes from the words of the heading that are understood.
+fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
+    let mut meaning = assignment.meaning.clone();
+    if let (Some(measure), true) = (meaning.field.measure(), meaning.unit.is_empty()) {
+        match &heading.meaning {
+            Some(own) if own.field == meaning.field => meaning = own.clone(),
+            _ => (normalized(&heading.text).split(PUNCTUATION))
+                .for_each(|phrase| _ = meaning.unit.add_phrase(measure, phrase.trim())),
         }
     }
-    if let (None, Some(product)) = (table.column(Field::Id), table.column(Field::Skus)) {
-        let mut id = product.clone();
-        id.meaning.field = Field::Id;
-        table.columns.push(id);
-    }
-    // Problems are reported from left to right.
-    table.columns.sort_by_key(|column| column.at);
-    Ok(selection)
-}
-
-fn assign(
-    header: &HeadingRows,
-    mapping: &Mapping,
-    ignored: &[u32],
-    table: &mut Table<'_>,
-) -> Result<(), SheetError> {
-    let invalid = |reason| {
-        Err(SheetError::InvalidMapping {
-            parameter: "column",
-            reason,
-        })
-    };
-    for assignment in &mapping.columns {
-        let name = &assignment.column;
-        let [heading] = named(header, name, "column")?[..] else {
-            return invalid(format!(
-                "several columns have the heading {name:?}: use a column letter"
-            ));
-        };
-        if ignored.contains(&heading.at) {
-            return invalid(format!("the column {name:?} is both mapped and ignored"));
-        }
-        let column = Column::new(heading, assignment.meaning.assigned_to(&heading.text));
-        table.columns.push(Column {
-            is_assigned: true,
-            ..column
-        });
-    }
-    Ok(())
-}
-
-/// The columns with the heading `name`, or else the column with that letter or heading cell.
-fn named<'a>(
-    header: &'a HeadingRows,
-    name: &str,
-    parameter: &'static str,
-) -> Result<Vec<&'a Heading>, SheetError> {
-    let all = header.headings.iter();
-    let has_name = |heading: &&Heading| {
-        let mut texts = [&heading.text, &heading.own_text].into_iter();
-        texts.any(|text| !text.is_empty() && is_same_heading(name, text))
-    };
-    let mut found: Vec<&Heading> = all.clone().filter(has_name).collect();
-    if let (true, Some((at, _))) = (found.is_empty(), parse_cell_name(name.trim())) {
-        found.extend(all.clone().find(|heading| heading.at == at));
-    }
-    if found.is_empty() {
-        let list = all.map(|heading| format!("{} ({})", column_letters(heading.at), heading.text));
-        let list = list.collect::<Vec<_>>().join(", ");
-        let reason = format!("the table has no column {name:?}; its columns are {list}");
-        return Err(SheetError::InvalidMapping { parameter, reason });
-    }
-    Ok(found)
-}
-
-/// Handles a time that is split over two columns whose headings do not say which is the date: one
-/// has only dates, and the other only times of day. The second column either names the same field,
-/// as 场次 next to 活动时间 does, or has no heading and is directly to the right.
-fn pair_date_and_clock((date, time): (Field, Field), free: &[&Heading], table: &mut Table<'_>) {
-    let Some(first) = table
-        .column(time)
-        .filter(|_| table.column(date).is_none())
-        .cloned()
-    else {
-        return;
-    };
-    let has_only = |at, test: fn(&str) -> bool| {
-        table.values(at).next().is_some() && table.values(at).all(test)
-    };
-    let partner = |heading: &&Heading| -> Option<(Column, bool)> {
-        let meaning: &Meaning = match &heading.meaning {
-            _ if table.reads(heading.at) => return None,
-            Some(meaning) if meaning.field == time => meaning,
-            None if heading.text.is_empty() && heading.at == first.at + 1 => &first.meaning,
-            _ => return None,
-        };
-        let is_pair = |date, clock| {
-            has_only(date, shape::is_date_only) && has_only(clock, shape::is_clock_only)
-        };
-        let is_clock = is_pair(first.at, heading.at);
-        (is_clock || is_pair(heading.at, first.at))
-            .then(|| (Column::new(heading, meaning.clone()), is_clock))
-    };
-    let Some((second, second_is_clock)) = free.iter().find_map(partner) else {
-        return;
-    };
-    let date_at = if second_is_clock { first.at } else { second.at };
-    table.columns.push(second);
-    for column in table
-        .columns
-        .iter_mut()
-        .filter(|column| column.at == date_at)
-    {
-        column.meaning.field = date;
+    (meaning.unknown, meaning.unit.unknown_name) = (Vec::new(), None);
+    Column {
+        assigned: Some(assignment.field.clone()),
+        ..Column::new(heading, meaning)
     }
 }

@@ -2,13 +2,15 @@
 //! formats and broken CSV lines can all make the stored values misleading.
 
 use super::RowReader;
-use crate::sheets::cell::time::shape;
+use crate::sheets::cell::time::Written;
 use crate::sheets::cell::unit::Measure;
 use crate::sheets::cell::{CellError, money, number};
-use crate::sheets::file::{Cells, Confidence, Oddity, Shown, Strike};
-use crate::sheets::headings::{Column, Field, is_remark_on_terms};
-use crate::sheets::preview::RowProblem;
+use crate::sheets::file::{Confidence, Oddity, Shown, Strike};
+use crate::sheets::headings::{Column, Field};
 use crate::sheets::warnings::Warning;
+
+const HIDDEN_ROW: &str = "the row is hidden or filtered out: unhide it to import it, or skip it";
+const STRAY_QUOTE: &str = "quotation marks have joined rows into one cell: remove or double them";
 
 impl RowReader<'_> {
     pub(super) fn check_appearance(&mut self) {
@@ -21,58 +23,38 @@ impl RowReader<'_> {
         }
         let mut read = table.columns.iter().map(|column| cells.at(column.at));
         if table.encoding == Confidence::Doubtful && !read.all(str::is_ascii) {
-            self.warn(Warning::DoubtfulEncoding);
-        }
-        if table
-            .unread
-            .iter()
-            .any(|at| is_remark_on_terms(cells.at(*at)))
-        {
-            self.warn(Warning::UnreadRemark);
+            self.row.warn(Warning::DoubtfulEncoding);
         }
     }
 
     fn check_line(&mut self) {
-        let Cells {
-            filled,
-            fields,
-            oddity,
-        } = self.cells;
+        let (filled, fields) = (&self.cells.filled, self.cells.fields);
         let width = self.table.grid.rows[&self.table.heading_row].fields;
-        let mut refuse = |code, detail: &str| self.problems.push(RowProblem::of_row(code, detail));
         // `1,200` without quotation marks is two fields, and shifts all later fields.
         let is_beyond = |(column, _): &(u32, String)| *column as usize >= width;
         let is_split = |pair: &[(u32, String)]| {
             let number = format!("{},{}", pair[0].1, pair[1].1);
             pair[0].0 + 1 == pair[1].0 && money::cents(&number, money::CURRENCY_DEFAULT).is_ok()
         };
-        if *fields > width && (filled.iter().any(is_beyond) || filled.windows(2).any(is_split)) {
+        if fields > width && (filled.iter().any(is_beyond) || filled.windows(2).any(is_split)) {
             let detail = format!(
                 "the row has {fields} cells under {width} headings: put quotation marks around \
                  values that contain a comma"
             );
-            refuse("extra_cells", &detail);
+            self.row.refuse("extra_cells", &detail);
         }
-        match oddity {
-            Some(Oddity::Hidden) => refuse(
-                "hidden_row",
-                "the row is hidden or filtered out: unhide it to import it, or skip it",
-            ),
-            Some(Oddity::QuotedRows) => refuse(
-                "stray_quote",
-                "quotation marks have joined several rows into one cell: remove or double them",
-            ),
-            Some(Oddity::QuotedLine) => self.warn(Warning::QuotedLineBreak),
-            Some(Oddity::Unterminated) if *fields < width => self.warn(Warning::ShortLastLine),
+        match self.cells.oddity {
+            Some(Oddity::Hidden) => self.row.refuse("hidden_row", HIDDEN_ROW),
+            Some(Oddity::QuotedRows) => self.row.refuse("stray_quote", STRAY_QUOTE),
+            Some(Oddity::QuotedLine) => self.row.warn(Warning::QuotedLineBreak),
+            Some(Oddity::Unterminated) if fields < width => self.row.warn(Warning::ShortLastLine),
             _ => {}
         }
     }
 
     fn check_cell(&mut self, column: &Column) {
-        let (field, style) = (
-            column.meaning.field,
-            self.table.grid.style(self.row, column.at),
-        );
+        let (field, unit) = (column.meaning.field, &column.meaning.unit);
+        let style = self.table.grid.style(self.row.number, column.at);
         // Shops strike out the original price as a matter of style.
         let is_styling = field == Field::OriginalPrice && style.strike == Some(Strike::Whole);
         if style.strike.is_some() && !is_styling {
@@ -83,27 +65,25 @@ impl RowReader<'_> {
             return;
         };
         if style.is_marked_utc {
-            self.warn(Warning::UtcMarkIgnored);
+            self.row.warn(Warning::UtcMarkIgnored);
         }
         if style.is_rounded {
-            self.warn(Warning::RoundedByFormat);
+            self.row.warn(Warning::RoundedByFormat);
         }
         let is_unclear = match &style.shown {
-            _ if measure == Measure::Time => false,
-            Shown::Value => false,
+            shown if measure == Measure::Time || *shown == Shown::Value => false,
             // The money parser refuses a currency sign in a column of cents.
-            Shown::Text(text) if column.unit().is_minor && money::is_amount(text) => false,
+            Shown::Text(text) if unit.is_minor && money::codes_in(text).is_some() => false,
             // A sign from the format must not override the 分 or 万 of the heading.
             Shown::Text(text) => {
                 let suffix = text.rsplit(|c: char| c.is_ascii_digit()).next();
                 let factor = number::split_factor(suffix.unwrap_or_default()).0;
-                column.unit().scales() && column.unit().factor != Some(factor)
+                unit.scales() && unit.factor != Some(factor)
             }
-            Shown::Other => true,
+            _ => true,
         };
         if is_unclear {
-            let reason =
-                "has a number format that changes its meaning: format it as a plain number";
+            let reason = "has a format that changes its meaning: format it as a plain number";
             self.refuse(field, &CellError::new("unclear_format", reason));
         }
         if let Some(reason) = self.merge_problem(column) {
@@ -115,18 +95,14 @@ impl RowReader<'_> {
     /// could also be a pool that the rows share.
     fn merge_problem(&self, column: &Column) -> Option<&'static str> {
         let grid = self.table.grid;
-        let style = grid.style(self.row, column.at);
+        let style = grid.style(self.row.number, column.at);
         let rows = style.merged_rows.clone()?;
         if column.meaning.field == Field::Quantity && grid.rows.range(rows).nth(1).is_some() {
             return Some("is merged over several rows: give each row its own quantity");
         }
         let covered = column.at + 1..=style.merged_to_column;
-        let mut others = self
-            .table
-            .columns
-            .iter()
-            .filter(|other| covered.contains(&other.at));
-        let is_period = shape::period(self.cells.at(column.at)).is_some();
+        let mut others = (self.table.columns.iter()).filter(|other| covered.contains(&other.at));
+        let is_period = Written::period(self.cells.at(column.at)).is_some();
         (!is_period && others.any(|other| other.meaning.field.measure().is_some()))
             .then_some("is merged over several columns: give each column its own value")
     }

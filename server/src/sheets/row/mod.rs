@@ -4,68 +4,55 @@
 //! named, so one round of corrections is enough.
 
 mod appearance;
-mod fair_terms;
+mod terms;
 mod times;
 mod totals;
 
 use std::collections::HashMap;
 
-use qiang_engine::limits::{PAYMENT_TIMEOUT_MS_MAX, QUANTITY_MAX, WINDOW_MS_MAX};
+use qiang_engine::limits::QUANTITY_MAX;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::SheetOptions;
 use super::cell::unit::{Measure, Unit};
-use super::cell::{self, CellError, money, number, trimmed};
+use super::cell::{self, CellError, number, trimmed};
 use super::error::SheetError;
-use super::file::{Cells, Shown};
+use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Field, Table};
-use super::preview::{Row, RowProblem};
+use super::preview::{Outcome, Row, RowProblem, Unread};
 use super::warnings::Warning;
-use crate::settings::cluster_config::ATTEMPTS_MAX;
 use totals::Totals;
 
 /// Approximate memory of one parsed SKU, in bytes. In its cell, it can take as little as two.
 const SKU_BYTES: usize = 128;
 
-/// Each limit, with the words that a cell may use for its scope, as in `2件/人`.
-const LIMITS: [(Field, &str); 4] = [
-    (Field::PerPin, "人|账号|用户|id"),
-    (Field::PerOrder, "单|次|笔"),
-    (Field::PerIp, "ip"),
-    (Field::UnpaidPerPin, "人"),
-];
+/// The maximum number of unread cells that a row lists. The layout lists all columns.
+const UNREAD_MAX: usize = 32;
 
 /// Reads the rows below the headings. Also returns the numbers of the total rows that it skips.
-pub(super) fn read_all(
-    table: &Table<'_>,
-    options: &SheetOptions,
-) -> Result<(Vec<Row>, Vec<u32>), SheetError> {
+pub(super) fn read_all(table: &Table<'_>) -> Result<(Vec<Row>, Vec<u32>), SheetError> {
     let (mut rows, mut total_rows, mut totals) = (Vec::new(), Vec::new(), Totals::default());
-    let (mut skus, skus_max) = (0, options.bounds.bytes / SKU_BYTES);
+    let (mut skus, skus_max) = (0, table.options.bounds.bytes / SKU_BYTES);
     let mut row_of_id: HashMap<String, u32> = HashMap::new();
-    for (row, cells) in table.rows() {
+    for &number in &table.rows {
         let mut reader = RowReader {
-            row,
-            cells,
+            cells: &table.grid.rows[&number],
             table,
-            options,
             promotion: json!({}),
-            problems: Vec::new(),
-            warnings: Vec::new(),
+            row: Row::default(),
         };
-        let id = reader.id();
-        let quantity = reader.quantity();
+        reader.row.number = number;
+        let (id, quantity) = (reader.id(), reader.quantity());
         if totals.skip(&reader, quantity) {
-            total_rows.push(row);
+            total_rows.push(number);
             continue;
         }
         if let Some(id) = &id {
             if totals.add(&reader, quantity) {
-                reader.warn(Warning::LooksLikeTotal);
+                reader.row.warn(Warning::LooksLikeTotal);
             }
-            let first = *row_of_id.entry(id.clone()).or_insert(row);
-            if first != row {
+            let first = *row_of_id.entry(id.clone()).or_insert(number);
+            if first != number {
                 let error = CellError::new("duplicate_id", format!("is also in row {first}"));
                 reader.refuse(Field::Id, &error);
             }
@@ -74,19 +61,17 @@ pub(super) fn read_all(
         reader.times()?;
         reader.price();
         reader.other_terms();
-        reader.rate();
-        reader.fair_terms();
+        reader.list_unread();
         skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         if skus > skus_max {
             return Err(SheetError::TooLarge(format!("more than {skus_max} SKUs")));
         }
-        rows.push(Row {
-            cell_warnings: reader.warnings,
-            ..Row::new(row, id, reader.promotion, reader.problems)
-        });
-        options.bounds.check_rows(rows.len())?;
+        reader.row.promotion_id = id;
+        reader.row.promotion = reader.row.problems.is_empty().then_some(reader.promotion);
+        rows.push(reader.row);
+        table.options.bounds.check_rows(rows.len())?;
     }
-    if rows.is_empty() {
+    if rows.is_empty() && table.filtered_rows.is_empty() {
         return Err(SheetError::Empty);
     }
     Ok((rows, total_rows))
@@ -94,13 +79,10 @@ pub(super) fn read_all(
 
 /// The state of reading one row.
 struct RowReader<'a> {
-    row: u32,
     cells: &'a Cells,
     table: &'a Table<'a>,
-    options: &'a SheetOptions,
     promotion: Value,
-    problems: Vec<RowProblem>,
-    warnings: Vec<Warning>,
+    row: Row,
 }
 
 impl<'a> RowReader<'a> {
@@ -109,128 +91,55 @@ impl<'a> RowReader<'a> {
         let id = self.read(Field::Id, |cell, _| match trimmed(cell) {
             "." | ".." => Err(CellError::new("not_an_id", "cannot be used in a URL path")),
             word if cell::is_total(word) => {
-                let reason = "labels a total that does not match the rows above: remove the row, or put ' \
-                              before an id";
+                let reason = "labels a total that does not match the rows above: remove the row, \
+                              or put ' before an id";
                 Err(CellError::new("not_an_id", reason))
             }
             _ => cell::id(cell),
         });
-        self.set("promotion_id", id.as_ref());
+        self.promotion["promotion_id"] = json!(id);
         id
     }
 
     fn quantity(&mut self) -> Option<u64> {
         self.require(Field::Quantity, "the quantity");
-        let quantity = self.count(Field::Quantity, 0, QUANTITY_MAX);
-        self.set("quantity", quantity);
+        let parse = |cell: &str, unit: &Unit| number::count(cell, unit, 0..=QUANTITY_MAX);
+        let quantity = self.read(Field::Quantity, parse);
+        self.promotion["quantity"] = json!(quantity);
         quantity
     }
 
-    fn price(&mut self) {
-        let both = [Field::OriginalPrice, Field::Price];
-        let given = both.map(|field| self.given(field));
-        if given.iter().all(Option::is_none) {
-            return;
-        }
-        self.require(
-            Field::OriginalPrice,
-            "the original price (原价), which a sale price requires",
-        );
-        self.require(
-            Field::Price,
-            "the sale price (活动价), which an original price requires",
-        );
-        let mut amounts = given.into_iter().flatten();
-        let currency = self
-            .read(Field::Currency, |cell, _| money::currency(cell))
-            .or_else(|| self.options.currency.clone())
-            .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)))
-            .unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
-        let [original, promotion] = both.map(|field| {
-            self.read(field, |cell, unit| {
-                money::cents_in_column(cell, unit, &currency)
-            })
+    /// Lists the values in the columns that are not read, and the comments on the row's cells.
+    fn list_unread(&mut self) {
+        let (table, row) = (self.table, self.row.number);
+        let columns = table.headings.iter().filter(|own| table.is_unread(own.at));
+        let values = columns.map(|own| (own.at, Some(&*own.text), self.cells.at(own.at)));
+        let comments = table.grid.comments.range((row, 0)..(row + 1, 0));
+        let comments = comments.map(|((_, at), text)| (*at, None, text.as_str()));
+        let unread = comments.chain(values).filter_map(|(at, heading, text)| {
+            let (cell, code) = match heading {
+                _ if trimmed(text).is_empty() => return None,
+                Some(_) => (cell_name(at, row), Warning::UnreadRemark),
+                None if table.ignores_note(&cell_name(at, row), text) => return None,
+                None => (cell_name(at, row), Warning::UnreadComment),
+            };
+            Some(Unread::new(code, Some(cell), heading, text))
         });
-        self.promotion["price"] =
-            json!({"original_cents": original, "promotion_cents": promotion, "currency": currency});
-    }
-
-    fn other_terms(&mut self) {
-        let title = self.read(Field::Title, |cell, _| cell::title(cell));
-        self.set("title", title);
-        for (field, scopes) in LIMITS {
-            let read = |cell: &str, unit: &Unit| number::limit(cell, unit, scopes, QUANTITY_MAX);
-            if let Some(limit) = self.read(field, read) {
-                self.promotion["limits"][field.name()] = json!(limit);
-            }
-        }
-        if let Some(bits) = self.count(Field::Ipv6Prefix, 1, 128) {
-            self.promotion["limits"]["ipv6_prefix"] = json!(bits);
-        }
-        let sku_ids = self.read(Field::Skus, |cell, _| cell::sku_ids(cell));
-        self.set("sku_ids", sku_ids);
-        let declared = self.options.channels.as_deref();
-        let channels = self.read(Field::Channels, |cell, _| cell::channels(cell, declared));
-        self.set("channels", channels.flatten());
-        let timeout = self.duration(Field::PaymentTimeout, PAYMENT_TIMEOUT_MS_MAX);
-        self.set("payment_timeout_ms", timeout);
-        let kind = self.count(Field::Kind, 0, u32::MAX.into());
-        self.set("kind", kind);
-    }
-
-    fn rate(&mut self) {
-        let attempts = self.count(Field::RateAttempts, 0, ATTEMPTS_MAX);
-        let per_pin = self.count(Field::RatePerPin, 1, QUANTITY_MAX);
-        let per_ip = self.count(Field::RatePerIp, 1, QUANTITY_MAX);
-        let window = self.duration(Field::RateWindow, WINDOW_MS_MAX);
-        let fields = [
-            ("attempts", attempts),
-            ("per_pin", per_pin),
-            ("per_ip", per_ip),
-            ("window_ms", window),
-        ];
-        for (name, number) in fields {
-            if let Some(number) = number {
-                self.promotion["rate"][name] = json!(number);
-            }
-        }
-        if self.promotion.get("rate").is_some() {
-            if self
-                .given(Field::RatePerPin)
-                .or(self.given(Field::RatePerIp))
-                .is_none()
-            {
-                self.require(Field::RateAttempts, "the attempts of its rate limit");
-            }
-            self.require(Field::RateWindow, "the window of its rate limit");
-        }
-    }
-
-    fn count(&mut self, field: Field, min: u64, max: u64) -> Option<u64> {
-        self.read(field, |cell, unit| number::count(cell, unit, min..=max))
-    }
-
-    fn duration(&mut self, field: Field, max_ms: u64) -> Option<u64> {
-        self.read(field, |cell, unit| number::duration(cell, unit, max_ms))
+        self.row.unread = unread.take(UNREAD_MAX).collect();
     }
 
     /// The cell of a field and the unit of its column, unless the cell is empty or says "none".
     fn given(&self, field: Field) -> Option<(&'a str, &'a Unit)> {
         let column = self.table.column(field)?;
         let cell = self.text(column);
-        (!trimmed(cell).is_empty() && !cell::is_none(cell)).then_some((cell, column.unit()))
+        (!trimmed(cell).is_empty() && !cell::is_none(cell)).then_some((cell, &column.meaning.unit))
     }
 
     /// The text of a cell. A number includes the sign or unit that its format shows.
     fn text(&self, column: &Column) -> &'a str {
-        let is_number = column
-            .meaning
-            .field
-            .measure()
-            .is_some_and(|m| m != Measure::Time);
-        match &self.table.grid.style(self.row, column.at).shown {
-            Shown::Text(shown) if is_number => shown,
-            _ => self.cells.at(column.at),
+        match &self.table.grid.style(self.row.number, column.at).shown {
+            Shown::Text(shown) if is_number(column.meaning.field) => shown,
+            _ => self.table.text(self.row.number, column.at),
         }
     }
 
@@ -241,14 +150,16 @@ impl<'a> RowReader<'a> {
         parse: impl FnOnce(&str, &Unit) -> Result<T, CellError>,
     ) -> Option<T> {
         let (cell, unit) = self.given(field)?;
-        let parsed = if cell::is_error(cell) {
-            Err(CellError::new(
-                "error_cell",
-                "is a formula without a value: open the file in a spreadsheet, correct or recalculate it, and \
-                 save it",
-            ))
-        } else {
-            parse(cell, unit)
+        let parsed = match number::gap(cell).filter(|_| is_number(field)) {
+            _ if cell::is_error(cell) => {
+                let reason = "is a formula without a value: open the file in a spreadsheet, \
+                              correct or recalculate it, and save it";
+                Err(CellError::new("error_cell", reason))
+            }
+            // A space may group thousands, and spreadsheets write the non-breaking ones for that.
+            None | Some("\u{a0}" | "\u{202f}" | "\u{2009}") => parse(cell, unit),
+            Some(" ") => parse(cell, unit).inspect(|_| self.row.warn(Warning::SpaceInNumber)),
+            Some(_) => Err(CellError::new("unclear_number", "has several numbers")),
         };
         parsed.map_err(|error| self.refuse(field, &error)).ok()
     }
@@ -260,21 +171,31 @@ impl<'a> RowReader<'a> {
     }
 
     fn refuse(&mut self, field: Field, error: &CellError) {
-        self.problems.push(match self.table.column(field) {
-            Some(column) => RowProblem::of_cell(column, self.row, self.text(column), error),
-            None => RowProblem::of_row(error.code, &format!("the row {}", error.reason)),
-        });
+        let Some(column) = self.table.column(field) else {
+            return (self.row).refuse(error.code, &format!("the row {}", error.reason));
+        };
+        let problem = RowProblem::of_cell(column, self.row.number, self.text(column), error);
+        self.row.problems.push(problem);
+        self.row.outcome = Outcome::Refused;
     }
 
-    fn warn(&mut self, warning: Warning) {
-        if !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
-        }
+    /// Sets the term at a path such as `limits.per_pin`. In an update, an empty cell removes the
+    /// term, and a term without a column stays as it is.
+    fn set(&mut self, field: Field, path: &str, value: Option<impl Serialize>) {
+        let has_column = self.table.column(field).or(self.table.column(field.day()));
+        let value = match (value, field) {
+            (Some(value), _) => json!(value),
+            _ if !self.table.options.update || has_column.is_none() => return,
+            (_, Field::PaymentTimeout | Field::Channels) => return,
+            (_, Field::Title) => json!(""),
+            (_, Field::Skus) => json!([]),
+            (_, Field::Kind) => json!(0),
+            _ => Value::Null,
+        };
+        *(path.split('.')).fold(&mut self.promotion, |inner, key| &mut inner[key]) = value;
     }
+}
 
-    fn set(&mut self, key: &str, value: Option<impl Serialize>) {
-        if let Some(value) = value {
-            self.promotion[key] = json!(value);
-        }
-    }
+fn is_number(field: Field) -> bool {
+    field.measure().is_some_and(|own| own != Measure::Time)
 }

@@ -12,7 +12,7 @@ pub(super) struct Totals {
     group: u64,
     promotions: usize,
     /// The fewest filled cells of any promotion.
-    cells_min: usize,
+    cells_min: Option<usize>,
 }
 
 impl Totals {
@@ -20,16 +20,11 @@ impl Totals {
     /// sum of all promotions or of those since the last subtotal.
     pub(super) fn skip(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let id = row.given(Field::Id).map(|(text, _)| text);
+        let start = row.given(Field::Start).or(row.given(Field::StartDay));
         let has_label = match id {
             Some(id) if cell::is_total(id) => true,
             // 爆款汇总 with a start time is a promotion.
-            Some(id) => {
-                is_label(id)
-                    && row
-                        .given(Field::Start)
-                        .or(row.given(Field::StartDay))
-                        .is_none()
-            }
+            Some(id) => is_label(id) && start.is_none(),
             None => row.cells.filled.iter().any(|(_, text)| is_label(text)),
         };
         let is_total = has_label && self.is_sum(quantity);
@@ -44,14 +39,10 @@ impl Totals {
     pub(super) fn add(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let cells = row.cells.filled.len();
         let is_suspect = row.given(Field::Id).is_some_and(|(id, _)| is_label(id))
-            || self.promotions > 1 && self.is_sum(quantity) && cells < self.cells_min;
+            || self.promotions > 1 && self.is_sum(quantity) && Some(cells) < self.cells_min;
         self.all += quantity.unwrap_or(0);
         self.group += quantity.unwrap_or(0);
-        self.cells_min = if self.promotions == 0 {
-            cells
-        } else {
-            self.cells_min.min(cells)
-        };
+        self.cells_min = Some(self.cells_min.map_or(cells, |min| min.min(cells)));
         self.promotions += 1;
         is_suspect
     }

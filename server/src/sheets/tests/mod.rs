@@ -1,44 +1,100 @@
 //! Tables of headings, notes and cells, each with the promotion or the refusal that it must give.
-//! The black-box tests cover workbooks, the command line and the HTTP route.
+//! The black-box tests cover the command line and the HTTP route.
 
-use std::time::{Duration, Instant};
+mod cells;
+mod formatting;
+mod mappings;
+mod notes;
+
+use std::cell::Cell;
 
 use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, WINDOWS_1252};
-use serde_json::{Value, json};
 
 use super::*;
 
-mod prose;
+/// 0:00 on 2127-11-11 in Shanghai.
+const MIDNIGHT: &str = "2127-11-10T16:00:00.000Z";
 
 /// 20:00 and 22:00 on 2127-11-11 in Shanghai.
 const EIGHT: &str = "2127-11-11T12:00:00.000Z";
 const TEN: &str = "2127-11-11T14:00:00.000Z";
 
-/// Reads a file with flags such as `quantity=C`, `-D` (ignore a column) and `!A1` (ignore a note).
-fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, SheetError> {
-    let mut mapping = Mapping::default();
+thread_local! {
+    /// How many cells this test has looked up.
+    static VISITS: Cell<usize> = const { Cell::new(0) };
+}
+
+pub(super) fn count_visit() {
+    VISITS.set(VISITS.get() + 1);
+}
+
+/// The options for flags such as `quantity=C`, `-D` (ignore a column), `!A1` (ignore a note),
+/// `?D=yes` (a filter) and `@one` (a sheet).
+fn options(flags: &[&str]) -> SheetOptions {
+    let (mut mapping, mut sheet) = (Mapping::default(), None);
     for flag in flags {
         match flag.split_at_checked(1) {
-            Some(("-", column)) => mapping.ignored_columns.push(column.to_owned()),
-            Some(("!", cell)) => mapping.ignored_notes.push(cell.to_owned()),
-            _ => mapping.columns.push(Assignment::parse(flag).unwrap()),
+            Some(("-", column)) => mapping.ignore_columns.push(column.to_owned()),
+            Some(("!", cell)) => mapping.ignore_notes.push(cell.to_owned()),
+            Some(("?", filter)) => mapping.filters.push(filter.to_owned()),
+            Some(("@", name)) => sheet = Some(name.to_owned()),
+            _ => mapping.columns.push((*flag).to_owned()),
         }
     }
-    let options = SheetOptions {
-        time_zone: Some(cell::time::zone("+08:00").unwrap()),
+    SheetOptions {
+        time_zone: Some(cell::time::zone("Asia/Shanghai").unwrap()),
         currency: None,
-        sheet: None,
+        sheet,
         mapping,
+        saved: Mapping::default(),
+        strict: false,
+        update: false,
+        now: "2127-06-01T04:00:00Z".parse().unwrap(),
         channels: Some(Vec::new()),
         bounds: FileBounds {
             rows: 100_000,
             bytes: 64 << 20,
         },
-    };
-    match read(file.as_ref(), &options)? {
+    }
+}
+
+fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {
+    match read(file.as_ref(), options)? {
         Content::Sheet(sheet) => Ok(*sheet),
         Content::Lines(_) => panic!("the file was read as JSON"),
     }
+}
+
+fn sheet(file: impl AsRef<[u8]>, flags: &[&str]) -> Result<Sheet, SheetError> {
+    sheet_with(file, &options(flags))
+}
+
+/// For each row, its number and either its promotion or `"CELL code"` for each problem.
+#[track_caller]
+fn rows(file: impl AsRef<[u8]>) -> Value {
+    let row = |row: &Row| {
+        let problems = row.problems.iter();
+        let problems =
+            problems.map(|own| format!("{} {}", own.cell.as_deref().unwrap_or("-"), own.code));
+        let problems = json!(problems.collect::<Vec<_>>().join(", "));
+        json!([row.number, row.promotion.as_ref().unwrap_or(&problems)])
+    };
+    sheet(file, &[]).unwrap().rows.iter().map(row).collect()
+}
+
+/// For each row, the cells and texts of its unread content.
+fn unread_of(sheet: &Sheet) -> Vec<String> {
+    let describe = |unread: &Unread| {
+        let cell = unread.cell.as_deref().unwrap_or("-");
+        format!("{cell} {}", json!(unread)["text"].as_str().unwrap())
+    };
+    let row = |row: &Row| Vec::from_iter(row.unread.iter().map(describe)).join(", ");
+    sheet.rows.iter().map(row).collect()
+}
+
+#[track_caller]
+fn unread(file: impl AsRef<[u8]>, flags: &[&str]) -> Vec<String> {
+    unread_of(&sheet(file, flags).unwrap())
 }
 
 /// The first promotion, or else the cells that stop the import or the code that refuses the row.
@@ -50,8 +106,9 @@ fn first(file: &str, flags: &[&str]) -> Value {
         },
         Err(error) => {
             let layout = error.layout().unwrap_or_else(|| panic!("{file}: {error}"));
-            let columns = layout.unclear_columns().map(|column| column.cell.as_str());
-            let notes = layout.notes.iter().map(|note| note.cell.as_str());
+            let columns = layout.columns.iter().filter(|own| own.problem.is_some());
+            let columns = columns.map(|column| column.cell.as_str());
+            let notes = layout.notes.iter().filter_map(|note| note.cell.as_deref());
             let all: Vec<&str> = columns.chain(notes).chain(layout.missing.clone()).collect();
             json!(all.join(" "))
         }
@@ -74,14 +131,14 @@ fn warnings(file: impl AsRef<[u8]>) -> Vec<warnings::Warning> {
     use warnings::Warning::{NoLimitPerPin, StartsAtOnce};
     let mut row = sheet(file, &[]).unwrap().rows.pop().unwrap();
     assert!(row.problems.is_empty(), "{row:?}");
-    row.warn(jiff::Timestamp::UNIX_EPOCH);
+    row.record(Outcome::Valid, Vec::new(), Timestamp::UNIX_EPOCH);
     row.warnings
         .retain(|warning| ![StartsAtOnce, NoLimitPerPin].contains(warning));
     row.warnings
 }
 
 #[test]
-fn a_word_in_a_heading_is_understood_or_stops_the_import() {
+fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
     let quantities = [
         ("id,数量（万支）\na,2", json!(20_000)),
         ("id,Qty (k)\na,2", json!(2000)),
@@ -151,146 +208,12 @@ fn headings_in_two_rows_are_combined() {
         ),
         (
             ",,价格（美分）,\nid,数量,原价,活动价\na,1,9900,4900",
-            json!("C2 D2 C1"),
+            json!("C1"),
         ),
     ];
     check("/price/promotion_cents", &prices);
     let times = "id,数量,开始,,结束,\n,,日期,时间,日期,时间\na,1,2127/11/11,20:00,2127/11/11,22:00";
     check("/ends_at", &[(times, json!(TEN))]);
-}
-
-#[test]
-fn a_note_that_contradicts_the_columns_stops_the_import() {
-    let table = "id,数量,开始时间,原价,活动价,备注\na,5,2127/11/11 20:00,99,49,";
-    for (note, stops) in [
-        ("双十一秒杀（金额单位：分）", true),
-        ("所有价格以分为单位", true),
-        ("单位：万件", true),
-        ("单位：打", true),
-        ("All prices in USD", true),
-        ("Amounts in cents", true),
-        ("以下时间均为美东时间", true),
-        ("Times are UTC", true),
-        ("每人限购2件", true),
-        ("双十一秒杀（单位：元）", false),
-        ("时间均为北京时间（UTC+8）", false),
-        ("填报单位：华东分公司 2127年10月1日", false),
-        ("11月11日 20点场 目标100万元", false),
-        ("Try our best sale - part 2", false),
-    ] {
-        let above = format!("{note}\n{table}");
-        let below = format!("{table}\n,,,,,{note}");
-        for (file, cell) in [(above, "A1"), (below, "F3")] {
-            assert_eq!(first(&file, &[]) == cell, stops, "{file}");
-            assert_eq!(
-                first(&file, &[&format!("!{cell}")])["quantity"],
-                5,
-                "{file}"
-            );
-        }
-    }
-    let starts = [
-        ("11月11日 20:00 开抢\nid,qty\na,5", json!("A1")),
-        ("导出时间：2127-10-01 09:00\nid,qty\na,5", json!(5)),
-    ];
-    check("/quantity", &starts);
-}
-
-#[test]
-fn a_note_that_states_an_end_needs_an_end_in_the_table() {
-    for (note, states_end) in [
-        ("活动截止：2127-11-11 22:00", true),
-        ("今晚十点结束（10月1日更新）", true),
-        ("活动时间：11月11日 20:00-22:00", true),
-        ("11月11日-12日 秒杀", true),
-        ("即日起至11月12日", true),
-        ("22:00止", true),
-        ("Sale ends 12 Nov 2127", true),
-        ("8 PM to 10 PM", true),
-        ("2127-11-11 ~ 2127-11-12", true),
-        ("2127-11-11 20:00 秒杀计划", false),
-        ("11月11日-20点场，售完为止", false),
-        ("Year-end sale 2127-11-11", false),
-        ("导出时间：2127-10-01 09:00", false),
-    ] {
-        for (columns, has_end) in [
-            ("开始时间\na,5,2127/11/11 20:00", false),
-            ("开始时间,结束时间\na,5,2127/11/11 20:00,", false),
-            ("开始时间,结束时间\na,5,2127/11/11 20:00,22:00", true),
-            ("活动时间\na,5,2127/11/11 20:00-22:00", true),
-        ] {
-            let file = format!("{note}\nid,qty,{columns}");
-            assert_eq!(first(&file, &[]) == "A1", states_end && !has_end, "{file}");
-            assert_eq!(first(&file, &["!A1"])["starts_at"], EIGHT, "{file}");
-        }
-    }
-}
-
-#[test]
-fn a_note_that_states_a_discount_stops_the_import() {
-    for (note, stops) in [
-        ("全场8折", true),
-        ("全场八五折", true),
-        ("折扣：0.8", true),
-        ("下单立减 ¥20", true),
-        ("满100减20", true),
-        ("第二件半价", true),
-        ("Everything 20% OFF", true),
-        ("$5 off", true),
-        ("10% discount", true),
-        ("双11折扣活动", false),
-        ("三折叠手机专场", false),
-        ("Kick-off for 2 offices", false),
-    ] {
-        let file = format!("{note}\nid,qty,原价,活动价\na,5,99,49");
-        assert_eq!(first(&file, &[]) == "A1", stops, "{file}");
-        assert_eq!(first(&file, &["!A1"])["quantity"], 5, "{file}");
-    }
-    check("/quantity", &[("id,qty,折扣,立减\na,5,,", json!(5))]);
-}
-
-#[test]
-fn many_notes_do_not_each_scan_the_table() {
-    // A scan for each note takes many minutes.
-    let started = Instant::now();
-    let file = format!("id,qty,price,x\na,5,,\n{}", ",,,元\n".repeat(40_000));
-    assert_eq!(first(&file, &[])["quantity"], 5);
-    let elapsed = started.elapsed();
-    assert!(elapsed < Duration::from_secs(90), "{elapsed:?}");
-}
-
-#[test]
-fn an_error_value_in_an_unread_column_counts_as_a_figure() {
-    let cases = [
-        ("id,库存,促销库存\na,5000,#FORMULA!", json!("C1")),
-        ("id,库存,Kontingent\na,5000,#REF!", json!("C1")),
-        ("id,库存,是否参加\na,5,是\nb,5,是\nc,5,#N/A", json!("C1")),
-        ("id,qty,开始时间,场次\na,5,2127/1/1 8:00,#N/A", json!("D1")),
-        (
-            "id,qty,limit,原价,活动价,Beginn\na,5,1,9,8,#N/A",
-            json!("F1"),
-        ),
-        ("id,库存,毛利率\na,5,#DIV/0!", json!(5)),
-        ("id,活动库存,仓库库存\na,5,#N/A", json!(5)),
-    ];
-    check("/quantity", &cases);
-}
-
-#[test]
-fn an_updated_or_approved_term_stops_the_import() {
-    let cases = [
-        ("ID,Qty,Updated qty\na,5000,50", json!("C1")),
-        ("id,活动库存,Modified stock\na,5000,50", json!("C1")),
-        ("id,活动库存,审核数量\na,5000,50", json!("C1")),
-        ("id,qty,原价,活动价,更新后价格\na,5,9,8,7", json!("E1")),
-        ("id,qty,Updated start\na,5,2127/1/1 8:00", json!("C1")),
-        ("id,qty,更新时间,审核人\na,5,2127/1/1 8:00,007", json!(5)),
-        (
-            "id,qty,Updated,Updated cost price\na,5,2127/1/1,3",
-            json!(5),
-        ),
-    ];
-    check("/quantity", &cases);
 }
 
 #[test]
@@ -307,53 +230,67 @@ fn a_currency_sign_in_a_column_of_cents_is_refused() {
 }
 
 #[test]
-fn an_unread_column_that_could_hold_a_term_stops_the_import() {
-    for (headings, cells) in [
-        ("促销库存", "50"),
-        ("Promo Stock", "50"),
-        ("报名数量", "50"),
-        ("Kontingent", "50"),
-        ("每人限购量", "2"),
-        ("Customer Purchase Limit", "2"),
-        ("促销开始日期", "2127-11-11 20:00"),
-        ("Beginn", "2127-11-11 20:00"),
-        ("Preis", "€5"),
-        ("折扣", "八折"),
-        ("是否参加", "否"),
-        ("单位", "万件"),
-        ("", "50"),
-    ] {
-        let file = format!("id,库存,{headings},备注\na,5000,{cells},x");
-        assert_eq!(first(&file, &[]), "C1", "{file}");
-        assert_eq!(first(&file, &["-C"])["quantity"], 5000, "{file}");
-    }
-    let rivals = [
-        ("id,活动库存,秒杀数量\na,5,6", json!("C1")),
-        ("id,qty,原价,活动价,最终价\na,5,9,8,7", json!("E1")),
-        ("id,qty,原价,售价,到手价\na,5,9,8,7", json!("E1")),
+fn common_headings_are_known() {
+    let file =
+        "SKU,库存,促销库存,RRP,销售价,每人限购量,Release date\na,900,5,99,49,2,2127-11-11 20:00";
+    let expected = json!({
+        "promotion_id": "a", "sku_ids": ["a"], "quantity": 5, "starts_at": EIGHT, "limits": {"per_pin": 2},
+        "price": {"original_cents": 9900, "promotion_cents": 4900, "currency": "CNY"}
+    });
+    assert_eq!(first(file, &[]), expected);
+    let starts = [
         (
-            "id,qty,开始时间,截单时间\na,5,2127/1/1 8:00,2127/1/2",
-            json!("D1"),
+            "id,qty,Release date,Time\na,5,2127-11-11,20:00",
+            json!(EIGHT),
+        ),
+        (
+            "id,qty,Release date,Start\na,5,2120-01-01,2127-11-11 20:00",
+            json!(EIGHT),
+        ),
+        (
+            "id,qty,Release date,Start date\na,5,2120-01-01,2127-11-11",
+            json!(MIDNIGHT),
         ),
     ];
-    check("/quantity", &rivals);
+    check("/starts_at", &starts);
+    check("/quantity", &[("id,qty,RRP\na,5,99", json!(5))]);
+    check(
+        "/price/original_cents",
+        &[("id,qty,RRP,售价,秒杀价\na,5,99,80,49", json!(8000))],
+    );
 }
 
 #[test]
-fn an_unread_column_that_cannot_hold_a_term_is_only_listed() {
-    for file in [
-        "序号,id,qty,品牌,成本价,毛利率,条码,创建时间\n7,a,5,3M,12,30%,690123,2127/1/1",
-        "Nr,id,qty,Farbe,Telefon,促销库存\n1,a,5,rot,13800138000,\n2,b,6,blau,13800138001,",
-        "id,活动库存,仓库库存,可售数量\na,5,900,800",
-        "id,数量,库存,单位\na,5,900,件",
-        "id,qty,原价,秒杀价,活动折扣\na,5,10,8,0.8",
-        "id,qty,原价,秒杀价,会员价,折扣\na,5,10,8,9,80%",
-        "id,qty,开始时间,场次,上架时间\na,5,2127/11/11 20:00,20点场,2127/1/1",
-        "id,qty,limit,原价,活动价,楼层\na,5,1,10,8,3",
-    ] {
-        assert_eq!(first(file, &[])["quantity"], 5, "{file}");
-        assert!(!sheet(file, &[]).unwrap().ignored.is_empty(), "{file}");
-    }
+fn a_sale_price_needs_no_original_price() {
+    let one = json!({"promotion_cents": 4900, "currency": "CNY"});
+    let prices = [
+        ("id,qty,Price\na,5,49", one.clone()),
+        ("id,qty,原价,活动价\na,5,,49", one),
+        ("id,qty,原价,活动价\na,5,49,", json!("missing")),
+        ("id,qty,原价\na,5,49", json!("missing")),
+    ];
+    check("/price", &prices);
+}
+
+#[test]
+fn in_an_update_an_empty_cell_removes_its_term() {
+    let file = "id,qty,title,limit,price,结束日期,限流次数,限流窗口,支付时限\na,5,,不限,,,,,\n";
+    let options = SheetOptions {
+        update: true,
+        ..options(&[])
+    };
+    let expected = json!({
+        "promotion_id": "a", "quantity": 5, "title": "", "limits": {"per_pin": null},
+        "price": null, "ends_at": null, "rate": null
+    });
+    assert_eq!(
+        sheet_with(file, &options).unwrap().rows[0].promotion,
+        Some(expected)
+    );
+    assert_eq!(
+        first(file, &[]),
+        json!({"promotion_id": "a", "quantity": 5})
+    );
 }
 
 #[test]
@@ -364,7 +301,7 @@ fn a_mapping_resolves_what_is_not_understood() {
     }
     assert_eq!(first(stock, &["quantity(k)=C"])["quantity"], 2000);
     let german = "Plan\nAktion;Menge;Alt;Neu\na;5;9900;4900";
-    assert_eq!(first(german, &[]), "B2 C2 D2 promotion_id quantity");
+    assert_eq!(first(german, &[]), "promotion_id quantity");
     let flags = [
         "id=Aktion",
         "quantity=B",
@@ -381,10 +318,7 @@ fn a_mapping_resolves_what_is_not_understood() {
         &["qty=B", "-B"],
     ] {
         let error = sheet(stock, flags).unwrap_err();
-        assert!(
-            matches!(error, SheetError::InvalidMapping { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, SheetError::InvalidMapping(..)), "{error}");
     }
     for flag in ["quantity", "quantity=", "colour=B", "quantity(打)=B"] {
         assert!(Assignment::parse(flag).is_err(), "{flag}");
@@ -472,6 +406,7 @@ fn implausible_rows_get_a_warning() {
         ("id,qty,原价,活动价,SKU\na,1,49,39", W::ShortLastLine),
         ("id,qty,title\na,1,A\nb,2,B\nSumme,3,\n", W::LooksLikeTotal),
         ("id,qty,备注\na,1,限购2件\n", W::UnreadRemark),
+        ("id,qty\na,100 200\n", W::SpaceInNumber),
         (
             "id,title,qty\na,\"Big\nb,Case,20\nc,27\",30\n",
             W::QuotedLineBreak,

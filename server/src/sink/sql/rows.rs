@@ -291,7 +291,7 @@ row! {
 }
 
 /// The fields of a promotion's terms.
-const TERMS: [&str; 13] = [
+const TERMS: [&str; 14] = [
     "kind",
     "title",
     "sku_ids",
@@ -305,6 +305,7 @@ const TERMS: [&str; 13] = [
     "waiting_list",
     "draw",
     "pools",
+    "imported_quantity",
 ];
 
 /// The field that only `created_terms` has: whether the request named no channels.

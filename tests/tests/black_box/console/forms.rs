@@ -65,10 +65,10 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.fill("Promotion id", "tea")
         .fill("Quantity", "5")
         .fill("SKUs", "红色-XL，2, 3");
-    page.fill("Sale price", "19.99")
-        .press("Create")
-        .sees("Usual price: give both prices");
     page.fill("Usual price", "9.999")
+        .press("Create")
+        .sees("Sale price: enter it");
+    page.fill("Sale price", "19.99")
         .press("Create")
         .sees("CNY has 2 digits");
     // A double click does not confirm the warnings.

@@ -4,7 +4,7 @@ use qiang_tests::{Browser, Node};
 
 #[test]
 fn unclear_columns_and_notes_are_resolved_before_the_preview() {
-    const FILE: &str = "Amounts in cents\nAktion,Stock,Promo stock,List price,Sale price,Daily limit\n\
+    const FILE: &str = "Amounts in cents\nAktion,Stock,Approved stock,List price,Sale price,Daily limit\n\
         tea,5000,50,9900,4900,2\n";
     let Some(page) = Browser::with_language("en") else {
         return;
@@ -14,17 +14,17 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .upload("tea.csv", FILE.as_bytes())
         .sees("Missing: Promotion id");
     page.fill("Aktion", "promotion_id")
-        .sees("Parts of the file are not understood")
-        .sees("Promo stock (C2) It is not recognised")
+        .sees("Parts of the file need your decision")
         .sees("Ignore A1: Amounts in cents")
         .does_not_see("to be created");
-    page.fill("Promo stock", "quantity")
+    page.fill("Approved stock", "quantity")
         .fill("Daily limit", "ignore")
         .fill("Unit of List price", "pennies")
         .sees("A unit in the column mapping is not known");
     page.fill("Unit of List price", "cents")
         .fill("Unit of Sale price", "cents")
-        .sees("50 CN¥49.00 CN¥99.00");
+        .sees("50 CN¥49.00 CN¥99.00")
+        .sees("Not imported: Stock: 5000 (B3)");
     page.press("Create 1 promotion")
         .press("Create")
         .press("Yes, this is what I mean")
@@ -36,15 +36,31 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         [50, 4900]
     );
 
-    // The choices for one file do not carry over to the next.
+    // The same headings get the same mapping, and only a new column warns.
+    let corrected = "Aktion,Approved stock,Stock,List price,Sale price,Daily limit,OK\n\
+        tea,60,,9900,4500,2,yes\nrice,1,,2,1,2,no\n";
+    page.upload("tea.csv", corrected.as_bytes())
+        .sees("that you chose for these headings before")
+        .sees("Not imported: OK: yes (G2)")
+        .does_not_see("Not imported: Daily limit")
+        .sees("Quantity: 50 → 60")
+        .sees("Sale price: 49.00 → 45.00");
+    page.fill("Filter for OK", "yes")
+        .sees("1 row is filtered out")
+        .press("Update 1 promotion")
+        .press("Update")
+        .sees("1 updated");
+    assert_eq!(node.promotion_by_id("tea").view()["remaining"], 60);
+
+    // The choices do not carry over to other headings.
     page.press("中文")
         .upload(
             "rice.csv",
-            "单位：打\n活动编号,数量,促销库存\nrice,7,3\n".as_bytes(),
+            "单位：打\n活动编号,数量,核定库存\nrice,7,3\n".as_bytes(),
         )
-        .sees("促销库存 (C2) 无法识别这一列");
-    page.fill("促销库存", "ignore")
+        .sees("表格中有需要你确认的内容");
+    page.fill("核定库存", "ignore")
         .press("忽略 A1：单位：打")
         .sees("1 个待创建")
-        .sees("以下列不会导入：促销库存");
+        .sees("以下列不会导入：核定库存");
 }

@@ -125,6 +125,13 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
             &["begins at once", "[y/N]"],
         );
     }
+    let unread = format!("promo import '{}'", saved(&node, "id,qty,OK\nA,5,no"));
+    let asked = typed(&node, &unread, "n");
+    shows(
+        asked.exits(2),
+        &["\"OK\" with \"no\"", "that is not read? [y/N]"],
+    );
+    assert_eq!(asked.stdout.matches("[y/N]").count(), 1);
     assert_eq!(node.promotion_by_id("A").response().status, 404);
     typed(&node, hasty, "y").ok();
     shows(
@@ -149,7 +156,7 @@ fn times_are_in_the_zone_of_the_user_and_prices_are_money() {
         create(&format!("--starts-at {time}"))
             .fails_naming(2, &["write 2127-11-11T00:00:00+08:00"]);
     }
-    create("--price 5").fails_naming(2, &["add --original-price"]);
+    create("--original-price 5").fails_naming(2, &["add --price"]);
     let created = create(&format!(
         "--starts-at {MIDNIGHT} --price 980 --original-price 1,200 --currency JPY"
     ));
@@ -205,4 +212,24 @@ fn a_price_in_money_beside_one_in_cents_is_refused_and_not_dropped() {
     node.promotion("A").price(5900, 4990).create();
     let both = "promo update A --original-price 59 --promotion-cents 3990 --currency CNY";
     in_shanghai(&node, both).fails_naming(2, &["--original-price", "--promotion-cents"]);
+}
+
+#[test]
+fn a_promotion_with_one_price_keeps_one_price() {
+    let node = Node::start();
+    let prices = |line: &str| {
+        let price = &in_shanghai(&node, &format!("promo {line} -o json")).json()["price"];
+        json!([price["promotion_cents"], price["original_cents"]])
+    };
+    assert_eq!(
+        prices("create A --quantity 5 --price 49"),
+        json!([4900, 4900])
+    );
+    assert_eq!(prices("update A --price 59"), json!([5900, 5900]));
+    assert_eq!(prices("update A --original-price 99"), json!([5900, 9900]));
+    let cents = "update A --promotion-cents 100 --currency CNY";
+    assert_eq!(prices(cents), json!([100, 9900]));
+    let one = json!({"price": {"promotion_cents": 7, "currency": "CNY"}});
+    let changed = node.promotion_by_id("A").patch(&one).expect(200);
+    assert_eq!(changed["price"]["original_cents"], 7);
 }

@@ -109,3 +109,44 @@ fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
     node.post_text("/v1/sheets/preview?time_zone=Mars", "")
         .invalid_field("time_zone");
 }
+
+#[test]
+fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
+    let node = Node::start();
+    node.promotion("same").quantity(5).create();
+    node.promotion("other").quantity(5).create();
+    let file = "活动编号,数量,开始时间,结束时间,每人限购,原价,活动价\n\
+        good,1,2127-11-11,,1,2,1\nhasty,1,,,,1,2\nlate,1,2020-01-01,2020-01-02,1\nsame,5\n\
+        other,6\ngood,x,2127-11-11,2127-11-10\n,1\nslipped,1,,,1,4,999,\n小计,3";
+    let response = preview(&node, file);
+    let refused = json!([
+        [6, "- promotion_exists"],
+        [7, "B7 not_a_number, A7 duplicate_id, D7 ends_before_start"],
+        [8, "A8 missing"],
+        [9, "- extra_cells"],
+        [10, "A10 not_an_id"]
+    ]);
+    assert_eq!(
+        json!(rows(&response).as_array().expect("rows")[4..]),
+        refused
+    );
+    assert!(!response.text.contains("PATCH"), "{response}");
+    let rows = &response.json()["rows"];
+    let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
+    let expected = [
+        json!(["valid", []]),
+        json!([
+            "valid",
+            ["starts_at_once", "price_above_original", "no_limit_per_pin"]
+        ]),
+        json!([
+            "valid",
+            ["started_in_the_past", "already_over", "ends_as_day_begins"]
+        ]),
+        json!(["exists", []]),
+    ];
+    assert_eq!(results, expected);
+    node.promotion_by_id("good")
+        .response()
+        .refused(404, "promotion_not_found");
+}

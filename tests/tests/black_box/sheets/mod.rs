@@ -1,10 +1,9 @@
 //! Spreadsheet import and CSV export.
 
-mod cells;
 mod command;
+mod corrections;
 mod downloads;
 mod files;
-mod formatting;
 mod mapping;
 mod workbooks;
 

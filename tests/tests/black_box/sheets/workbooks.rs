@@ -10,13 +10,12 @@ use zip::write::SimpleFileOptions;
 
 use super::{MIDNIGHT, preview, rows};
 
-pub(super) const RELATIONS: &str =
-    "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+const RELATIONS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
 
 /// The headings, as shared strings.
 const HEAD: &str = r#"<row><c t="s"><v>0</v></c><c t="s"><v>1</v></c><c t="s"><v>3</v></c></row>"#;
 
-pub(super) fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
+fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, content) in parts {
         let options = SimpleFileOptions::default().compression_level(Some(1));
@@ -119,10 +118,7 @@ fn a_small_file_cannot_exhaust_the_memory_of_a_node() {
     assert_eq!(read, json!([[2, {"promotion_id": "A", "quantity": 1}]]));
 
     let long = "x".repeat(100_000);
-    let styles = format!(
-        r#"<fonts><font><name val="{long}"/></font></fonts><cellXfs>{}</cellXfs>"#,
-        r#"<xf fontId="0"/>"#.repeat(2000)
-    );
+    let styles = format!("<cellXfs>{}</cellXfs>", "<xf/>".repeat(400_000));
     let outside = r#"<row><c r="A4294967295"><v>1</v></c></row>"#;
     let skus = r#"<row><c/><c/><c t="s"><v>2</v></c></row>"#.repeat(200);
     for (file, code, named) in [
@@ -141,7 +137,7 @@ fn a_small_file_cannot_exhaust_the_memory_of_a_node() {
             "file_too_large",
             "in its cells",
         ),
-        (workbook(row, "A", &styles), "file_too_large", "styles"),
+        (workbook(row, "A", &styles), "file_too_large", "16 MiB"),
         (workbook(outside, "A", ""), "file_damaged", "XLSX"),
         (
             archive(&[("content.xml", "")]),

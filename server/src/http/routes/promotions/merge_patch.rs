@@ -169,7 +169,7 @@ fn null_if_unlimited(rate: Value) -> Value {
 
 /// Merges a patch into a value. Removed fields become null instead of disappearing, so that the
 /// parser still rejects unknown names.
-fn merged(present: &Value, patch: &Value) -> Value {
+pub(super) fn merged(present: &Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();
     };

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a promotion's state is computed at the time of the response.
 
+mod corrections;
 pub(crate) mod import;
 mod merge_patch;
 pub(crate) mod sheets;

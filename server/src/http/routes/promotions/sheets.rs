@@ -7,21 +7,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use qiang_engine::promotion::Channel;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::import::{LINES_MAX, numbered_lines, parse_offer};
+use super::import::{Batch, LINES_MAX, LineOutcome, numbered_lines, parse_offer};
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::request::channels::DeclaredChannels;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
-use crate::service::import::{Imported, Offer};
 use crate::sheets::cell::{money, time};
 use crate::sheets::file::FileBounds;
-use crate::sheets::{
-    self, Assignment, Content, Mapping, Row, RowProblem, Sheet, SheetError, SheetOptions,
-};
+use crate::sheets::{self, Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
 const BOUNDS: FileBounds = FileBounds {
@@ -40,7 +37,9 @@ pub(crate) async fn preview(
     query: Option<&str>,
     body: &[u8],
 ) -> ApiResult {
-    let options = parse_query(query, context.service.declared_channels())?;
+    let now = Timestamp::from_millisecond(context.service.now().0.cast_signed())
+        .unwrap_or(Timestamp::MAX);
+    let options = parse_query(query, context.service.declared_channels(), now)?;
     let permit = timeout(QUEUE_TIMEOUT, PREVIEW_PERMITS.acquire()).await;
     let permit =
         permit.map_err(|_| Problem::overloaded("other files are being read; try again"))?;
@@ -49,15 +48,17 @@ pub(crate) async fn preview(
     let read = tokio::task::spawn_blocking(move || (read(&file, &options), permit)).await;
     let (read, _permit) =
         read.map_err(|error| Problem::internal(format!("cannot read the file: {error}")))?;
-    let (mut sheet, offers) = read?;
-    let outcomes = context.service.import_dry_run(&offers).await;
-    let now = Timestamp::from_millisecond(context.service.now().0.cast_signed())
-        .unwrap_or(Timestamp::MAX);
+    let (mut sheet, batch) = read?;
+    let results = batch.run(context, true, None).await;
     let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
-    for (row, outcome) in offered.zip(outcomes) {
-        match outcome.map_err(Problem::from) {
-            Ok(Imported::Exists) => row.outcome = sheets::Outcome::Exists,
-            Ok(_) => row.warn(now),
+    for (row, result) in offered.zip(results) {
+        match result {
+            Ok(LineOutcome::Exists) => row.outcome = Outcome::Exists,
+            Ok(LineOutcome::Changed(changes)) => {
+                let changes = changes.iter().map(|change| json!(change));
+                row.record(Outcome::Changed, changes.collect(), now);
+            }
+            Ok(_) => row.record(Outcome::Valid, Vec::new(), now),
             // This error is a failure of the node, so fail the whole request. If the row were
             // reported as refused, the user might skip a valid row.
             Err(problem) if problem.status() >= 429 => return Err(problem),
@@ -67,15 +68,31 @@ pub(crate) async fn preview(
     Ok(Reply::json(200, &sheet))
 }
 
-fn parse_query(query: Option<&str>, channels: Vec<Channel>) -> Result<SheetOptions, Problem> {
-    let mut query = Query::parse_with_repeats(query, &["column", "ignore_column", "ignore_note"])?;
+fn parse_query(
+    query: Option<&str>,
+    channels: Vec<Channel>,
+    now: Timestamp,
+) -> Result<SheetOptions, Problem> {
+    let repeated = ["column", "ignore_column", "ignore_note", "where"];
+    let mut query = Query::parse_with_repeats(query, &repeated)?;
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
+    let currency = currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?;
     let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
-        currency: currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?,
+        saved: take_built_in(&mut query, currency.is_some())?,
+        currency,
         sheet: query.take("sheet"),
-        mapping: take_mapping(&mut query)?,
+        mapping: Mapping {
+            columns: query.take_all("column"),
+            ignore_columns: query.take_all("ignore_column"),
+            ignore_notes: query.take_all("ignore_note"),
+            filters: query.take_all("where"),
+            ..Mapping::default()
+        },
+        strict: query.take_flag("strict")?,
+        update: query.take_flag("update")?,
+        now,
         bounds: BOUNDS,
         channels: Some(channels),
     };
@@ -83,15 +100,17 @@ fn parse_query(query: Option<&str>, channels: Vec<Channel>) -> Result<SheetOptio
     Ok(options)
 }
 
-fn take_mapping(query: &mut Query<'_>) -> Result<Mapping, Problem> {
-    let columns = query.take_all("column");
-    let columns = columns.iter().map(|text| Assignment::parse(text));
-    let columns = columns.collect::<Result<_, _>>();
-    Ok(Mapping {
-        columns: columns.map_err(|reason| Problem::invalid("column", &reason))?,
-        ignored_columns: query.take_all("ignore_column"),
-        ignored_notes: query.take_all("ignore_note"),
-    })
+/// Takes the `mapping` parameter, which names a built-in mapping.
+fn take_built_in(query: &mut Query<'_>, has_currency: bool) -> Result<Mapping, Problem> {
+    match query.take("mapping").map(|name| Mapping::built_in(&name)) {
+        None => Ok(Mapping::default()),
+        Some(None) => Err(Problem::invalid("mapping", "is not shopify or woocommerce")),
+        Some(Some(mapping)) if has_currency => Ok(mapping),
+        Some(Some(_)) => {
+            let reason = "is required, because a shop's export does not state it";
+            Err(Problem::invalid("currency", reason))
+        }
+    }
 }
 
 /// Takes the `time_zone` parameter. A space in it is read as `+`, because an unescaped `+` is
@@ -104,7 +123,7 @@ pub(crate) fn take_zone(query: &mut Query<'_>) -> Result<Option<jiff::tz::TimeZo
 }
 
 /// Reads the rows, and builds the promotion to create for each row that has no problem.
-fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Vec<Offer>), SheetError> {
+fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetError> {
     let declared = options.channels.clone().unwrap_or_default();
     let mut sheet = match sheets::read(file, options)? {
         Content::Sheet(sheet) => *sheet,
@@ -118,22 +137,28 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Vec<Offer>), Shee
             }
         }
     };
-    let offer = |row: &mut Row| {
-        let offer = parse_offer(row.promotion.as_ref()?.to_string().as_bytes(), &declared);
-        offer
-            .map_err(|problem| row.refuse(problem.code(), problem.detail()))
-            .ok()
-    };
-    let offers = sheet.rows.iter_mut().filter_map(offer).collect();
-    Ok((sheet, offers))
+    let mut batch = Batch::new(options.update);
+    for row in sheet.rows.iter_mut().filter(|row| row.problems.is_empty()) {
+        let line = json!(row.promotion).to_string();
+        if let Err(problem) = batch.push(line.as_bytes(), &declared) {
+            row.refuse(problem.code(), problem.detail());
+        }
+    }
+    Ok((sheet, batch))
 }
 
 fn row_of_line((at, line): (u64, &[u8]), declared: &dyn DeclaredChannels) -> Row {
     let promotion: Value = serde_json::from_slice(line).unwrap_or_default();
-    let id = promotion["promotion_id"].as_str().map(str::to_owned);
-    let problem = parse_offer(line, declared).err();
-    let problem = problem.map(|problem| RowProblem::of_row(problem.code(), problem.detail()));
-    Row::new(at as u32 + 1, id, promotion, problem.into_iter().collect())
+    let mut row = Row {
+        number: at as u32 + 1,
+        promotion_id: promotion["promotion_id"].as_str().map(str::to_owned),
+        ..Row::default()
+    };
+    match parse_offer(line, declared) {
+        Ok(_) => row.promotion = Some(promotion),
+        Err(problem) => row.refuse(problem.code(), problem.detail()),
+    }
+    row
 }
 
 impl From<SheetError> for Problem {
@@ -145,12 +170,10 @@ impl From<SheetError> for Problem {
             SheetError::OtherKind(_) => Problem::new(400, "file_of_other_kind", title, detail),
             SheetError::Damaged(_) => Problem::new(400, "file_damaged", title, detail),
             SheetError::TooLarge(_) => Problem::new(400, "file_too_large", title, detail),
-            SheetError::HeadingsMissing { .. } => {
-                Problem::new(400, "headings_missing", title, detail)
-            }
-            SheetError::HeadingTwice { .. } => Problem::new(400, "heading_twice", title, detail),
+            SheetError::HeadingsMissing(..) => Problem::new(400, "headings_missing", title, detail),
+            SheetError::HeadingTwice(..) => Problem::new(400, "heading_twice", title, detail),
             SheetError::MappingNeeded(_) => Problem::new(400, "mapping_needed", title, detail),
-            SheetError::InvalidMapping { parameter, reason } => Problem::invalid(parameter, reason),
+            SheetError::InvalidMapping(parameter, reason) => Problem::invalid(parameter, reason),
             SheetError::ZoneNeeded { .. } => Problem::new(400, "time_zone_needed", title, detail),
             SheetError::SeveralSheets(names) | SheetError::NoSuchSheet(_, names) => {
                 Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())

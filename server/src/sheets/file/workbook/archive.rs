@@ -1,4 +1,4 @@
-//! Unpacks the zip archive of a workbook within the size limits, and walks its XML parts.
+//! Unpacks the zip archive of a workbook within the size limit, and walks its XML parts.
 
 use std::io::{Cursor, Read};
 
@@ -8,14 +8,8 @@ use quick_xml::events::{BytesStart, Event};
 use zip::ZipArchive;
 
 use super::damaged;
+use crate::sheets::cell::is_one_of;
 use crate::sheets::error::SheetError;
-use crate::sheets::file::FileBounds;
-
-/// Approximate memory that calamine uses for one style tag in addition to its strings, in bytes.
-const TAG_BYTES: usize = 256;
-
-/// The limit on worst-case memory for styles and the sheet list. Real files need far less.
-const STYLES_BYTES_MAX: usize = 128 << 20;
 
 /// Parts that identify other zip-based file types.
 const OTHER_KINDS: [(&str, &str); 4] = [
@@ -25,117 +19,131 @@ const OTHER_KINDS: [(&str, &str); 4] = [
     ("Index/Document.iwa", "a Numbers document"),
 ];
 
-/// The unpacked parts of a workbook, with their paths in lower case.
-pub(super) struct ArchiveParts(Vec<(String, Vec<u8>)>);
+/// The elements that are visited together with their content: a cell, a shared string, a font and
+/// a comment.
+const RECORDS: &str = "c|si|font|comment";
 
-/// What [`ArchiveParts::walk`] finds in an XML part.
-pub(super) enum XmlNode<'a> {
-    /// An opening tag, with the name of the child of the root that it belongs to.
-    Tag(&'a str, XmlTag<'a>),
-    Text(&'a str),
+/// Far more levels of XML than a workbook has.
+const DEPTH_MAX: usize = 64;
+
+/// The unpacked parts of a workbook, with their paths in lower case.
+pub(super) struct Archive(Vec<(String, Vec<u8>)>);
+
+/// An XML element. Only the [`RECORDS`] have content.
+pub(super) struct Element<'a> {
+    tag: BytesStart<'a>,
+    /// Its text or value, without formulas and phonetic hints.
+    pub(super) content: String,
+    pub(super) is_struck: bool,
+    pub(super) has_formula: bool,
 }
 
-/// An opening XML tag.
-pub(super) struct XmlTag<'a>(&'a BytesStart<'a>);
-
-impl ArchiveParts {
+impl Archive {
     /// Unpacks every part, because the sizes that an archive declares may be false.
-    pub(super) fn unpack(bytes: &[u8], bounds: FileBounds) -> Result<Self, SheetError> {
+    pub(super) fn unpack(bytes: &[u8], bytes_max: usize) -> Result<Self, SheetError> {
         let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         let has = |name| archive.index_for_name(name).is_some();
         if let Some((_, kind)) = OTHER_KINDS.iter().find(|(name, _)| has(name)) {
             return Err(SheetError::OtherKind(kind));
         }
-        let too_large =
-            || SheetError::TooLarge(format!("more than {} MiB unpacked", bounds.bytes >> 20));
-        let (mut parts, mut left, mut tags, mut longest) = (Vec::new(), bounds.bytes, 0, 0);
+        let size = format!("more than {} MiB unpacked", bytes_max >> 20);
+        let (mut parts, mut left) = (Vec::new(), bytes_max);
         for index in 0..archive.len() {
             let part = archive.by_index(index).map_err(damaged)?;
             let name = part.name().map_err(damaged)?.to_lowercase();
-            let mut content = Vec::new();
-            part.take(left as u64 + 1)
-                .read_to_end(&mut content)
-                .map_err(damaged)?;
-            left = left.checked_sub(content.len()).ok_or_else(too_large)?;
-            if name.contains("styles.xml") || name.contains("workbook.xml") {
-                tags += memchr::memchr_iter(b'<', &content).count();
-                longest = longest_attribute(&content).max(longest);
+            let (mut part, mut content) = (part.take(left as u64 + 1), Vec::new());
+            if part.read_to_end(&mut content).map_err(damaged)? > left {
+                return Err(SheetError::TooLarge(size));
             }
+            left -= content.len();
             parts.push((name.replace('\\', "/"), content));
         }
-        // calamine copies a font's name into every style that uses it, and a path into every sheet.
-        if tags.saturating_mul(TAG_BYTES + longest) > STYLES_BYTES_MAX {
-            return Err(SheetError::TooLarge("too many styles".to_owned()));
-        }
-        if !parts.iter().any(|(name, _)| name.ends_with("workbook.xml")) {
-            return Err(SheetError::OtherKind("a zip archive"));
-        }
-        Ok(ArchiveParts(parts))
+        Ok(Archive(parts))
     }
 
-    /// Visits the tags and texts of the part whose path ends with `path`, if there is one.
+    /// Visits the elements of the part whose path ends with `path`, each with the name of the child
+    /// of the root that it belongs to. Returns whether there is such a part.
     pub(super) fn walk(
         &self,
         path: &str,
-        mut visit: impl FnMut(XmlNode<'_>) -> Result<(), SheetError>,
-    ) -> Result<(), SheetError> {
+        mut visit: impl FnMut(&str, Element<'_>) -> Result<(), SheetError>,
+    ) -> Result<bool, SheetError> {
         let path = path.trim_start_matches(['.', '/']).to_lowercase();
         let found = self.0.iter().filter(|(name, _)| name.ends_with(&path));
         let Some((_, xml)) = found.min_by_key(|(name, _)| name.len()) else {
-            return Ok(());
+            return Ok(false);
         };
         let mut reader = Reader::from_reader(xml.as_slice());
         reader.config_mut().check_end_names = false;
         reader.config_mut().expand_empty_elements = true;
-        let (mut depth, mut section) = (0_usize, String::new());
+        // The names of the open elements, and the open record with its depth.
+        let (mut open, mut record) = (Vec::<String>::new(), None::<(usize, Element<'_>)>);
         loop {
-            match reader.read_event().map_err(damaged)? {
-                Event::Start(tag) => {
-                    if depth == 1 {
-                        tag.local_name().as_ref().clone_into(&mut section);
+            let is_content = matches!(&open[..], [.., parent, name]
+                if parent != "rPh" && is_one_of(name, "t|v"));
+            let content = record.as_mut().filter(|_| is_content);
+            match (reader.read_event().map_err(damaged)?, content) {
+                (Event::Start(tag), _) if open.len() < DEPTH_MAX => {
+                    let element = Element::new(tag);
+                    open.push(element.tag.local_name().as_ref().to_owned());
+                    if let Some((_, record)) = &mut record {
+                        record.is_struck |=
+                            element.is("strike") && element.flag("val") != Some(false);
+                        record.has_formula |= element.is("f");
+                    } else if is_one_of(&open[open.len() - 1], RECORDS) {
+                        record = Some((open.len(), element));
+                    } else {
+                        visit(open.get(1).map_or("", String::as_str), element)?;
                     }
-                    depth += 1;
-                    visit(XmlNode::Tag(&section, XmlTag(&tag)))?;
                 }
-                Event::End(_) => depth = depth.saturating_sub(1),
-                Event::Text(text) => visit(XmlNode::Text(&text))?,
-                Event::Eof => return Ok(()),
+                (Event::End(_), _) => {
+                    if let Some((_, record)) = record.take_if(|(depth, _)| *depth == open.len()) {
+                        visit(open.get(1).map_or("", String::as_str), record)?;
+                    }
+                    open.pop();
+                }
+                (Event::Text(text), Some((_, record))) => record.content.push_str(&text),
+                (Event::CData(text), Some((_, record))) => record.content.push_str(&text),
+                (Event::GeneralRef(name), Some((_, record))) => {
+                    record.content += &*unescape(&format!("&{};", &*name)).map_err(damaged)?;
+                }
+                (Event::Eof, _) if open.is_empty() => return Ok(true),
+                (Event::Eof | Event::Start(_), _) => return Err(damaged("its XML is invalid")),
                 _ => {}
             }
         }
     }
 }
 
-impl XmlTag<'_> {
-    pub(super) fn is(&self, name: &str) -> bool {
-        self.0.local_name().as_ref() == name
+impl<'a> Element<'a> {
+    fn new(tag: BytesStart<'a>) -> Self {
+        Element {
+            tag,
+            content: String::new(),
+            is_struck: false,
+            has_formula: false,
+        }
     }
 
-    /// The value of an attribute, in any namespace.
-    pub(super) fn text(&self, name: &str) -> Option<String> {
-        let mut attributes = self.0.attributes();
+    pub(super) fn is(&self, name: &str) -> bool {
+        self.tag.local_name().as_ref() == name
+    }
+
+    /// The value of an attribute, in any namespace, or an empty string.
+    pub(super) fn text(&self, name: &str) -> String {
+        let mut attributes = self.tag.attributes();
         let mut attributes = attributes.with_checks(false).map_while(Result::ok);
-        let found = attributes.find(|attribute| attribute.key.local_name().as_ref() == name)?;
-        Some(unescape(&found.value).ok()?.into_owned())
+        let found = attributes.find(|attribute| attribute.key.local_name().as_ref() == name);
+        let value = found.and_then(|found| Some(unescape(&found.value).ok()?.into_owned()));
+        value.unwrap_or_default()
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u32> {
-        self.text(name)?.trim().parse().ok()
+        self.text(name).trim().parse().ok()
     }
 
     pub(super) fn flag(&self, name: &str) -> Option<bool> {
-        self.text(name).map(|text| text == "1" || text == "true")
+        let text = self.text(name);
+        (!text.is_empty()).then(|| is_one_of(&text, "1|true"))
     }
-}
-
-/// The length of the longest quoted attribute value, in bytes.
-fn longest_attribute(xml: &[u8]) -> usize {
-    let length = |at: usize| match xml[at + 1..].trim_ascii_start() {
-        [mark @ (b'"' | b'\''), rest @ ..] => memchr::memchr(*mark, rest),
-        _ => None,
-    };
-    memchr::memchr_iter(b'=', xml)
-        .filter_map(length)
-        .max()
-        .unwrap_or(0)
 }

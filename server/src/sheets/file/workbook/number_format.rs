@@ -4,7 +4,7 @@
 
 use std::str::Chars;
 
-use super::number_text;
+use crate::sheets::cell::mentions;
 use crate::sheets::file::Shown;
 
 /// Excel allows 255 characters in a format.
@@ -13,40 +13,51 @@ const CODE_BYTES_MAX: usize = 1024;
 /// Suffixes that undo a format's division by a power of ten, as in `#,##0,"k"`.
 const SCALES: [(usize, [&str; 2]); 3] = [(3, ["k", "千"]), (4, ["w", "万"]), (6, ["m", "百万"])];
 
-/// The built-in formats that round a number or add something to it.
-pub(super) fn built_in(id: u32) -> Option<&'static str> {
+/// The code of a built-in format, as far as it rounds a number or changes its meaning.
+pub(super) fn built_in(id: u32) -> &'static str {
     match id {
-        1 | 3 | 37 | 38 => Some("0"),
-        2 | 4 | 39 | 40 => Some("0.00"),
-        9 | 10 => Some("0%"),
-        _ => None,
+        1 | 3 | 37 | 38 => "0",
+        2 | 4 | 39 | 40 => "0.00",
+        9 | 10 => "0%",
+        14..=22 | 27..=36 | 45..=47 | 50..=58 => "yyyy-mm-dd",
+        _ => "",
     }
 }
 
-/// How the format `code` shows the number `value`, and whether it hides some decimals.
-pub(super) fn show(code: &str, value: &str) -> (Shown, bool) {
-    // Dates are not numbers here. Zero and negative numbers have their own checks and warnings.
-    let Some(number) = value.parse::<f64>().ok().filter(|number| *number > 0.0) else {
-        return (Shown::Value, false);
-    };
+/// Formats a number with the 15 digits that spreadsheets keep. Further digits are rounding noise.
+pub(super) fn number_text(number: f64) -> String {
+    let rounded: f64 = format!("{number:.14e}").parse().unwrap_or(number);
+    if rounded.abs() < 1e15 {
+        return rounded.to_string();
+    }
+    format!("{rounded:E}").replace('E', "E+")
+}
+
+/// Whether the format `code` shows a date or a time of day.
+pub(super) fn is_time(code: &str) -> bool {
+    code.len() <= CODE_BYTES_MAX && Section::parse(&mut simplified(code).chars()).is_time
+}
+
+fn simplified(code: &str) -> String {
+    let code = code.to_lowercase().replace("general", "@");
+    code.replace("g/通用格式", "@")
+}
+
+/// How the format `code` shows a number, and whether it hides some decimals.
+pub(super) fn show(code: &str, number: f64) -> (Shown, bool) {
     if code.len() > CODE_BYTES_MAX {
         return (Shown::Other, false);
     }
-    let code = code.to_lowercase().replace("general", "@");
-    let code = code.replace("g/通用格式", "@");
-    if code.is_empty() || code.contains("0e+") || code.contains("?/") {
-        return (Shown::Value, false);
-    }
+    let code = simplified(code);
     let mut chars = code.chars();
-    loop {
+    // Zero and negative numbers have their own checks and warnings.
+    while number > 0.0 && !chars.as_str().is_empty() && !mentions(&code, "0e+|?/") {
         let section = Section::parse(&mut chars);
         if section.applies_to(number) {
-            return section.show(value, number);
-        }
-        if chars.as_str().is_empty() {
-            return (Shown::Value, false);
+            return section.show(&number_text(number), number);
         }
     }
+    (Shown::Value, false)
 }
 
 /// One of the parts of a format that semicolons separate.
@@ -64,6 +75,7 @@ struct Section {
     /// Commas after the last digit. Each divides the number by 1,000.
     trailing_commas: usize,
     is_percent: bool,
+    is_time: bool,
 }
 
 /// Which part of the number a digit placeholder belongs to.
@@ -95,6 +107,7 @@ impl Section {
                 ',' => section.trailing_commas += 1,
                 c => {
                     section.is_percent |= c == '%';
+                    section.is_time |= "ymdhs".contains(c);
                     section.literal().push(c);
                 }
             }
@@ -139,13 +152,8 @@ impl Section {
         };
         let bound = condition.trim_start_matches(['<', '>', '=']);
         let operator = &condition[..condition.len() - bound.len()];
-        bound.trim().parse().is_ok_and(|bound: f64| {
-            operator.contains(match number.total_cmp(&bound) {
-                std::cmp::Ordering::Less => '<',
-                std::cmp::Ordering::Equal => '=',
-                std::cmp::Ordering::Greater => '>',
-            })
-        })
+        let order = bound.trim().parse().map(|bound| number.total_cmp(&bound));
+        order.is_ok_and(|order| operator.contains(['<', '=', '>'][(order as i8 + 1) as usize]))
     }
 
     fn show(&self, value: &str, number: f64) -> (Shown, bool) {
@@ -197,7 +205,7 @@ mod tests {
             ("0\"箱\"00", "120", Shown::Other),
             (";;;", "5", Shown::Other),
         ] {
-            assert_eq!(show(code, value).0, expected, "{code}");
+            assert_eq!(show(code, value.parse().unwrap()).0, expected, "{code}");
         }
     }
 }

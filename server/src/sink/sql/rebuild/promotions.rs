@@ -83,6 +83,7 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
     let mut terms = terms.ok_or_else(|| invalid(id, "its terms are not a JSON object"))?;
     let draw = terms.remove("draw");
     let has_default_channels = terms.remove(DEFAULT_CHANNELS) == Some(true.into());
+    let imported_quantity = terms.remove("imported_quantity");
     let mut body = Value::Object(terms);
     body["promotion_id"] = id.into();
     body["quantity"] = 1.into();
@@ -90,6 +91,7 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
     if has_default_channels {
         offer.terms.channels = offer.terms.channels.clone().into_default();
     }
+    offer.terms.imported_quantity = imported_quantity.as_ref().and_then(Value::as_u64);
     if let Some(stored) = draw {
         let at = stored["at"].as_str().map(time);
         let mut draw = Draw::new(unix_ms(id, "draw.at", at.as_deref())?, seed);

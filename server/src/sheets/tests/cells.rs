@@ -1,14 +1,14 @@
 //! A cell is read as its author means it, or is refused with the name of the cell.
 
-use qiang_tests::Node;
 use serde_json::{Value, json};
 
-use super::{MIDNIGHT, preview, rows};
+use super::{MIDNIGHT, rows, warnings};
+use crate::sheets::warnings::Warning;
 
 /// Imports each of the `|`-separated cells under `heading`. The expected value is either the value
 /// at `pointer` in the promotion or the code of the refusal.
 #[track_caller]
-fn check(node: &Node, heading: &str, pointer: &str, cases: &[(&str, Value)]) {
+fn check(heading: &str, pointer: &str, cases: &[(&str, Value)]) {
     let other = if pointer.starts_with("/price") {
         "1"
     } else {
@@ -18,7 +18,7 @@ fn check(node: &Node, heading: &str, pointer: &str, cases: &[(&str, Value)]) {
         for cell in cells.split('|') {
             let quoted = cell.replace('"', "\"\"");
             let file = format!("活动编号,数量,{heading},活动价\nA,1,\"{quoted}\",{other}");
-            let read = match rows(&preview(node, file))[0][1].take() {
+            let read = match rows(file)[0][1].take() {
                 Value::String(problem) => json!(problem.strip_prefix("C2 ").expect("the cell")),
                 promotion => promotion.pointer(pointer).cloned().unwrap_or_default(),
             };
@@ -29,7 +29,6 @@ fn check(node: &Node, heading: &str, pointer: &str, cases: &[(&str, Value)]) {
 
 #[test]
 fn counts_and_durations() {
-    let node = Node::start();
     let counts = [
         (
             "1200|1,200| 1 200 |1\u{a0}200|１，２００|1200.0|1,200.00|1.200,00",
@@ -37,7 +36,10 @@ fn counts_and_durations() {
         ),
         ("1.2E+03|0.12万|1.2千件|1200件|1200 pcs", json!(1200)),
         ("|不限|无|-|None", Value::Null),
-        ("1.200|1.000", json!("unclear_number")),
+        (
+            "1.200|1.000|100\n200|1\t200|1 200\n300|100\u{3000}200",
+            json!("unclear_number"),
+        ),
         (
             "1.5|1,2|1,20,0|about 5|5 kg|NaN|n/a|5%|1-2|1e99|一百",
             json!("not_a_number"),
@@ -48,35 +50,28 @@ fn counts_and_durations() {
         ("-1|2147483649", json!("out_of_range")),
         ("#N/A|#DIV/0!", json!("error_cell")),
     ];
-    check(&node, "每人限购", "/limits/per_pin", &counts);
+    check("每人限购", "/limits/per_pin", &counts);
     check(
-        &node,
         "每人限购（万件）",
         "/limits/per_pin",
         &[("2|2万", json!(20_000))],
     );
     let two = [("2", json!(2))];
-    check(&node, "每人限购（千克）", "/limits/per_pin", &two);
-    check(&node, "限购数量（每单）", "/limits/per_order", &two);
+    check("每人限购（千克）", "/limits/per_pin", &two);
+    check("限购数量（每单）", "/limits/per_order", &two);
     let lengths = [
         ("15分钟|15 min|900s|0.25h", json!(900_000)),
         ("15|soon", json!("not_a_duration")),
         ("31天", json!("out_of_range")),
     ];
-    check(&node, "支付时限", "/payment_timeout_ms", &lengths);
+    check("支付时限", "/payment_timeout_ms", &lengths);
     for heading in ["支付时限（分钟）", "Minutes to pay"] {
-        check(
-            &node,
-            heading,
-            "/payment_timeout_ms",
-            &[("15", json!(900_000))],
-        );
+        check(heading, "/payment_timeout_ms", &[("15", json!(900_000))]);
     }
 }
 
 #[test]
 fn money() {
-    let node = Node::start();
     let amounts = [
         (
             "4999.9|4,999.90|¥4,999.90|￥ 4999.9|4999.9元|RMB 4999.9|4.999,90 €",
@@ -87,26 +82,26 @@ fn money() {
         ("0.001|free|NaN|8折|5.5 JPY|.5", json!("not_money")),
         ("-1|1e20", json!("out_of_range")),
         ("$5", json!("unclear_currency")),
-        ("", json!("missing")),
+        ("", Value::Null),
+        ("100\n200", json!("unclear_number")),
     ];
-    check(&node, "原价", "/price/original_cents", &amounts);
+    check("原价", "/price/original_cents", &amounts);
     check(
-        &node,
         "原价",
         "/price/currency",
         &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))],
     );
     let words = [("5", json!("CNY")), ("5 off", json!("not_money"))];
-    check(&node, "List price (net)", "/price/currency", &words);
+    check("List price (net)", "/price/currency", &words);
     let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
-    check(&node, "List price (USD)", "/price/currency", &dollars);
+    check("List price (USD)", "/price/currency", &dollars);
     for heading in ["原价 USD", "原价（美金，必填）"] {
-        check(&node, heading, "/price/currency", &[("5", json!("USD"))]);
+        check(heading, "/price/currency", &[("5", json!("USD"))]);
     }
     let five = [("5", json!(500))];
-    check(&node, "原价/千克", "/price/original_cents", &five);
+    check("原价/千克", "/price/original_cents", &five);
     let unknown = [("5", json!("unclear_currency"))];
-    check(&node, "原价（韩元）", "/price/original_cents", &unknown);
+    check("原价（韩元）", "/price/original_cents", &unknown);
     for heading in [
         "原价（分）",
         "原价 单位：分",
@@ -114,18 +109,12 @@ fn money() {
         "原价（人民币分）",
         "price.original_cents",
     ] {
-        check(
-            &node,
-            heading,
-            "/price/original_cents",
-            &[("1999", json!(1999))],
-        );
+        check(heading, "/price/original_cents", &[("1999", json!(1999))]);
     }
 }
 
 #[test]
 fn times() {
-    let node = Node::start();
     let evening = json!("2127-11-30T12:30:00.000Z");
     let times = [
         (
@@ -160,11 +149,11 @@ fn times() {
         ("2127/11/11 周三 0:00", json!("other_day")),
         // Shanghai skipped the last of these hours.
         (
-            "01/02/2127|11/11/27 0:00|1988-04-17 2:30|2127年11月11日 上午12点",
+            "01/02/2127|11/12 20:00|11/11/27 0:00|1988-04-17 2:30|2127年11月11日 上午12点",
             json!("unclear_time"),
         ),
         (
-            "20:00|11月11日|46702|2127-02-30|2127-11-11 25:00|soon|########",
+            "20:00|10-14|11.30|46702|2127-02-30|2127-11-11 25:00|soon|########",
             json!("not_a_time"),
         ),
         (
@@ -173,7 +162,7 @@ fn times() {
         ),
         ("1900-01-01|9999-12-31", json!("out_of_range")),
     ];
-    check(&node, "开始时间", "/starts_at", &times);
+    check("开始时间", "/starts_at", &times);
     for (heading, expected) in [
         ("Start (UTC)", MIDNIGHT),
         ("开始时间 UTC", MIDNIGHT),
@@ -186,20 +175,19 @@ fn times() {
         ("开始时间（美东时间）", "unknown_zone"),
     ] {
         let cases = [("2127-11-10 16:00", json!(expected))];
-        check(&node, heading, "/starts_at", &cases);
+        check(heading, "/starts_at", &cases);
     }
     let apart = "id,qty,开始日期（UTC）,开始时间\nA,1,2127/11/10,16:00";
-    assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
+    assert_eq!(rows(apart)[0][1]["starts_at"], MIDNIGHT);
     let apart = "id,qty,开始日期,开始时间,时区\nA,1,2127/11/11,1:00,Asia/Tokyo";
-    assert_eq!(rows(&preview(&node, apart))[0][1]["starts_at"], MIDNIGHT);
+    assert_eq!(rows(apart)[0][1]["starts_at"], MIDNIGHT);
 }
 
 #[test]
 fn start_and_end_may_share_a_cell_or_a_day() {
-    let node = Node::start();
     let read = |headings: &str, cells: &str| {
         let file = format!("活动编号,数量,{headings}\nA,1,{cells}");
-        match rows(&preview(&node, file))[0][1].take() {
+        match rows(file)[0][1].take() {
             Value::String(problem) => json!(problem),
             promotion => json!([promotion["starts_at"], promotion["ends_at"]]),
         }
@@ -251,24 +239,21 @@ fn start_and_end_may_share_a_cell_or_a_day() {
 
 #[test]
 fn an_end_that_leaves_its_last_day_out_is_warned_of() {
-    let node = Node::start();
     for (headings, cells, is_warned) in [
         ("开始日期,结束日期", "2127/11/1,2127/11/11", true),
         ("活动时间", "2127/11/1-2127/11/11", true),
         ("开始日期,结束日期", "2127/11/1,2127/11/11 0:00", false),
         ("开始时间,结束时间", "2127/11/1,2127年11月11日0点", false),
     ] {
-        let response = preview(&node, format!("id,qty,limit,{headings}\nA,1,1,{cells}"));
-        let row = &response.expect(200)["rows"][0];
-        assert_eq!(row["promotion"]["ends_at"], MIDNIGHT);
-        let warnings = Vec::from_iter(is_warned.then_some("ends_as_day_begins"));
-        assert_eq!(row["warnings"], json!(warnings), "{cells}");
+        let file = format!("id,qty,limit,{headings}\nA,1,1,{cells}");
+        assert_eq!(rows(&file)[0][1]["ends_at"], MIDNIGHT);
+        let expected = Vec::from_iter(is_warned.then_some(Warning::EndsAsDayBegins));
+        assert_eq!(warnings(file), expected, "{cells}");
     }
 }
 
 #[test]
 fn a_qualifier_in_the_heading_selects_the_kind_of_limit() {
-    let node = Node::start();
     for (headings, member) in [
         (
             "限购数量（每单）|限购（件/单）|限购/单|Limit (order)|单笔限购件数",
@@ -281,14 +266,13 @@ fn a_qualifier_in_the_heading_selects_the_kind_of_limit() {
         ),
     ] {
         for heading in headings.split('|') {
-            check(&node, heading, "/limits", &[("2", json!({member: 2}))]);
+            check(heading, "/limits", &[("2", json!({member: 2}))]);
         }
     }
 }
 
 #[test]
 fn lists_and_texts() {
-    let node = Node::start();
     let skus = [
         (
             "007,红 XL|007，红 XL|007、红 XL；|007\n红 XL",
@@ -305,15 +289,14 @@ fn lists_and_texts() {
         ("12E45", json!(["12E45"])),
         ("a\tb", json!("not_an_id")),
     ];
-    check(&node, "SKU", "/sku_ids", &skus);
+    check("SKU", "/sku_ids", &skus);
     let channels = [
         ("微信、APP|app/wechat", json!(["app", "wechat"])),
         ("抖音|,", json!("unknown_channel")),
     ];
-    check(&node, "渠道", "/channels", &channels);
+    check("渠道", "/channels", &channels);
     let long = "抢".repeat(171);
     check(
-        &node,
         "标题",
         "/title",
         &[(" 'tis ", json!("'tis")), (&long, json!("too_long"))],
@@ -321,42 +304,52 @@ fn lists_and_texts() {
 }
 
 #[test]
-fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
-    let node = Node::start();
-    node.promotion("same").quantity(5).create();
-    node.promotion("other").quantity(5).create();
-    let file = "活动编号,数量,开始时间,结束时间,每人限购,原价,活动价\n\
-        good,1,2127-11-11,,1,2,1\nhasty,1,,,,1,2\nlate,1,2020-01-01,2020-01-02,1\nsame,5\n\
-        other,6\ngood,x,2127-11-11,2127-11-10\n,1\nslipped,1,,,1,4,999,\n小计,3";
-    let response = preview(&node, file);
-    let refused = json!([
-        [6, "- promotion_exists"],
-        [7, "B7 not_a_number, A7 duplicate_id, D7 ends_before_start"],
-        [8, "A8 missing"],
-        [9, "- extra_cells"],
-        [10, "A10 not_an_id"]
-    ]);
-    assert_eq!(
-        json!(rows(&response).as_array().expect("rows")[4..]),
-        refused
-    );
-    assert!(!response.text.contains("PATCH"), "{response}");
-    let rows = &response.json()["rows"];
-    let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
-    let expected = [
-        json!(["valid", []]),
-        json!([
-            "valid",
-            ["starts_at_once", "price_above_original", "no_limit_per_pin"]
-        ]),
-        json!([
-            "valid",
-            ["started_in_the_past", "already_over", "ends_as_day_begins"]
-        ]),
-        json!(["exists", []]),
+fn a_date_without_a_year_is_its_next_occurrence_and_gets_a_warning() {
+    // Today is 2127-06-01.
+    for (cells, start, end) in [
+        ("11月11日 20:00,22:00", "2127-11-11T12", "2127-11-11T14"),
+        ("Nov 11 8pm,11/11 22:00", "2127-11-11T12", "2127-11-11T14"),
+        ("6月1日 20点-22点,", "2127-06-01T12", "2127-06-01T14"),
+        ("5-31 20:00,6月2日 20:00", "2128-05-31T12", "2128-06-02T12"),
+        (
+            "12月31日20点至1月1日20点,",
+            "2127-12-31T12",
+            "2128-01-01T12",
+        ),
+        (
+            "2130-02-01 8:00,29 Feb 8:00",
+            "2130-02-01T00",
+            "2132-02-29T00",
+        ),
+    ] {
+        let file = format!("id,qty,start,end\na,1,{cells}\n");
+        let read = &rows(&file)[0][1];
+        let expected = [start, end].map(|hour| json!(format!("{hour}:00:00.000Z")));
+        assert_eq!(json!([read["starts_at"], read["ends_at"]]), json!(expected));
+        assert_eq!(warnings(&file), [Warning::YearAssumed], "{cells}");
+    }
+    let times = [
+        ("11月11日（周三）20:00", json!("other_day")),
+        ("2月30日", json!("not_a_time")),
     ];
-    assert_eq!(results, expected);
-    node.promotion_by_id("good")
-        .response()
-        .refused(404, "promotion_not_found");
+    check("开始时间", "/starts_at", &times);
+}
+
+#[test]
+fn a_period_may_name_the_part_of_the_day_once() {
+    let ends = [
+        ("8-10pm|晚上8点-10点", json!("2127-11-11T14:00:00.000Z")),
+        (
+            "晚上10点-2点|晚上10点-凌晨2点",
+            json!("2127-11-11T18:00:00.000Z"),
+        ),
+        ("11-1pm", json!("not_a_time")),
+        ("晚上8点-6点", json!("ends_before_start")),
+    ];
+    for (cells, expected) in ends {
+        let cells = format!("2127/11/11 {}", cells.replace('|', "|2127/11/11 "));
+        check("活动时间", "/ends_at", &[(&cells, expected)]);
+    }
+    let apart = rows("id,qty,日期,场次\na,5,2127/11/11,8-10pm");
+    assert_eq!(apart[0][1]["starts_at"], "2127-11-11T12:00:00.000Z");
 }

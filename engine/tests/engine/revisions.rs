@@ -1,0 +1,82 @@
+//! A corrected import changes the stock by the difference to the quantity that was imported before.
+
+use qiang_engine::codec::{self, Since};
+use qiang_engine::command::{Code, PromotionChange, Revision};
+use qiang_engine::promotion::{Promotion, Terms};
+use qiang_engine::{Command, UnixMs};
+
+use crate::changes::{Leader, grab_of};
+use crate::records::golden;
+use crate::support::promotion_id;
+
+fn importing(quantity: u64) -> PromotionChange {
+    PromotionChange {
+        revision: Since(Some(Revision {
+            quantity: Some(quantity),
+            ..Revision::default()
+        })),
+        ..PromotionChange::default()
+    }
+}
+
+fn command(change: PromotionChange) -> Command {
+    Command::ChangePromotion {
+        promotion_id: promotion_id("A"),
+        change: Box::new(change),
+    }
+}
+
+fn promotion(leader: &Leader) -> Promotion {
+    let mut shards = leader.sequencer.replica().shards();
+    let found = shards.find_map(|shard| shard.promotion(&promotion_id("A")).cloned());
+    found.unwrap()
+}
+
+#[test]
+fn a_correction_keeps_manual_changes_and_sales_and_a_retry_adds_nothing() {
+    let mut leader = Leader::with_promotions(15);
+    let by_hand = command(PromotionChange {
+        add_quantity: Some(20),
+        ..PromotionChange::default()
+    });
+    let [first, retry] = [150, 150].map(|quantity| command(importing(quantity)));
+    leader.decide(&[grab_of("o-1", &[("A", 5)]), first, by_hand, retry]);
+    assert_eq!(promotion(&leader).counters.remaining, 165);
+    assert_eq!(leader.decide(&[command(importing(150))]), None);
+    leader.decide(&[command(importing(100))]);
+    let counters = promotion(&leader).counters;
+    assert_eq!((counters.original, counters.added), (100, 20));
+}
+
+#[test]
+fn a_correction_cannot_remove_units_that_are_sold() {
+    let mut leader = Leader::with_promotions(15);
+    leader.decide(&[grab_of("o-1", &[("A", 5)])]);
+    let predicted = promotion(&leader).predict_change(&importing(4), UnixMs(0));
+    assert_eq!(
+        predicted,
+        Err(Code::InsufficientRemaining { remaining: 95 })
+    );
+    assert_eq!(leader.decide(&[command(importing(4))]), None);
+    leader.decide(&[command(importing(5))]);
+    assert_eq!(promotion(&leader).counters.remaining, 0);
+}
+
+#[test]
+fn a_correction_waits_for_protocol_15() {
+    let correction = command(importing(150));
+    assert_eq!(correction.min_protocol_version(), 15);
+    assert_eq!(Leader::with_promotions(14).decide(&[correction]), None);
+}
+
+#[test]
+fn terms_with_an_imported_quantity_are_encoded_as_they_were_written() {
+    let terms = Terms {
+        pools: vec![promotion_id("hall")],
+        imported_quantity: Some(150),
+        ..Terms::default()
+    };
+    let stored = golden("terms_with_imported_quantity", &codec::encode(&terms));
+    assert_eq!(codec::decode::<Terms>(&stored).unwrap(), terms);
+    assert_eq!(codec::encode(&terms), stored);
+}

@@ -1,0 +1,99 @@
+//! The flags of `qiang promo import` that say how a table is read, and the file that keeps them.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::program::Failure;
+use crate::program::terminal::print_stderr;
+use crate::sheets::file::decode;
+use crate::sheets::{Assignment, Mapping};
+
+/// How the columns, notes and rows of a table are read.
+#[derive(Debug, Args)]
+pub(super) struct MappingArgs {
+    /// Read a column as a field, such as quantity=促销库存 or quantity=C; can be repeated
+    ///
+    /// COLUMN is a heading or a column letter. The fields are `promotion_id`, `title`, `quantity`,
+    /// `starts_at`, `start_date`, `ends_at`, `end_date`, `time_zone`, `per_pin`, `per_order`,
+    /// `per_ip`, `unpaid_per_pin`, `ipv6_prefix`, `original_price`, `promotion_price`, `currency`,
+    /// `sku_ids`, `channels`, `payment_timeout`, `rate_attempts`, `rate_window`, `kind`,
+    /// `waiting_list`, `draw_at`, `pools`, `per_key`, `limit_period`, `unpaid_counts_cancels`,
+    /// `rate_per_pin` and `rate_per_ip`.
+    ///
+    /// A field can state the unit of the column: `promotion_price(cents)=D`, `quantity(万)=B`,
+    /// `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded.
+    #[arg(long = "column", value_name = "FIELD=COLUMN")]
+    #[arg(value_parser = |text: &str| Assignment::parse(text).map(|_| text.to_owned()))]
+    columns: Vec<String>,
+    /// Leave out the column with this heading or letter; can be repeated
+    #[arg(long = "ignore-column", value_name = "COLUMN")]
+    ignore_columns: Vec<String>,
+    /// Disregard the note or comment in this cell, such as A1, or with this text; can be repeated
+    #[arg(long = "ignore-note", value_name = "CELL")]
+    ignore_notes: Vec<String>,
+    /// Import only the rows with this value, such as 审核结果=通过; can be repeated
+    ///
+    /// `Status=Planned|Live` accepts either value, and `Status!=Draft` accepts all others.
+    #[arg(long = "where", value_name = "COLUMN=VALUE")]
+    filters: Vec<String>,
+    /// Read the table with a saved mapping, or with the built-in one for shopify or woocommerce
+    #[arg(long, value_name = "FILE")]
+    mapping: Option<PathBuf>,
+    /// Save the columns, units and filters as a mapping that ignores everything that is unread now
+    #[arg(long, value_name = "FILE")]
+    save_mapping: Option<PathBuf>,
+}
+
+impl MappingArgs {
+    pub(super) fn flags(&self) -> Mapping {
+        Mapping {
+            columns: self.columns.clone(),
+            ignore_columns: self.ignore_columns.clone(),
+            ignore_notes: self.ignore_notes.clone(),
+            filters: self.filters.clone(),
+            ..Mapping::default()
+        }
+    }
+
+    /// The mapping that `--mapping` names, or an empty one.
+    pub(super) fn load(&self, has_currency: bool) -> Result<Mapping, Failure> {
+        let Some(path) = &self.mapping else {
+            return Ok(Mapping::default());
+        };
+        let invalid = |reason| Failure::Usage(format!("--mapping {}: {reason}", path.display()));
+        if let Some(mapping) = path.to_str().and_then(Mapping::built_in) {
+            let reason = "the export does not state its currency: add --currency, such as USD";
+            return has_currency
+                .then_some(mapping)
+                .ok_or_else(|| invalid(reason.to_owned()));
+        }
+        let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let text = decode(&bytes).map_err(|_| invalid("it is not a text file".to_owned()))?;
+        serde_json::from_str(&text).map_err(|error| invalid(format!("it is not valid: {error}")))
+    }
+
+    /// Writes the file that `--save-mapping` names, if any. It replaces only an earlier mapping, so
+    /// that swapped arguments cannot destroy the spreadsheet.
+    pub(super) fn save(&self, mapping: &Mapping) -> Result<(), Failure> {
+        let Some(path) = &self.save_mapping else {
+            return Ok(());
+        };
+        let name = path.display();
+        let failed = |reason| Failure::Usage(format!("--save-mapping {name}: {reason}"));
+        let earlier = path
+            .is_file()
+            .then(|| std::fs::read(path).unwrap_or_default());
+        let is_mapping =
+            |text: &str| text.is_empty() || serde_json::from_str::<Mapping>(text).is_ok();
+        if earlier.is_some_and(|bytes| !decode(&bytes).is_ok_and(|text| is_mapping(&text))) {
+            return Err(failed("the file exists and is not a mapping".to_owned()));
+        }
+        let text = serde_json::to_string_pretty(mapping).expect("a mapping has only strings");
+        std::fs::write(path, text + "\n").map_err(|error| failed(error.to_string()))?;
+        print_stderr(format_args!(
+            "saved the mapping: use it with --mapping {name}"
+        ));
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! An import with `--update` corrects promotions, and repeating it changes nothing.
+
+use qiang_tests::Node;
+use serde_json::{Value, json};
+
+use super::saved;
+
+/// Imports one line with `update=true`, and returns its result.
+#[track_caller]
+fn update(node: &Node, query: &str, line: &Value) -> Value {
+    let path = format!("/v1/promotions/import?update=true{query}");
+    node.post_text(&path, &line.to_string()).json()
+}
+
+#[test]
+fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
+    let mut node = Node::start();
+    let import = |node: &Node, row: &str, flags: &[&str]| {
+        let file = saved(node, format!("id,qty,price,limit,SKU\n{row}\n"));
+        node.cli(&[&["promo", "import", &file], flags].concat())
+    };
+    import(&node, "A,100,49,2,s1", &[]).ok();
+    node.grab("o-1", "alice").of("A", 2).granted();
+    let by_hand = json!({"add_quantity": 20, "title": "Kept"});
+    node.promotion_by_id("A").patch(&by_hand).expect(200);
+
+    let corrected = "A,150,45,,s2";
+    import(&node, corrected, &[]).fails_naming(1, &["add --update"]);
+    let preview = import(&node, corrected, &["--update", "--dry-run"]);
+    for change in [
+        "quantity 100 → 150",
+        "49.00 CNY → 45.00 CNY",
+        "per_pin 2 → none",
+    ] {
+        assert!(preview.ok().contains(change), "{preview}");
+    }
+    assert_eq!(node.promotion_by_id("A").view()["remaining"], 118);
+    import(&node, corrected, &["--update"]).fails_naming(0, &["0 created, 1 updated"]);
+    let view = node.promotion_by_id("A").view();
+    let fields = ["remaining", "imported_quantity", "title", "sku_ids"].map(|name| &view[name]);
+    assert_eq!(json!(fields), json!([168, 150, "Kept", ["s2"]]));
+    assert_eq!(view["price"]["original_cents"], 4500);
+
+    node.kill();
+    node.restart();
+    import(&node, corrected, &["--update"]).fails_naming(0, &["0 updated, 1 there already"]);
+    let export = saved(&node, node.cli(&["promo", "list", "-o", "csv"]).ok());
+    let again = node.cli(&["promo", "import", &export, "--update", "--strict"]);
+    again.fails_naming(0, &["0 updated, 1 there already"]);
+    assert_eq!(node.promotion_by_id("A").view()["version"], view["version"]);
+}
+
+#[test]
+fn concurrent_corrections_and_manual_changes_each_count_once() {
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    for quantity in [110, 90, 150] {
+        let line = json!({"promotion_id": "A", "quantity": quantity});
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| assert_eq!(update(&node, "", &line)["status"], 200));
+                scope.spawn(|| {
+                    node.promotion_by_id("A")
+                        .patch(&json!({"add_quantity": 1}))
+                        .expect(200)
+                });
+            }
+        });
+    }
+    assert_eq!(node.promotion_by_id("A").view()["remaining"], 159);
+}
+
+#[test]
+fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
+    let node = Node::start();
+    node.promotion("A").quantity(5).create();
+    node.grab("o-1", "alice").of("A", 2).granted();
+    node.promotion("over").quantity(5).create();
+    node.cli(&["promo", "call-off", "over", "--yes"]).ok();
+    let later = "2127-11-11T00:00:00Z";
+    for (line, code) in [
+        (
+            json!({"promotion_id": "A", "quantity": 1, "title": "x"}),
+            "insufficient_remaining",
+        ),
+        (
+            json!({"promotion_id": "A", "quantity": 9, "starts_at": later}),
+            "already_started",
+        ),
+        (
+            json!({"promotion_id": "over", "quantity": 5, "ends_at": later}),
+            "ended",
+        ),
+    ] {
+        assert_eq!(update(&node, "&dry_run=true", &line)["code"], code);
+        assert_eq!(update(&node, "", &line)["code"], code);
+        let preview = node.post_text("/v1/sheets/preview?update=true", &line.to_string());
+        assert_eq!(preview.expect(200)["rows"][0]["problems"][0]["code"], code);
+    }
+    assert_eq!(node.promotion_by_id("A").view()["version"], 1);
+    let new = json!({"promotion_id": "new", "quantity": 1});
+    let twice = node.post_text(
+        "/v1/promotions/import?update=true",
+        &format!("{new}\n{new}"),
+    );
+    assert!(
+        twice.text.contains("created") && twice.text.contains("earlier line"),
+        "{twice}"
+    );
+}
