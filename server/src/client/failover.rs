@@ -72,9 +72,8 @@ impl AttemptOutcome {
             // During a rolling upgrade, an older node lacks routes that the others have.
             Some("unavailable" | "snapshot_refused" | "not_found") => Self::NotExecuted,
             Some("internal") if kind == RequestKind::Read => Self::NotExecuted,
-            Some("outcome_unknown" | "internal") => Self::Unknown,
-            // A gateway's error does not reveal whether the node executed the request.
-            None if reply.status.is_server_error() => Self::Unknown,
+            // A gateway's error has no code, and does not reveal whether a node got the request.
+            Some("outcome_unknown" | "internal") | None => Self::Unknown,
             _ => Self::Final,
         }
     }

@@ -141,11 +141,14 @@ impl Client {
         })
     }
 
-    /// Sends a `GET` and returns the body of its error response; `None` if it succeeds.
+    /// Sends a `GET` and returns the body of a node's error response; `None` if it succeeds.
     pub(crate) async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
         let reply = failover::send(&self.nodes, &ClientRequest::get(path)).await?;
-        let problem = || serde_json::from_slice(&reply.body).unwrap_or_default();
-        Ok((!reply.status.is_success()).then(problem))
+        if reply.status.is_success() {
+            return Ok(None);
+        }
+        reply.code().ok_or_else(|| reply.failure())?;
+        Ok(serde_json::from_slice(&reply.body).ok())
     }
 
     /// A long-polling `GET`, which the node may hold for up to `wait`.

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::ClientConfig;
 use super::address::ServerAddress;
 use super::trust;
 use crate::api::reply::response::HISTORY;
-use crate::program::Failure;
+use crate::program::{Failure, code_from_node};
 
 /// The connect timeout. A node on the same network responds in milliseconds or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,10 +70,10 @@ impl NodeReply {
         Failure::from_problem(self.status.as_u16(), &self.body)
     }
 
-    /// The `code` of an error response. A gateway's response has none.
+    /// The `code` of a node's error response. `None` for a gateway's response.
     pub(super) fn code(&self) -> Option<String> {
         let problem: Value = serde_json::from_slice(&self.body).ok()?;
-        problem["code"].as_str().map(str::to_owned)
+        code_from_node(&problem).map(str::to_owned)
     }
 }
 

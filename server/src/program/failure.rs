@@ -10,6 +10,9 @@ pub(crate) const USAGE: u8 = 2;
 /// Exit code of a server error or a local error.
 pub(crate) const SERVER: u8 = 5;
 
+/// The start of the `type` of every error response that a node writes.
+const TYPE_PREFIX: &str = "urn:problem-type:qiang:";
+
 /// Advice for a request whose outcome is unknown.
 const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to find out";
 
@@ -79,16 +82,16 @@ impl Failure {
     }
 
     /// Converts an error response. The message is its `detail`, followed by its stable `code`.
+    /// A response that is not a node's proves no refusal, so it is always a server error.
     pub(crate) fn from_problem(status: u16, body: &[u8]) -> Self {
-        let problem: Option<Value> = serde_json::from_slice(body).ok();
-        let text = |field: &str| {
-            let value = problem.as_ref()?.get(field)?;
-            value.as_str().map(printable)
-        };
-        let code = text("code").unwrap_or_else(|| format!("status {status}"));
-        let reason = text("detail").or_else(|| text("title"));
+        let problem: Value = serde_json::from_slice(body).unwrap_or_default();
+        let text = |field: &str| problem[field].as_str().map(printable);
+        let reason = ["detail", "title", "message"].into_iter().find_map(text);
         let reason = reason.unwrap_or_else(|| "the server gave no reason".to_owned());
-        let orders = problem.as_ref().and_then(orders_in).unwrap_or_default();
+        let Some(code) = code_from_node(&problem).map(printable) else {
+            return Failure::Server(format!("{reason} (status {status}, not from a qiang node)"));
+        };
+        let orders = orders_in(&problem).unwrap_or_default();
         let mut message = format!("{reason}{orders} ({code})");
         if code == "outcome_unknown" {
             message.push_str(UNKNOWN_OUTCOME_ADVICE);
@@ -102,12 +105,17 @@ impl Failure {
             400 | 405 | 413..=415 | 431 => Failure::Usage(message),
             401 | 403 => Failure::Unauthorised(message),
             408 | 429 | 500.. => Failure::Server(message),
-            // qiang refuses requests with specific error codes. A generic or missing code therefore
-            // comes from a gateway, another service, or an older node.
-            _ if code == "not_found" || text("code").is_none() => Failure::Server(message),
+            // An older node lacks the route.
+            _ if code == "not_found" => Failure::Server(message),
             _ => Failure::Refused(message),
         }
     }
+}
+
+/// The `code` of an error response, if a node wrote it. Many gateways have a `code` field too.
+pub(crate) fn code_from_node(problem: &Value) -> Option<&str> {
+    let is_from_node = problem["type"].as_str()?.starts_with(TYPE_PREFIX);
+    problem["code"].as_str().filter(|_| is_from_node)
 }
 
 /// A message suffix that names the orders which caused a refusal.
@@ -144,9 +152,25 @@ impl From<std::io::Error> for Failure {
 mod tests {
     use super::*;
 
+    /// A node's error response with these fields.
+    fn from_node(status: u16, fields: &str) -> Failure {
+        let body = format!(r#"{{"type":"urn:problem-type:qiang:x",{fields}}}"#);
+        Failure::from_problem(status, body.as_bytes())
+    }
+
     fn code_of(status: u16, code: &str) -> u8 {
-        let body = format!(r#"{{"code":"{code}","detail":"d"}}"#);
-        Failure::from_problem(status, body.as_bytes()).exit_code()
+        from_node(status, &format!(r#""code":"{code}","detail":"d""#)).exit_code()
+    }
+
+    #[test]
+    fn the_error_of_a_gateway_is_no_refusal_whatever_its_status_and_code() {
+        let body = br#"{"type":"about:blank","code":"flows_forgotten","message":"no route"}"#;
+        for status in [400, 401, 403, 404, 409, 410, 429, 503] {
+            let failure = Failure::from_problem(status, body);
+            assert_eq!(failure.exit_code(), SERVER, "{failure}");
+            assert!(!failure.has_code("flows_forgotten"), "{failure}");
+            assert!(failure.to_string().starts_with("no route"), "{failure}");
+        }
     }
 
     #[test]
@@ -168,7 +192,7 @@ mod tests {
 
     #[test]
     fn only_an_unknown_outcome_gets_the_advice_of_its_command() {
-        let unknown = || Failure::from_problem(504, br#"{"code":"outcome_unknown"}"#);
+        let unknown = || from_node(504, r#""code":"outcome_unknown""#);
         assert!(!unknown().to_string().contains("promo"));
         let advised = |failure: Failure| failure.with_outcome_advice("or ask").to_string();
         assert!(advised(unknown()).ends_with("to find out, or ask"));
@@ -177,34 +201,36 @@ mod tests {
 
     #[test]
     fn a_problem_is_printed_with_its_detail_and_code() {
-        let body = br#"{"code":"sold_out","detail":"0 of A remain, 2 asked"}"#;
-        let failure = Failure::from_problem(409, body);
+        let failure = from_node(
+            409,
+            r#""code":"sold_out","detail":"0 of A remain, 2 asked""#,
+        );
         assert_eq!(failure.to_string(), "0 of A remain, 2 asked (sold_out)");
         let failure = Failure::from_problem(502, b"<html>");
         assert_eq!(
             failure.to_string(),
-            "the server gave no reason (status 502)"
+            "the server gave no reason (status 502, not from a qiang node)"
         );
     }
 
     #[test]
     fn a_code_is_not_confused_with_a_longer_code_or_with_the_detail() {
-        let body = br#"{"code":"promotion_not_found","detail":"no promotion other_history"}"#;
-        let failure = Failure::from_problem(404, body);
+        let body = r#""code":"promotion_not_found","detail":"no promotion other_history""#;
+        let failure = from_node(404, body);
         assert!(failure.has_code("promotion_not_found"));
         assert!(!failure.has_code("not_found") && !failure.has_code("other_history"));
     }
 
     #[test]
     fn a_refusal_names_the_orders_that_caused_it() {
-        let reason = |body: &str| Failure::from_problem(409, body.as_bytes()).to_string();
+        let reason = |fields: &str| from_node(409, fields).to_string();
         assert_eq!(
-            reason(r#"{"code":"pin_limit","detail":"no","orders":["o-1","o-2"]}"#),
+            reason(r#""code":"pin_limit","detail":"no","orders":["o-1","o-2"]"#),
             "no; held by o-1, o-2 (pin_limit)"
         );
         let order = r#"{"pin":"bob","items":[{"promotion_id":"A","quantity":2}]}"#;
         assert_eq!(
-            reason(&format!(r#"{{"code":"c","detail":"no","order":{order}}}"#)),
+            reason(&format!(r#""code":"c","detail":"no","order":{order}"#)),
             "no; it is A:2 for bob (c)"
         );
     }

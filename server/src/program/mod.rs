@@ -9,5 +9,6 @@ pub(crate) mod terminal;
 
 pub(crate) use atomic_file::{AtomicFile, means_stdout};
 pub use failure::Failure;
+pub(crate) use failure::code_from_node;
 pub(crate) use metrics_server::serve_metrics;
 pub(crate) use signals::StopSignals;

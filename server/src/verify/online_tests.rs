@@ -32,6 +32,11 @@ fn granted(order: &str) -> Value {
     json!({"type": "granted", "order_id": order, "items": [{"promotion_id": "A", "quantity": 1}]})
 }
 
+fn problem(status: u16, code: &str) -> (u16, String) {
+    let body = json!({"type": format!("urn:problem-type:qiang:{code}"), "code": code});
+    (status, body.to_string())
+}
+
 /// Serialises flows with the cursors 100, 200, and so on.
 fn flows(bodies: &[Value]) -> Vec<String> {
     (1..)
@@ -130,9 +135,7 @@ fn the_promotion_list_is_read_until_there_is_no_next_page() {
     let lines = flows(&[created(), granted("o-1")]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => (200, page(flows, &lines)),
-        one if one.starts_with("/v1/promotions/A") => {
-            (404, json!({"code": "promotion_not_found"}).to_string())
-        }
+        one if one.starts_with("/v1/promotions/A") => problem(404, "promotion_not_found"),
         first if parameter(first, "after").is_none() => {
             (200, json!({"promotions": [], "next": "0"}).to_string())
         }
@@ -170,9 +173,7 @@ fn a_promotion_that_is_only_in_the_flows_is_drift() {
     let lines = flows(&[created()]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") => (200, page(flows, &lines)),
-        one if one.starts_with("/v1/promotions/A") => {
-            (404, json!({"code": "promotion_not_found"}).to_string())
-        }
+        one if one.starts_with("/v1/promotions/A") => problem(404, "promotion_not_found"),
         _ => (200, list(&[])),
     }));
     let report = verify(&client, Duration::from_millis(300)).unwrap();
@@ -252,7 +253,7 @@ fn promotions_with_purged_flows_are_reported_and_skipped() {
     let lines = flows(&[granted("o-0")]);
     let client = node(Arc::new(move |path: &str| match path {
         flows if flows.starts_with("/v1/flows") && parameter(flows, "after") == Some("1") => {
-            (410, json!({"code": "flows_forgotten"}).to_string())
+            problem(410, "flows_forgotten")
         }
         flows if flows.starts_with("/v1/flows") => (200, page(flows, &lines)),
         _ => (200, list(&[view(7)])),

@@ -8,7 +8,7 @@ use crate::api::Problem;
 use crate::service::NotAdmitted;
 
 /// Memory is freed by retention or by an operator, so a quick retry would only add load.
-const MEMORY_FULL_RETRY_AFTER_S: u64 = 10;
+const MEMORY_FULL_RETRY_AFTER_MS: u64 = 10_000;
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
@@ -42,9 +42,7 @@ impl From<Rejection> for Problem {
             _ => of_code(code, name),
         };
         let problem = match code {
-            Code::RateLimited { retry_after_ms } => {
-                problem.with_retry_after(retry_after_ms.div_ceil(1000).max(1))
-            }
+            Code::RateLimited { retry_after_ms } => problem.with_retry_after_ms(retry_after_ms),
             Code::SoldOut { remaining } | Code::InsufficientRemaining { remaining } => {
                 problem.with_remaining(remaining)
             }
@@ -209,7 +207,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::MemoryFull => {
             let detail = "a node has no memory for more orders; nothing was done";
             Problem::new(429, "memory_full", "Memory full", detail)
-                .with_retry_after(MEMORY_FULL_RETRY_AFTER_S)
+                .with_retry_after_ms(MEMORY_FULL_RETRY_AFTER_MS)
         }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };

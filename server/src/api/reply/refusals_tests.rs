@@ -139,9 +139,11 @@ fn a_mismatch_shows_the_existing_order() {
 }
 
 #[test]
-fn retry_after_is_in_seconds_rounded_up() {
+fn the_retry_time_is_exact_in_the_body_and_rounded_up_in_the_header() {
     for (retry_after_ms, seconds) in [(0, 1), (1, 1), (1000, 1), (1001, 2), (3_600_000, 3600)] {
-        let reply = rejected(Code::RateLimited { retry_after_ms }).into_reply();
+        let problem = rejected(Code::RateLimited { retry_after_ms });
+        assert_eq!(document(&problem)["retry_after_ms"], retry_after_ms);
+        let reply = problem.into_reply();
         assert_eq!(reply.retry_after_s, Some(seconds), "{retry_after_ms} ms");
     }
 }

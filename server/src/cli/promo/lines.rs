@@ -273,7 +273,8 @@ mod tests {
         };
         let created = json!({"line": 1, "status": 201, "outcome": "created"});
         let exists = json!({"line": 2, "status": 200, "outcome": "exists"});
-        let other = json!({"line": 3, "status": 409, "code": "promotion_exists"});
+        let kind = "urn:problem-type:qiang:promotion_exists";
+        let other = json!({"line": 3, "type": kind, "status": 409, "code": "promotion_exists"});
         let away = json!({"line": 4, "status": 503, "code": "unavailable"});
         assert_eq!(code(&[created.clone(), exists]), Ok(()));
         assert_eq!(code(&[created.clone(), away.clone()]), Err(5));

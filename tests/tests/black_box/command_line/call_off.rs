@@ -21,7 +21,7 @@ fn left(held: u64, confirmed: u64, done: bool) -> (u16, Value) {
 
 #[test]
 fn a_call_off_is_repeated_until_it_is_done() {
-    let timeout = (504, json!({"code": "outcome_unknown"}));
+    let timeout = scripted_server::problem(504, "outcome_unknown");
     // The last paid unit belongs to a purged order.
     let steps = [left(9, 1, false), left(4, 1, false), timeout];
     let run = call_off_with([&steps[..], &[left(0, 1, true)]].concat());

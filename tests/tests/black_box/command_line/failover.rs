@@ -1,7 +1,8 @@
 //! `--server` with several nodes: which failures are survived, and which requests are sent twice.
 
+use super::scripted_server;
 use qiang_tests::{Cluster, Node, Run, binary, free_port, run, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -32,7 +33,8 @@ fn dead_address() -> String {
 
 /// Starts a server that is ready, and gives every other request this response. An empty response
 /// closes the connection. Returns the server's address.
-fn ready_server(response: &'static str) -> String {
+fn ready_server(response: &str) -> String {
+    let response = response.to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     thread::spawn(move || {
@@ -41,13 +43,20 @@ fn ready_server(response: &'static str) -> String {
             let is_check = lines.next().is_some_and(|line| line.contains("/readyz"));
             lines.find(String::is_empty);
             let ready = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-            drop((&stream).write_all(if is_check { ready } else { response }.as_bytes()));
+            drop((&stream).write_all(if is_check { ready } else { &response }.as_bytes()));
             // Closing with an unread request body would reset the connection.
             drop(stream.shutdown(std::net::Shutdown::Write));
             lines.for_each(drop);
         }
     });
     address
+}
+
+fn rejecting_server((status, body): &(u16, Value)) -> String {
+    let length = body.to_string().len();
+    ready_server(&format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+    ))
 }
 
 #[test]
@@ -82,14 +91,28 @@ fn without_a_response_only_an_idempotent_write_is_sent_again() {
 fn any_write_is_sent_again_after_a_node_reports_that_it_changed_nothing() {
     let node = Node::start();
     let promotion = node.promotion("A").quantity(5).create();
-    let unavailable = ready_server(
-        "HTTP/1.1 503 X\r\nconnection: close\r\ncontent-length: 22\r\n\r\n{\"code\":\"unavailable\"}",
-    );
+    let unavailable = rejecting_server(&scripted_server::problem(503, "unavailable"));
     let address = node.http_address();
     let servers = [unavailable.as_str(), address.as_str()];
     qiang(&servers, "promo update A --add-quantity 2").ok();
     assert_eq!(promotion.remaining(), 7);
     qiang(&servers, &grab("o-1", "A:8")).fails_naming(1, &["sold_out"]);
+}
+
+#[test]
+fn the_error_of_a_gateway_proves_neither_a_refusal_nor_that_nothing_was_done() {
+    let node = Node::start();
+    let promotion = node.promotion("A").quantity(5).create();
+    let address = node.http_address();
+    for (status, code) in [(503, "unavailable"), (404, "route_not_found")] {
+        let gateway = rejecting_server(&(status, json!({"code": code})));
+        let servers = [gateway.as_str(), address.as_str()];
+        let unknown = ["not from a qiang node", "may have been done"];
+        qiang(&servers, "promo update A --add-quantity 2").fails_naming(5, &unknown);
+        qiang(&[&gateway], &grab("o-1", "A:1")).fails_naming(5, &unknown);
+        qiang(&servers, &grab("o-1", "A:1")).ok();
+        assert_eq!(promotion.remaining(), 4);
+    }
 }
 
 #[test]

@@ -1,9 +1,15 @@
 //! An HTTP server with fixed responses, for cases that are hard to provoke on a real node.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread;
+
+/// An error response as a node writes it.
+pub(super) fn problem(status: u16, code: &str) -> (u16, Value) {
+    let kind = format!("urn:problem-type:qiang:{code}");
+    (status, json!({"type": kind, "code": code}))
+}
 
 /// Starts a server that gives these responses in order and then repeats the last one. Returns its
 /// address.

@@ -20,6 +20,7 @@ impl Problem {
     pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
         // `type` is a URN rather than a URL, because there is no web page for it to link to.
+        // Clients tell a node's errors from a gateway's by its prefix.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
         out.extend_from_slice(parts.code.as_bytes());
         out.extend_from_slice(b"\",\"title\":\"");
@@ -39,6 +40,10 @@ impl Problem {
         if let Some(remaining) = parts.remaining {
             out.extend_from_slice(b",\"remaining\":");
             write_number(remaining, out);
+        }
+        if let Some(after_ms) = parts.retry_after_ms {
+            out.extend_from_slice(b",\"retry_after_ms\":");
+            write_number(after_ms, out);
         }
         if let Some(order) = &parts.order {
             write_json_field("order", &OrderJson::from(&**order), out);
@@ -87,7 +92,7 @@ impl Problem {
     pub(crate) fn head(&self) -> Reply {
         Reply {
             code: self.0.code,
-            retry_after_s: self.0.retry_after_s,
+            retry_after_s: self.0.retry_after_ms.map(|ms| ms.div_ceil(1000).max(1)),
             allow: self.0.allow,
             close: self.0.close,
             ..Reply::new(self.0.status, Media::Problem, Bytes::new())
@@ -154,7 +159,7 @@ mod tests {
         assert_eq!(
             read(&refused),
             json!({"type": "urn:problem-type:qiang:overloaded", "title": "Overloaded", "status": 429, "code": "overloaded",
-                   "detail": "wait", "promotion_id": "P-1", "remaining": 17})
+                   "detail": "wait", "promotion_id": "P-1", "remaining": 17, "retry_after_ms": 1000})
         );
         let nobody = Problem::no_route("/\"\n\u{7}");
         assert_eq!(

@@ -35,7 +35,7 @@ struct ProblemDetails {
     shards: Vec<ShardProblem>,
     sheets: Vec<String>,
     layout: Option<Box<Layout>>,
-    retry_after_s: Option<u64>,
+    retry_after_ms: Option<u64>,
     allow: Option<&'static str>,
     close: bool,
 }
@@ -74,7 +74,7 @@ impl Problem {
             shards: Vec::new(),
             sheets: Vec::new(),
             layout: None,
-            retry_after_s: None,
+            retry_after_ms: None,
             allow: None,
             close: false,
         }))
@@ -173,7 +173,7 @@ impl Problem {
 
     /// 429: the node is overloaded and rejected the request without applying it.
     pub(crate) fn overloaded(detail: &'static str) -> Self {
-        Self::new(429, "overloaded", "Overloaded", detail).with_retry_after(1)
+        Self::new(429, "overloaded", "Overloaded", detail).with_retry_after_ms(1000)
     }
 
     /// 503: the request was not applied.
@@ -185,7 +185,7 @@ impl Problem {
 
     /// 503: the request was not applied, and `detail` gives the reason.
     pub(crate) fn unavailable_because(detail: impl Into<Cow<'static, str>>) -> Self {
-        Self::new(503, "unavailable", "Unavailable", detail).with_retry_after(1)
+        Self::new(503, "unavailable", "Unavailable", detail).with_retry_after_ms(1000)
     }
 
     /// 503: this node should get no traffic.
@@ -250,9 +250,9 @@ impl Problem {
         problem
     }
 
-    /// Adds `Retry-After`, in seconds.
-    pub(crate) fn with_retry_after(mut self, after_s: u64) -> Self {
-        self.0.retry_after_s = Some(after_s);
+    /// Adds the retry time. The body has it too, because a result in a batch has no `Retry-After`.
+    pub(crate) fn with_retry_after_ms(mut self, after_ms: u64) -> Self {
+        self.0.retry_after_ms = Some(after_ms);
         self
     }
 
