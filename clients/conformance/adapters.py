@@ -8,11 +8,15 @@ An adapter reads one JSON command per line, runs all commands concurrently, and 
 
 `op` is a method of the client, or "open" to create one, or "abort" to abort a running call. Arguments and values
 have the field names of the HTTP API. `error` is "api", "unavailable", "unknown", "cancelled", "argument" or "other".
+
+A client that is opened with `hook` records its attempts, which the op "attempts" returns. With `"hook": "fail"`, the
+hook throws. With `token_file`, the token is a callback that reads this file.
 """
 
 import asyncio
 import itertools
 import json
+import os
 import shlex
 import time
 from collections.abc import Generator
@@ -51,7 +55,8 @@ class Call:
 
 
 class Adapter:
-    def __init__(self, name: str, process: asyncio.subprocess.Process, log: IO[str]) -> None:
+    def __init__(self, name: str, process: asyncio.subprocess.Process, log: IO[str], command: str) -> None:
+        self._command = command
         self.name = name
         self._process = process
         self._log = log
@@ -64,7 +69,11 @@ class Adapter:
         process = await asyncio.create_subprocess_exec(
             *shlex.split(command), stdin=pipe, stdout=pipe, stderr=log, env=env, limit=1 << 26
         )
-        return cls(name, process, log)
+        return cls(name, process, log, command)
+
+    async def another(self) -> Self:
+        """A new process, which no other case uses."""
+        return await self.start(self.name, self._command, dict(os.environ), self._log)
 
     async def stop(self) -> None:
         if self._process.returncode is None:

@@ -117,6 +117,72 @@ async def test_a_promotion_is_created_changed_listed_and_closed(t: Fixture) -> N
     expect(await c("delete_promotion", p), state="deleted")
 
 
+async def test_a_rate_limit_carries_its_retry_time(t: Fixture) -> None:
+    c, window_ms = await t.client(), 86_400_000
+    refusal = await c.grab(unique("o"), await t.promotion(c, rate={"window_ms": window_ms, "attempts": 0}))
+    assert refusal["code"] == "rate_limited" and 0 < refusal["retry_after_ms"] <= window_ms, refusal
+
+
+async def test_an_order_id_is_usable_after_a_refusal_until_it_is_abandoned(t: Fixture) -> None:
+    c, order, early, paid = await t.client(), unique("o"), unique("o"), unique("o")
+    p = await t.promotion(c, 0)
+    expect(await c.grab(order, p), code="sold_out")
+    await c("change_promotion", p, add_quantity=1)
+    expect(await c.grab(order, p), granted=True)
+    for abandoned in (order, early):
+        expect(await c("abandon", abandoned, promotion_ids=[p, p]), order={"state": "returned", "reason": "downstream"})
+        expect(await c.grab(abandoned, p), code="order_returned")
+    expect(await c.grab(paid, p), granted=True)
+    await c("confirm", paid)
+    expect(await c("abandon", paid, promotion_ids=[p]), ok=False, code="order_confirmed")
+
+
+async def test_payments_and_refunds_are_shown_in_the_order_the_promotion_and_the_feed(t: Fixture) -> None:
+    c, order = await t.client(), unique("o")
+    p = await t.promotion(c, 3, price={"promotion_cents": 500, "currency": "EUR"})
+    expect(await c("availability", p), buyable=True, reason=None, draw_at=None, waiting_list_open=False)
+    await c.grab(order, p, 3)
+    expect(await c("availability", await t.promotion(c, 0)), buyable=False, reason="sold_out")
+    confirmed_at = (await c("confirm", order))["order"]["closed_at"]
+    await c("change_order", order, items=[units(p, 2)], refund=True)
+    money = {"currency": "EUR", "paid_cents": 1500, "refunded_cents": 500}
+    refund = {"promotion_id": p, "currency": "EUR", "refunded_cents": 500}
+    read = await c("get_order", order)
+    expect(read, items=[{"refunded_cents": 500}], refunds=[refund])
+    assert confirmed_at and read["confirmed_at"] == confirmed_at, read
+    expect(await c("get_promotion", p), price={"original_cents": 500}, revenue=[money], revenue_incomplete=False)
+    feed = await c("changes", order_id=order, types=["order.changed"], count=1)
+    expect(feed, changes=[{"amounts": [refund | {"paid_cents": 0}]}])
+
+
+async def test_a_merge_changes_one_field_and_keeps_the_others(t: Fixture) -> None:
+    c = await t.client()
+    limits: Json = {"per_pin": 1, "per_order": 3, "per_key": {"card": 1, "device": 2}}
+    p = await t.promotion(c, limits=limits, rate={"window_ms": 1000, "attempts": 9}, price=PRICE)
+    patch: Json = {"limits": {"per_ip": 500}, "rate": {"per_pin": 2}, "price": {"promotion_cents": 5}, "title": "New"}
+    merged = await c("merge_promotion", p, **patch)
+    expect(merged, title="New", limits=limits | {"per_ip": 500}, price=PRICE | {"promotion_cents": 5})
+    expect(merged, rate={"window_ms": 1000, "attempts": 9, "per_pin": 2})
+    removed: Json = {"per_order": None, "per_key": {"device": None}}
+    await c("merge_promotion", p, limits=removed, price=None)
+    stored = await t.cluster.read(f"/v1/promotions/{p}")
+    expect(stored, price=None, limits={"per_pin": 1, "per_ip": 500, "per_order": None})
+    assert stored["limits"]["per_key"] == {"card": 1}, stored
+
+
+async def test_a_buyer_is_erased_and_the_feed_selects_one_order(t: Fixture) -> None:
+    c, order, pin = await t.client(), unique("o"), unique("红/buyer")
+    p = await t.promotion(c)
+    await c.grab(unique("o"), p)
+    await c.grab(order, p, pin=pin)
+    expect(await c("erase", pin).is_rejected("open_orders"), orders=[order])
+    await c("confirm", order)
+    assert [await c("erase", pin), await c("erase", pin)] == [1, 0]
+    expect(await c("get_order", order), state="confirmed", pin=None)
+    changes = [{"type": kind, "order_id": order} for kind in ("order.granted", "order.confirmed")]
+    expect(await c("changes", order_id=order, count=2), changes=changes)
+
+
 async def test_ids_may_contain_any_character(t: Fixture) -> None:
     c = await t.client()
     for odd in ('gid://a/../b?c=d&e#f %2F+"}{红\\色🎉', "\\ufffd\ufffd;,"):
@@ -183,8 +249,8 @@ async def test_the_feed_resumes_from_a_position(t: Fixture) -> None:
     expect(stale, history=start["history"])
 
 
-async def test_tokens_work_over_tls(t: Fixture) -> None:
-    node, ca = t.secure, str(t.secure.certificate)
+async def test_tokens_work_over_tls_with_the_documented_certificates(t: Fixture) -> None:
+    node, ca = t.secure, str(t.secure.authority)
     promotion = await t.promotion(await t.client(node.url, ca=ca, token=node.admin_token))
     c = await t.client(node.url, ca=ca, token=node.client_token)
     expect(await c.grab(unique("o"), promotion), granted=True)
@@ -204,7 +270,7 @@ async def test_nothing_is_sent_to_an_untrusted_certificate_or_name(t: Fixture) -
         # A stop is retried on the second node only if the client knows that the first attempt was not sent.
         fallback = await t.mock()
         fallback.handler = lambda request: request.reject(409, "ended")
-        c = await t.client(mock.url.replace("127.0.0.1", host), fallback, ca=str(t.secure.certificate))
+        c = await t.client(mock.url.replace("127.0.0.1", host), fallback, ca=str(t.secure.authority))
         await c("stop_promotion", "P").is_rejected("ended")
         assert not mock.requests
 

@@ -78,6 +78,7 @@ async def test_an_order_is_exchanged_within_a_pool(t: Fixture) -> None:
     student = await t.promotion(c, price=PRICE, limits={"per_key": {"card": 5}})
     expect(await c("change_promotion", student, pools=[hall]), pools=[hall])
     await c.grab(order, adult, 2)
+    expect(await c("get_order", order), items=[{"pools": [hall]}])
     expect(await c("get_promotion", adult), pools=[hall], remaining=98, available=1)
     expect(await c("availability", await t.promotion(c, pools=[hall])), remaining=100, available=1)
     await c("change_promotion", adult, pools=None).is_rejected("pools_fixed")

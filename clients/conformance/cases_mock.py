@@ -55,7 +55,7 @@ async def test_concurrent_calls_share_a_batch(t: Fixture) -> None:
 
 async def test_a_waiting_order_shares_a_batch_and_is_not_cancelled(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock)
+    c = await t.client(mock, cancel_abandoned=True)
     held = await occupy_all_batches(c, mock)
     plain, waiting = c.grab("plain", channel="box-office"), c.grab_or_wait("o", keys={"card": "c-1"})
     await wait_for_queued_calls(c)
@@ -134,7 +134,7 @@ async def test_requests_follow_the_leader_among_the_configured_nodes(t: Fixture)
     for number in range(3):
         await c.grab(f"o-{number}")
     leader.handler = lambda request: request.respond(307, "", location=f"{stranger.url}/v1/batch")
-    await c.grab("o").is_rejected("")
+    await c.grab("o").fails("unknown")
     assert [len(mock.requests) for mock in (follower, leader, stranger)] == [1, 3, 0]
 
 
@@ -145,6 +145,7 @@ async def test_a_call_moves_on_from_each_kind_of_failed_node(t: Fixture) -> None
         lambda request: request.results(problem(503, "unavailable")),
         lambda request: request.results(problem(599, "newer_failure")),
         lambda request: request.reject(404, "not_found"),
+        lambda request: request.reject_as_gateway(404, "route_not_found"),
         lambda request: request.respond(502, "<html>Bad Gateway</html>"),
         lambda request: request.respond(200, "<html>Welcome</html>"),
         lambda request: request.results(),
@@ -206,7 +207,7 @@ async def test_retry_after_is_honoured(t: Fixture) -> None:
 
 async def test_a_full_memory_is_retried_on_the_same_node_and_cancels_nothing(t: Fixture) -> None:
     mock, other = await t.mock(), await t.mock()
-    c = await t.client(mock, other)
+    c = await t.client(mock, other, cancel_abandoned=True)
     grab = c.grab("o")
     (await mock.next()).results(problem(429, "memory_full"))
     (await mock.next()).reject(429, "memory_full", retry_after="3600")
@@ -217,7 +218,7 @@ async def test_a_full_memory_is_retried_on_the_same_node_and_cancels_nothing(t: 
 
 async def test_nothing_done_is_not_an_unknown_outcome(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(t.dead_node(), mock)
+    c = await t.client(t.dead_node(), mock, cancel_abandoned=True)
     grab = c.grab("o")
     (await mock.next()).reject(408, "request_timeout")
     # This wait would pass the deadline, so the call fails at once.
@@ -232,12 +233,12 @@ async def test_an_unknown_outcome_stays_unknown_and_is_cancelled_in_advance(t: F
     endings: list[Callable[[Request], None]] = [
         lambda request: request.reject(503, "unavailable", retry_after="3600"),
         lambda request: request.reject(401, "unauthorised"),
-        lambda request: request.respond(404, "a gateway has lost its route"),
+        lambda request: request.respond(403, "a gateway rejects the request"),
         lambda request: request.results(success(request.batch[0]) | {"outcome": "newer_outcome"}),
     ]
     for ending in endings:
         mock = await t.mock()
-        grab = (await t.client(mock)).grab("o")
+        grab = (await t.client(mock, cancel_abandoned=True)).grab("o")
         (await mock.next()).respond(503, "a gateway does not know what the node did")
         ending(await mock.next())
         await grab.fails("unknown")
@@ -250,7 +251,7 @@ async def test_an_unknown_outcome_stays_unknown_and_is_cancelled_in_advance(t: F
 
 async def test_a_grab_is_cancelled_at_its_deadline_and_close_waits_for_that(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock)
+    c = await t.client(mock, cancel_abandoned=True)
     mock.handler = lambda request: None if "grab" in request.batch[0] else request.reject(429, "overloaded")
     outcome = await c.grab("o", timeout_ms=1000).fails("unknown")
     assert outcome["ms"] >= 990, outcome
@@ -267,7 +268,7 @@ async def test_a_grab_is_cancelled_at_its_deadline_and_close_waits_for_that(t: F
 
 async def test_an_aborted_grab_is_cancelled(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock)
+    c = await t.client(mock, cancel_abandoned=True)
     grab = c.grab("o")
     await mock.next()
     await c("abort", call=grab.command["call"])
@@ -281,7 +282,7 @@ async def test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before(t: F
     grant = success({"grab": {"order_id": "o", "items": [{"promotion_id": "P", "quantity": 1}]}})
     for op, result in (("grab", grant), ("grab_or_wait", WAITING)):
         mock = await t.mock()
-        c = await t.client(mock, hold_results=True)
+        c = await t.client(mock, hold_results=True, cancel_abandoned=True)
         grab = c.grab("o", op=op)
         (await mock.next()).results(result)
         await c("abort_held_result", call=grab.command["call"])
@@ -296,7 +297,7 @@ async def test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before(t: F
 
 async def test_a_refusal_after_a_lost_attempt_is_cancelled_unless_the_order_exists(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock)
+    c = await t.client(mock, cancel_abandoned=True)
     existing = {"order_id": "o", "state": "held", "items": []}
     sold_out = problem(409, "sold_out", promotion_id="P")
     cases: list[tuple[bool, Json]] = [(False, sold_out), (True, problem(422, "order_mismatch", order=existing))]
@@ -313,12 +314,27 @@ async def test_a_refusal_after_a_lost_attempt_is_cancelled_unless_the_order_exis
     cancel.succeed()
 
 
-async def test_the_cancel_in_advance_can_be_turned_off(t: Fixture) -> None:
+async def test_by_default_no_ending_of_a_grab_cancels_its_order(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock, cancel_abandoned=False)
+    c = await t.client(mock)
     grab = c.grab("o")
     (await mock.next()).reject(504, "outcome_unknown", retry_after="3600")
     await grab.fails("unknown")
+    await assert_next_is_not_a_cancel(c, mock)
+    grab = c.grab("o")
+    (await mock.next()).drop()
+    (await mock.next()).results(problem(409, "sold_out", promotion_id="P"))
+    expect(await grab, code="sold_out")
+    await assert_next_is_not_a_cancel(c, mock)
+
+
+async def test_by_default_an_aborted_grab_is_not_cancelled(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    grab = c.grab("o")
+    await mock.next()
+    await c("abort", call=grab.command["call"])
+    await grab.fails("unknown", "cancelled")
     await assert_next_is_not_a_cancel(c, mock)
 
 
@@ -365,7 +381,7 @@ async def test_a_malformed_response_outside_a_batch_is_retried(t: Fixture) -> No
 
 async def test_each_queued_call_ends_at_its_own_deadline(t: Fixture) -> None:
     mock = await t.mock()
-    c = await t.client(mock, timeout_ms=3_600_000, hedge_delay_ms=3_600_000)
+    c = await t.client(mock, timeout_ms=3_600_000, hedge_delay_ms=3_600_000, cancel_abandoned=True)
     held = await occupy_all_batches(c, mock)
     timeouts = (900, 300, 600)
     calls = [c.grab(f"o-{timeout_ms}", timeout_ms=timeout_ms) for timeout_ms in timeouts]
@@ -433,6 +449,39 @@ async def test_all_pages_of_a_list_come_from_one_node(t: Fixture) -> None:
         request.respond(200, {"orders": page, "next": cursor}, qiang_leader=leader.address)
         after = cursor
     assert [order["order_id"] for order in await call] == ["a", "b"]
+
+
+async def test_a_list_starts_again_at_a_failover_and_repeats_no_order(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    call = c("list_orders", state="confirmed")
+    pages = [(None, "ab", "1"), ("1", None, None), (None, "cb", "2"), ("2", None, None), (None, "dcae", None)]
+    for after, orders, cursor in pages:
+        request = await mock.next()
+        expect(request.query, after=after, state="confirmed")
+        if orders:
+            page = [{"order_id": order, "state": "confirmed", "items": []} for order in orders]
+            request.respond(200, {"orders": page, "next": cursor})
+        else:
+            request.reject(410, "orders_moved")
+    assert [order["order_id"] for order in await call] == list("abcde")
+    # Starting again cannot help on the first page.
+    call = c("list_orders")
+    (await mock.next()).reject(410, "orders_moved")
+    await call.is_rejected("orders_moved")
+
+
+async def test_an_erasure_is_repeated_until_it_is_done(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    call = c("erase", "a/b")
+    for erased, done in ((256, False), (3, True)):
+        (await mock.next()).respond(200, {"erased_orders": erased, "done": done})
+    assert (await call, mock.requests[0].path) == (259, "/v1/pins/a%2Fb/erase")
+    call = c("erase", "alice")
+    (await mock.next()).respond(200, {"erased_orders": 256, "done": False})
+    (await mock.next()).reject(409, "open_orders")
+    await call.fails("unknown")
 
 
 def cursor(number: int) -> str:
@@ -504,12 +553,13 @@ async def test_closing_the_client_ends_a_waiting_feed(t: Fixture) -> None:
     await call.fails("unavailable")
 
 
-async def test_the_feed_reports_erasures_and_token_names(t: Fixture) -> None:
+async def test_the_feed_reports_erasures_call_offs_and_token_names(t: Fixture) -> None:
     mock = await t.mock()
-    call = (await t.client(mock))("changes", count=2)
+    call = (await t.client(mock))("changes", count=3)
     granted: Json = {"type": "order.granted", "order_id": "a", "pin": None, "ip": None}
     erased = {"type": "buyer.erased", "order_ids": ["a", "b"], "handed_over_ids": ["a"], "received_ids": ["b"]}
-    changes = [granted, erased | {"by": "support"}]
-    page = feed_page(2) | {"changes": [{"cursor": cursor(n), "at": TIME} | c for n, c in enumerate(changes, 1)]}
+    called_off = {"type": "promotion.called_off", "promotion_id": "P", "call_off": {"refund": True}}
+    changes = [granted, erased | {"by": "support"}, called_off]
+    page = feed_page(3) | {"changes": [{"cursor": cursor(n), "at": TIME} | c for n, c in enumerate(changes, 1)]}
     (await mock.next()).respond(200, page)
     expect(await call, changes=changes)

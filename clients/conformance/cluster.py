@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import secrets
 import signal
 import socket
@@ -108,9 +109,19 @@ def self_signed(folder: Path, name: str) -> tuple[Path, Path]:
     return certificate, key
 
 
+def certificates_as_documented(folder: Path) -> None:
+    """Runs the commands of the security guide, which create authority.pem, node.pem and node.key."""
+    guide = (Path(__file__).parents[2] / "docs/operations/security.md").read_text()
+    (commands,) = (block for block in re.findall(r"```sh\n(.*?)```", guide, re.S) if "-out authority.pem" in block)
+    subprocess.run(
+        ["sh", "-ec", commands.replace("10.0.0.1", "127.0.0.1")], cwd=folder, check=True, capture_output=True
+    )
+
+
 @dataclass
 class SecureNode:
     url: str
+    authority: Path
     certificate: Path
     client_token: str
     admin_token: str
@@ -120,8 +131,9 @@ class SecureNode:
 async def secure_node(qiang: str, folder: Path) -> AsyncIterator[SecureNode]:
     """A single node with TLS and tokens."""
     port = free_base_port()
-    certificate, key = self_signed(folder, "trusted")
-    node = SecureNode(f"https://127.0.0.1:{port}", certificate, secrets.token_hex(32), secrets.token_hex(32))
+    await asyncio.to_thread(certificates_as_documented, folder)
+    authority, certificate, key = (folder / name for name in ("authority.pem", "node.pem", "node.key"))
+    node = SecureNode(f"https://127.0.0.1:{port}", authority, certificate, secrets.token_hex(32), secrets.token_hex(32))
     settings = {
         "QIANG_HTTP__TLS_CERTIFICATE": str(certificate),
         "QIANG_HTTP__TLS_KEY": str(key),

@@ -14,7 +14,13 @@ TIME = "2030-06-18T00:20:00.000Z"
 
 
 def problem(status: int, code: str, **fields: object) -> Json:
-    return {"status": status, "code": code, "detail": "from the mock", **fields}
+    return {
+        "type": f"urn:problem-type:qiang:{code}",
+        "status": status,
+        "code": code,
+        "detail": "from the mock",
+        **fields,
+    }
 
 
 def success(request: Json) -> Json:
@@ -32,6 +38,7 @@ class Request:
         self.method, target, _ = head[0].split(" ")
         self.path = urlsplit(target).path
         self.query = {name: ",".join(values) for name, values in parse_qs(urlsplit(target).query).items()}
+        self.headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
         self.body = body
         self.received_at = time.monotonic()
         self._writer = writer
@@ -50,6 +57,10 @@ class Request:
 
     def reject(self, status: int, code: str, **headers: str) -> None:
         self.respond(status, problem(status, code), **headers)
+
+    def reject_as_gateway(self, status: int, code: str) -> None:
+        """Like a node's error, except for its type."""
+        self.respond(status, problem(status, code) | {"type": "about:blank"})
 
     def results(self, *results: Json) -> None:
         self.respond(200, {"results": results})

@@ -15,6 +15,8 @@ from pathlib import Path
 import cases_api
 import cases_fair
 import cases_mock
+import cases_production
+import cases_runtime
 import failover
 from adapters import Adapter
 from cluster import demo, secure_node
@@ -27,20 +29,32 @@ CONCURRENT_CASES = 4
 Case = Callable[[Fixture], Awaitable[None]]
 CASES: dict[str, Case] = {
     f"{group}::{name.removeprefix('test_')}": case
-    for group, module in (("api", cases_api), ("fair", cases_fair), ("mock", cases_mock))
+    for group, module in (
+        ("api", cases_api),
+        ("fair", cases_fair),
+        ("mock", cases_mock),
+        ("production", cases_production),
+        ("runtime", cases_runtime),
+    )
     for name, case in vars(module).items()
     if name.startswith("test_")
 }
 
 
+# The cases that apply to only one adapter.
+ONLY_FOR: dict[Case, str] = {
+    # Only this client passes its results through an executor.
+    cases_mock.test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before: "java_async",
+    cases_runtime.test_a_closed_client_leaves_no_thread: "java_async",
+    cases_runtime.test_a_call_from_another_event_loop_fails_before_it_sends_anything: "python_async",
+    cases_runtime.test_the_blocking_client_runs_no_event_loop_on_a_gevent_worker: "python_blocking",
+}
+# A thread that is blocked in Python cannot be interrupted by another thread.
+ABORTING = (cases_mock.test_an_aborted_grab_is_cancelled, cases_mock.test_by_default_an_aborted_grab_is_not_cancelled)
+
+
 def applies(case: Case, adapter: str) -> bool:
-    if case is cases_mock.test_an_aborted_grab_is_cancelled:
-        # A thread that is blocked in Python cannot be interrupted by another thread.
-        return adapter != "python_blocking"
-    if case is cases_mock.test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before:
-        # Only this client passes its results through an executor.
-        return adapter == "java_async"
-    return True
+    return ONLY_FOR.get(case, adapter) == adapter and not (case in ABORTING and adapter == "python_blocking")
 
 
 class Report:
@@ -101,7 +115,7 @@ async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Rep
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="qiang-clients-")))
         cluster = await stack.enter_async_context(demo(qiang, folder, 4))
         secure = await stack.enter_async_context(secure_node(qiang, folder))
-        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.certificate)} | dead_proxy(stack)
+        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.authority)} | dead_proxy(stack)
         adapters, cases, fixtures = [], [], []
         log = stack.enter_context((folder / "adapters.log").open("w+"))
         for adapter_name, command in commands.items():

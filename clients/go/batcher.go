@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -31,6 +32,7 @@ type entry struct {
 	inFlight     bool
 	uncertain    bool
 	expired      bool
+	trace        *atomic.Pointer[trace] // that of its batch; nil while it is queued
 }
 
 // batcher combines concurrent grabs, confirms and cancels into requests to POST /v1/batch.
@@ -77,7 +79,11 @@ func (b *batcher) send(ctx context.Context, deadline time.Time, body []byte) rep
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	e.expired = true
-	return failure("no node responded", e.inFlight || e.uncertain)
+	result := failure("no node responded", e.inFlight || e.uncertain)
+	if e.trace != nil && e.trace.Load() != nil {
+		result.from(*e.trace.Load())
+	}
+	return result
 }
 
 // expireBy needs the mutex. Deadlines mostly increase, so it rarely moves the timer.
@@ -131,7 +137,7 @@ func (b *batcher) take() []*entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	batch := make([]*entry, 0, min(len(b.queue), batchRequestsMax))
-	size, taken := 0, 0
+	size, taken, shared := 0, 0, new(atomic.Pointer[trace])
 	for _, e := range b.queue {
 		if !e.expired {
 			size += len(e.json)
@@ -139,7 +145,7 @@ func (b *batcher) take() []*entry {
 				b.startSender()
 				break
 			}
-			e.inFlight = true
+			e.inFlight, e.trace = true, shared
 			batch = append(batch, e)
 		}
 		taken++
@@ -166,7 +172,7 @@ func (b *batcher) sendBatch(batch []*entry) {
 	body = append(body[:len(body)-1], "]}"...)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	whole := b.transport.exchange(ctx, request{method: http.MethodPost, path: batchPath, body: body})
+	whole := b.transport.exchange(ctx, request{method: http.MethodPost, path: batchPath, body: body, trace: batch[0].trace})
 
 	b.mu.Lock()
 	delete(b.sent, batch[0])
@@ -209,22 +215,23 @@ func (b *batcher) deliverResults(batch []*entry, whole reply) {
 		}
 		result.uncertain = result.uncertain || whole.uncertain
 		result.retryAfter = whole.retryAfter
+		result.from(whole.trace)
 		e.reply <- result
 	}
 }
 
 func resultReply(body []byte) reply {
 	if bytes.HasPrefix(body, []byte(`{"status":200,`)) {
-		return reply{body: body}
+		return reply{status: http.StatusOK, body: body}
 	}
-	var problem Problem
+	var problem problemJSON
 	// A type error skips only its field, and any other error leaves the status 0.
 	_ = json.Unmarshal(body, &problem)
 	switch {
 	case problem.Status >= 300:
 		return rejection(problem)
 	case problem.Status >= 200:
-		return reply{body: body}
+		return reply{status: problem.Status, body: body}
 	}
 	return malformed()
 }

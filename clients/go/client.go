@@ -16,7 +16,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -27,6 +26,9 @@ type Config struct {
 	Nodes []string
 	// Token is the bearer token.
 	Token string
+	// TokenFunc returns the current token for each request, in place of Token. It must not block,
+	// and may be called concurrently. After an error, nothing is sent and the call retries.
+	TokenFunc func() (string, error)
 	// TLS can name a private CA, for example.
 	TLS *tls.Config
 	// Timeout is the deadline of a call whose context has none. It includes all retries.
@@ -35,8 +37,16 @@ type Config struct {
 	// HedgeDelay is how long a node may be silent before a health check, and how long that check
 	// may take. The default is 300 ms.
 	HedgeDelay time.Duration
-	// KeepAbandoned turns off the cancel of a grab that may still be granted after its call has ended.
+	// CancelAbandoned cancels a grab that may still be granted after its call has ended. This is safe
+	// only if you never repeat a grab, because an aborted repeat would cancel the first grant.
+	CancelAbandoned bool
+	// KeepAbandoned overrides CancelAbandoned.
+	//
+	// Deprecated: Abandoned grabs are kept by default.
 	KeepAbandoned bool
+	// OnAttempt receives each attempt with the context of its call, for your metrics or traces. It
+	// must not block, and may be called concurrently.
+	OnAttempt func(context.Context, Attempt)
 	// Logger receives failures of background work. The default is slog.Default().
 	Logger *slog.Logger
 }
@@ -60,20 +70,20 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if strings.ContainsFunc(config.Token, func(r rune) bool { return r < '!' || r > '~' }) {
-		return nil, errors.New("qiang: the token must be printable ASCII without whitespace")
+	if err := checkToken(config.Token); err != nil {
+		return nil, err
 	}
 	if config.Timeout < 0 || config.HedgeDelay < 0 {
 		return nil, errors.New("qiang: Timeout and HedgeDelay must not be negative")
 	}
 	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
+	config.HedgeDelay = cmp.Or(config.HedgeDelay, 300*time.Millisecond)
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	open, abort := context.WithCancel(context.Background())
 	t := &transport{
-		nodes:      nodes,
-		token:      config.Token,
-		hedgeDelay: cmp.Or(config.HedgeDelay, 300*time.Millisecond),
-		open:       open,
+		nodes:  nodes,
+		config: config,
+		open:   open,
 		http: &http.Client{
 			Transport: &http.Transport{
 				TLSClientConfig:     config.TLS,
@@ -119,7 +129,7 @@ func (c *Client) execute(ctx context.Context, deadline time.Time, req request) (
 	} else if req.once {
 		kind = once
 	}
-	return c.transport.retry(ctx, deadline, kind, func() reply { return c.transport.exchange(ctx, req) })
+	return c.transport.retry(ctx, deadline, req.route(), kind, func() reply { return c.transport.exchange(ctx, req) })
 }
 
 // call is a whole call that does not concern an order. It returns the node that responded.
@@ -146,35 +156,67 @@ func decode(method string, result reply, response any) error {
 	if method == http.MethodGet {
 		class = ErrUnavailable
 	}
-	return fmt.Errorf("%w: the response is malformed: %w", class, err)
+	return &requestError{fmt.Errorf("%w: the response is malformed: %w", class, err), result.requestID}
+}
+
+// untilDone repeats a request that works in steps, and returns the response to each step.
+func untilDone[T any](ctx context.Context, c *Client, name string, req request) (steps []T, err error) {
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
+	defer cancel()
+	for {
+		var body json.RawMessage
+		var step T
+		progress := struct{ Done bool }{Done: true}
+		if _, err = c.call(ctx, req, &body); err == nil {
+			result := reply{body: body}
+			err = cmp.Or(decode(req.method, result, &step), decode(req.method, result, &progress))
+		}
+		if err != nil && len(steps) > 0 {
+			// The cause is not wrapped, because the call did not end with its class.
+			incomplete := fmt.Errorf("%w: the %s may be incomplete: %v", ErrOutcomeUnknown, name, err)
+			return nil, &requestError{incomplete, RequestID(err)}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if steps = append(steps, step); progress.Done {
+			return steps, nil
+		}
+	}
 }
 
 type listPage struct {
 	Orders     []Order     `json:"orders"`
 	Promotions []Promotion `json:"promotions"`
 	Next       string      `json:"next"`
+	MayRepeat  bool        `json:"may_repeat"`
 }
 
-func list[T any](ctx context.Context, c *Client, path string, filter url.Values, of func(listPage) []T) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
+// pages reads a list. An error ends the sequence.
+func (c *Client) pages(ctx context.Context, path string, filter url.Values) iter.Seq2[listPage, error] {
+	return func(yield func(listPage, error) bool) {
 		values := maps.Clone(filter)
 		req := request{method: http.MethodGet}
-		for {
+		for mayRepeat := false; ; {
 			req.path = path + "?" + values.Encode()
 			var page listPage
 			var err error
 			// A node remembers the lists that it serves, so all pages come from the same node.
-			if req.node, err = c.call(ctx, req, &page); err != nil {
-				var none T
-				yield(none, err)
+			req.node, err = c.call(ctx, req, &page)
+			var rejected *APIError
+			if errors.As(err, &rejected) && rejected.Code == "orders_moved" && values.Has("after") {
+				// The new leader stores the orders in another sequence, so the list starts again.
+				values.Del("after")
+				mayRepeat = true
+				continue
+			}
+			if err != nil {
+				yield(listPage{}, err)
 				return
 			}
-			for _, value := range of(page) {
-				if !yield(value, nil) {
-					return
-				}
-			}
-			if page.Next == "" {
+			mayRepeat = mayRepeat || page.MayRepeat
+			page.MayRepeat = mayRepeat
+			if !yield(page, nil) || page.Next == "" {
 				return
 			}
 			values.Set("after", page.Next)

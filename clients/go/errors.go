@@ -16,7 +16,37 @@ var ErrOutcomeUnknown = errors.New("qiang: the request may or may not have taken
 // Nothing was changed.
 type APIError struct{ Problem }
 
-func (e *APIError) Error() string { return "qiang: " + e.String() }
+func (e *APIError) Error() string { return withRequestID("qiang: "+e.String(), e.RequestID) }
+
+// requestError adds a request id to ErrUnavailable or ErrOutcomeUnknown.
+type requestError struct {
+	error
+	requestID string
+}
+
+func (e *requestError) Error() string { return withRequestID(e.error.Error(), e.requestID) }
+func (e *requestError) Unwrap() error { return e.error }
+
+func withRequestID(message, requestID string) string {
+	if requestID == "" {
+		return message
+	}
+	return message + " (request " + requestID + ")"
+}
+
+// RequestID returns the X-Request-Id of the last attempt of a failed call, which names the request
+// in the logs of the node. It is empty if the call made no attempt.
+func RequestID(err error) string {
+	var failed *requestError
+	var rejected *APIError
+	switch {
+	case errors.As(err, &failed):
+		return failed.requestID
+	case errors.As(err, &rejected):
+		return rejected.RequestID
+	}
+	return ""
+}
 
 // Problem is an error response.
 type Problem struct {
@@ -40,6 +70,10 @@ type Problem struct {
 	History string `json:"history"`
 	// Key is the name of the key that is missing or has reached its limit.
 	Key string `json:"key"`
+	// RetryAfterMs is the wait after CodeRateLimited. It is zero if the node did not send it.
+	RetryAfterMs int64 `json:"retry_after_ms"`
+	// RequestID names the request in the logs of the node.
+	RequestID string `json:"request_id"`
 }
 
 // String returns the status, the code and the detail.

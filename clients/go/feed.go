@@ -22,7 +22,7 @@ const (
 
 var changeTypes = []string{
 	"order.waiting", "order.granted", "order.confirmed", "order.returned", "order.changed",
-	"promotion.created", "promotion.changed", "promotion.closed", "buyer.erased",
+	"promotion.created", "promotion.changed", "promotion.closed", "promotion.called_off", "buyer.erased",
 }
 
 // FeedPosition is a place in the change feed. Store both fields together.
@@ -41,6 +41,8 @@ type FeedOptions struct {
 	PromotionID string
 	// StopAtEnd ends the sequence at the end of the feed, instead of waiting for new changes.
 	StopAtEnd bool
+	// OrderID selects the changes of one order.
+	OrderID string
 }
 
 // Change is an entry of the change feed. Fields that its type lacks are zero.
@@ -64,8 +66,22 @@ type Change struct {
 	OrderIDs      []string `json:"order_ids"`
 	HandedOverIDs []string `json:"handed_over_ids"`
 	ReceivedIDs   []string `json:"received_ids"`
+	Amounts       []Amount `json:"amounts"`
+	CallOff       *CallOff `json:"call_off"`
 	// Raw has all fields as they were sent.
 	Raw json.RawMessage `json:"-"`
+}
+
+// CallOff marks the change that starts a call-off.
+type CallOff struct {
+	// Refund means that paid orders are released too.
+	Refund bool `json:"refund"`
+}
+
+// Amount is what one change has added to the revenue of a promotion.
+type Amount struct {
+	PromotionID string `json:"promotion_id"`
+	Revenue
 }
 
 // ChangeItem is an item of an order in a change.
@@ -151,7 +167,8 @@ func (f *Feed) readPage(ctx context.Context) (page changePage, err error) {
 		req.wait = feedWait
 	}
 	values := query("after", cmp.Or(f.position.Cursor, "0"), "history", f.position.History,
-		"promotion_id", f.options.PromotionID, "wait_ms", strconv.FormatInt(req.wait.Milliseconds(), 10))
+		"promotion_id", f.options.PromotionID, "order_id", f.options.OrderID,
+		"wait_ms", strconv.FormatInt(req.wait.Milliseconds(), 10))
 	values["type"] = f.options.Types
 	req.path = "/v1/changes?" + values.Encode()
 	ctx, cancel := context.WithTimeout(ctx, f.client.config.Timeout+req.wait)

@@ -51,14 +51,14 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 	}
 	deadline := c.deadline(ctx)
 	leave := c.orders.enter(ctx, deadline, grab.OrderID)
-	last, err := c.batched(ctx, deadline, body)
+	last, err := c.batched(ctx, deadline, "grab", body)
 	result, err := grabResult(last, err)
 	result.OrderID = grab.OrderID
 
 	// A promotion may have refused this copy, but could still grant a copy that is stuck in another node.
 	mayBeGranted := errors.Is(err, ErrOutcomeUnknown) ||
 		(last.uncertain && last.isRefusal() && last.problem.PromotionID != "" && last.problem.Order == nil)
-	if mayBeGranted && !c.config.KeepAbandoned {
+	if mayBeGranted && c.config.CancelAbandoned && !c.config.KeepAbandoned {
 		go c.cancelAbandoned(grab.OrderID, slices.Clone(grab.Items), leave)
 	} else {
 		leave()
@@ -100,7 +100,8 @@ func grabResult(last reply, err error) (result GrabOrWaitResult, _ error) {
 	case "waiting":
 		result.Waiting, result.Position, result.Replayed = true, grant.Position, grant.Replayed
 	default:
-		return result, fmt.Errorf("%w: the outcome %q is not known", ErrOutcomeUnknown, grant.Outcome)
+		unknown := fmt.Errorf("%w: the outcome %q is not known", ErrOutcomeUnknown, grant.Outcome)
+		return result, &requestError{unknown, last.requestID}
 	}
 	return result, nil
 }
@@ -108,17 +109,27 @@ func grabResult(last reply, err error) (result GrabOrWaitResult, _ error) {
 // cancelAbandoned takes over the grab's place in the queue of its order.
 func (c *Client) cancelAbandoned(orderID string, items []Units, leave func()) {
 	defer leave()
-	body := &Cancel{Reason: "downstream"}
+	var promotionIDs []string
 	for _, item := range items {
-		if !slices.Contains(body.PromotionIDs, item.PromotionID) {
-			body.PromotionIDs = append(body.PromotionIDs, item.PromotionID)
-		}
+		promotionIDs = append(promotionIDs, item.PromotionID)
 	}
+	body := abandonment(promotionIDs)
 	ctx, deadline := context.Background(), time.Now().Add(cancelTimeout)
-	if _, err := orderResult(c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, body})); err != nil {
+	if _, err := orderResult(c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, &body})); err != nil {
 		c.config.Logger.Warn("qiang: cannot cancel an abandoned order; it may hold stock until it expires",
 			"order_id", orderID, "error", err)
 	}
+}
+
+func abandonment(promotionIDs []string) Cancel {
+	return Cancel{Reason: "downstream", PromotionIDs: slices.Compact(slices.Sorted(slices.Values(promotionIDs)))}
+}
+
+// Abandon gives up an order id for good: it releases its units, or blocks a grab that has not
+// arrived yet. promotionIDs are those of the grab. A confirmed order stays, and the refusal is
+// CodeOrderConfirmed. The context of an aborted grab has ended, so pass a new one.
+func (c *Client) Abandon(ctx context.Context, orderID string, promotionIDs []string) (OrderResult, error) {
+	return c.Cancel(ctx, orderID, abandonment(promotionIDs))
 }
 
 // Confirm marks an order as paid. If it is refused with CodeOrderReturned, refund the payment.
@@ -155,13 +166,48 @@ func (c *Client) ChangeOrder(ctx context.Context, orderID string, change OrderCh
 	return orderResult(c.requestOnOrder(ctx, orderID, request{method: http.MethodPatch, body: body, once: true}))
 }
 
-// ListOrders reads the matching orders page by page. An error ends the sequence.
+// ListOrders reads the matching orders page by page, also across a failover. An error ends the
+// sequence.
 func (c *Client) ListOrders(ctx context.Context, filter OrderFilter) iter.Seq2[Order, error] {
 	values := query("promotion_id", filter.PromotionID, "pin", filter.Pin, "state", filter.State)
 	if !filter.PayBefore.IsZero() {
 		values.Set("pay_before", filter.PayBefore.Format(time.RFC3339Nano))
 	}
-	return list(ctx, c, "/v1/orders", values, func(page listPage) []Order { return page.Orders })
+	return func(yield func(Order, error) bool) {
+		seen := map[string]bool{}
+		for page, err := range c.pages(ctx, "/v1/orders", values) {
+			if err != nil {
+				yield(Order{}, err)
+				return
+			}
+			for _, order := range page.Orders {
+				if page.MayRepeat && seen[order.OrderID] {
+					continue
+				}
+				seen[order.OrderID] = true
+				if !yield(order, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Erase removes a buyer's account from its orders, and returns their number. It cannot be undone.
+// While the account has held or waiting orders, the error is an [*APIError] with the code open_orders.
+func (c *Client) Erase(ctx context.Context, pin string) (erasedOrders int64, err error) {
+	type step struct {
+		ErasedOrders int64 `json:"erased_orders"`
+	}
+	path, err := resourcePath("pins", pin, "/erase")
+	if err != nil {
+		return 0, err
+	}
+	steps, err := untilDone[step](ctx, c, "erasure", request{method: http.MethodPost, path: path})
+	for _, done := range steps {
+		erasedOrders += done.ErasedOrders
+	}
+	return erasedOrders, err
 }
 
 func (c *Client) closeOrder(ctx context.Context, deadline time.Time, kind string, req closingRequest) (reply, error) {
@@ -169,11 +215,11 @@ func (c *Client) closeOrder(ctx context.Context, deadline time.Time, kind string
 	if err != nil {
 		return reply{}, err
 	}
-	return c.batched(ctx, deadline, body)
+	return c.batched(ctx, deadline, kind, body)
 }
 
-func (c *Client) batched(ctx context.Context, deadline time.Time, body []byte) (reply, error) {
-	return c.transport.retry(ctx, deadline, idempotent, func() reply { return c.batcher.send(ctx, deadline, body) })
+func (c *Client) batched(ctx context.Context, deadline time.Time, kind string, body []byte) (reply, error) {
+	return c.transport.retry(ctx, deadline, kind, idempotent, func() reply { return c.batcher.send(ctx, deadline, body) })
 }
 
 func (c *Client) onOrder(ctx context.Context, orderID string, run func(deadline time.Time) (reply, error)) (reply, error) {

@@ -20,7 +20,7 @@ func (c *Client) CreatePromotion(ctx context.Context, promotion NewPromotion) (c
 
 // GetPromotion reads a promotion.
 func (c *Client) GetPromotion(ctx context.Context, id string) (Promotion, error) {
-	return onPromotion[Promotion](ctx, c, id, "", request{method: http.MethodGet})
+	return c.onPromotion(ctx, id, "", request{method: http.MethodGet})
 }
 
 // ListPromotions reads the matching promotions page by page. An error ends the sequence.
@@ -30,16 +30,43 @@ func (c *Client) ListPromotions(ctx context.Context, filter PromotionFilter) ite
 	}
 	values := query("sku_id", filter.SkuID, "state", filter.State)
 	values["promotion_id"] = filter.PromotionIDs
-	return list(ctx, c, "/v1/promotions", values, func(page listPage) []Promotion { return page.Promotions })
+	return func(yield func(Promotion, error) bool) {
+		for page, err := range c.pages(ctx, "/v1/promotions", values) {
+			if err != nil {
+				yield(Promotion{}, err)
+				return
+			}
+			for _, promotion := range page.Promotions {
+				if !yield(promotion, nil) {
+					return
+				}
+			}
+		}
+	}
 }
 
-// ChangePromotion changes a promotion. It is not retried after an unknown outcome.
+// ChangePromotion replaces each given term as a whole, so Limits removes the limits that it omits.
+// See [Client.MergePromotion]. It is not retried after an unknown outcome.
 func (c *Client) ChangePromotion(ctx context.Context, id string, change PromotionChange) (Promotion, error) {
 	body, err := encodeChange(change)
 	if err != nil {
 		return Promotion{}, err
 	}
-	return onPromotion[Promotion](ctx, c, id, "", request{method: http.MethodPatch, body: body, once: true})
+	return c.onPromotion(ctx, id, "", request{method: http.MethodPatch, body: body, once: true})
+}
+
+// Patch is a JSON merge patch with the field names of the HTTP API. A nil value removes its field.
+type Patch map[string]any
+
+// MergePromotion changes single fields: Patch{"limits": Patch{"per_ip": 500}} keeps the other limits.
+// It is not retried after an unknown outcome.
+func (c *Client) MergePromotion(ctx context.Context, id string, patch Patch) (Promotion, error) {
+	body, err := encode(patch)
+	if err != nil {
+		return Promotion{}, err
+	}
+	req := request{method: http.MethodPatch, body: body, once: true, contentType: "application/merge-patch+json"}
+	return c.onPromotion(ctx, id, "", req)
 }
 
 func encodeChange(change PromotionChange) ([]byte, error) {
@@ -71,37 +98,31 @@ func (d *Draw) timeOnly() *Draw {
 
 // StopPromotion pauses a sale. It is not retried after an unknown outcome.
 func (c *Client) StopPromotion(ctx context.Context, id string) (Promotion, error) {
-	return onPromotion[Promotion](ctx, c, id, "/stop", request{method: http.MethodPost, once: true})
+	return c.onPromotion(ctx, id, "/stop", request{method: http.MethodPost, once: true})
 }
 
 // ResumePromotion continues a sale. It is not retried after an unknown outcome.
 func (c *Client) ResumePromotion(ctx context.Context, id string) (Promotion, error) {
-	return onPromotion[Promotion](ctx, c, id, "/resume", request{method: http.MethodPost, once: true})
+	return c.onPromotion(ctx, id, "/resume", request{method: http.MethodPost, once: true})
 }
 
 // CallOffPromotion ends a sale and releases its held orders, and with refund its paid orders.
 func (c *Client) CallOffPromotion(ctx context.Context, id string, refund bool) (Promotion, error) {
-	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
-	defer cancel()
-	type step struct {
-		Promotion
-		Done *bool `json:"done"`
+	path, err := resourcePath("promotions", id, "/call-off")
+	if err != nil {
+		return Promotion{}, err
 	}
-	req := request{method: http.MethodPost, body: fmt.Appendf(nil, `{"refund":%t}`, refund)}
-	for steps := 0; ; steps++ {
-		last, err := onPromotion[step](ctx, c, id, "/call-off", req)
-		if err != nil && steps > 0 {
-			return Promotion{}, fmt.Errorf("%w: the call-off may be incomplete: %v", ErrOutcomeUnknown, err)
-		}
-		if err != nil || last.Done == nil || *last.Done {
-			return last.Promotion, err
-		}
+	req := request{method: http.MethodPost, path: path, body: fmt.Appendf(nil, `{"refund":%t}`, refund)}
+	steps, err := untilDone[Promotion](ctx, c, "call-off", req)
+	if err != nil {
+		return Promotion{}, err
 	}
+	return steps[len(steps)-1], nil
 }
 
 // DeletePromotion deletes a promotion. Its orders remain.
 func (c *Client) DeletePromotion(ctx context.Context, id string) (Promotion, error) {
-	return onPromotion[Promotion](ctx, c, id, "", request{method: http.MethodDelete})
+	return c.onPromotion(ctx, id, "", request{method: http.MethodDelete})
 }
 
 // Availability reads the state, stock and price for a product page. The data can be up to 2 s old.
@@ -111,7 +132,7 @@ func (c *Client) Availability(ctx context.Context, promotionID string) (availabi
 	return availability, err
 }
 
-func onPromotion[T any](ctx context.Context, c *Client, id, action string, req request) (response T, err error) {
+func (c *Client) onPromotion(ctx context.Context, id, action string, req request) (response Promotion, err error) {
 	if req.path, err = resourcePath("promotions", id, action); err == nil {
 		_, err = c.call(ctx, req, &response)
 	}

@@ -1,21 +1,43 @@
 package qiang
 
 import (
+	"encoding/json"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 )
+
+// problemType starts the "type" of every error that a node writes.
+const problemType = "urn:problem-type:qiang:"
+
+// Every successful response of a node has one of successFields.
+var successFields = []string{"order_id", "promotion_id", "orders", "promotions", "changes", "erased_orders"}
+
+// trace says where an HTTP request went. It is zero if no node was tried.
+type trace struct {
+	node      *node
+	requestID string
+}
+
+// problemJSON is the body of an error response.
+type problemJSON struct {
+	Problem
+	Type string `json:"type"`
+}
 
 // reply is the result of one attempt: a response, one result of a batch, or a failure.
 type reply struct {
 	// problem is nil for a success. Its status is 0 if there was no usable response.
 	problem *Problem
-	// body is the JSON object of a success.
-	body []byte
+	// status and body are those of a success.
+	status int
+	body   []byte
 	// uncertain means that a copy of the request may have taken effect without a response, or may
 	// still do so.
 	uncertain  bool
 	retryAfter *time.Duration
-	node       *node
+	trace
 }
 
 func failure(detail string, uncertain bool) reply {
@@ -25,13 +47,28 @@ func failure(detail string, uncertain bool) reply {
 func malformed() reply { return failure("the response is malformed", true) }
 
 // rejection classifies an error response by its status, so unknown codes need no special handling.
-func rejection(problem Problem) reply {
-	if problem.Code == "" {
-		problem = Problem{Status: problem.Status, Detail: "the response is not from a qiang node"}
+func rejection(body problemJSON) reply {
+	if !strings.HasPrefix(body.Type, problemType) || body.Code == "" {
+		// A gateway may have forwarded the request, whatever it responds.
+		foreign := Problem{Status: body.Status, Detail: "the response is not from a qiang node"}
+		return reply{problem: &foreign, uncertain: true}
 	}
-	// A node's 503 means that nothing was done. A gateway's 503 does not.
-	notDone := problem.Status == http.StatusServiceUnavailable && problem.Code != ""
-	return reply{problem: &problem, uncertain: problem.Status >= 500 && !notDone}
+	return reply{problem: &body.Problem, uncertain: body.Status >= 500 && body.Status != http.StatusServiceUnavailable}
+}
+
+// isSuccessBody reports whether a node may have written this body for a route other than the batch.
+func isSuccessBody(body []byte) bool {
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(body, &fields) == nil &&
+		slices.ContainsFunc(successFields, func(name string) bool { return fields[name] != nil })
+}
+
+// from records where the reply came from.
+func (r *reply) from(origin trace) {
+	r.trace = origin
+	if r.problem != nil {
+		r.problem.RequestID = origin.requestID
+	}
 }
 
 func (r reply) hasStatus(statuses ...int) bool {
@@ -43,10 +80,11 @@ func (r reply) hasStatus(statuses ...int) bool {
 	return false
 }
 
-// isNodeFailure reports whether another node may do better. A node that runs an older version
-// responds with not_found.
+// isNodeFailure reports whether another node may do better. An older node or a gateway may lack
+// the route.
 func (r reply) isNodeFailure() bool {
-	return r.problem != nil && (r.problem.Status == 0 || r.problem.Status >= 500 || r.problem.Code == "not_found")
+	return r.problem != nil && (r.problem.Status == 0 || r.problem.Status >= 500 || r.problem.Code == "not_found" ||
+		(r.problem.Status == http.StatusNotFound && r.problem.Code == ""))
 }
 
 func (r reply) isRetryable() bool {

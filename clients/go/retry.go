@@ -1,6 +1,7 @@
 package qiang
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -25,10 +26,11 @@ const (
 
 // retry repeats attempt until its reply is a success or a final rejection. That reply is uncertain
 // if any attempt was.
-func (t *transport) retry(ctx context.Context, deadline time.Time, kind effect, attempt func() reply) (reply, error) {
-	uncertain := false
+func (t *transport) retry(ctx context.Context, deadline time.Time, operation string, kind effect, attempt func() reply) (reply, error) {
+	uncertain, requestID := false, ""
 	for attempts := 1; ; attempts++ {
-		result := attempt()
+		result := t.observed(ctx, operation, attempt)
+		requestID = cmp.Or(result.requestID, requestID)
 		uncertain = uncertain || (result.uncertain && kind != read)
 		result.uncertain = uncertain
 		// A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
@@ -51,9 +53,9 @@ func (t *transport) retry(ctx context.Context, deadline time.Time, kind effect, 
 			cause = context.DeadlineExceeded
 		}
 		if cause != nil {
-			return reply{}, fmt.Errorf("%w: %s: %w", class, result.problem, cause)
+			return reply{}, &requestError{fmt.Errorf("%w: %s: %w", class, result.problem, cause), requestID}
 		}
-		return reply{}, fmt.Errorf("%w: %s", class, result.problem)
+		return reply{}, &requestError{fmt.Errorf("%w: %s", class, result.problem), requestID}
 	}
 }
 

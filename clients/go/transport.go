@@ -2,17 +2,23 @@ package qiang
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 )
 
 const (
+	userAgent = "qiang-go/0.1.0"
 	// copiesMax is the most copies of one request that are in flight at a time.
 	copiesMax = 3
 	// After stallDelays hedge delays, the connection counts as lost even though its node is ready.
@@ -33,15 +39,28 @@ type request struct {
 	wait time.Duration
 	// node is used unless it fails.
 	node *node
+	// contentType is application/json if it is empty.
+	contentType string
+	// trace, unless it is nil, follows the request from node to node.
+	trace *atomic.Pointer[trace]
+}
+
+// route returns the method and the path, without ids.
+func (r request) route() string {
+	path, _, _ := strings.Cut(r.path, "?")
+	segments := strings.Split(path, "/")
+	if len(segments) > 3 {
+		segments[3] = "{id}"
+	}
+	return r.method + " " + strings.Join(segments, "/")
 }
 
 // transport sends one request, and a copy to another node if the first node is silent and fails
 // a health check.
 type transport struct {
-	nodes      *nodes
-	http       *http.Client
-	token      string
-	hedgeDelay time.Duration
+	nodes  *nodes
+	http   *http.Client
+	config Config
 	// open is cancelled when the client is closed.
 	open context.Context
 }
@@ -54,6 +73,10 @@ func (t *transport) exchange(ctx context.Context, req request) reply {
 	if deadline, _ := ctx.Deadline(); ctx.Err() != nil || !time.Now().Before(deadline) {
 		return failure("the request was not sent", false)
 	}
+	header, err := t.header(req)
+	if err != nil {
+		return failure("the token callback failed: "+err.Error(), false)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.open, cancel)()
@@ -62,9 +85,12 @@ func (t *transport) exchange(ctx context.Context, req request) reply {
 	silent := make(chan struct{}, copiesMax)
 	for copies := 1; ; copies++ {
 		target := t.nodes.pick(req.node)
-		go func() { replies <- t.send(ctx, target, req) }()
+		if req.trace != nil {
+			req.trace.Store(&trace{target, header.Get("X-Request-Id")})
+		}
+		go func() { replies <- t.send(ctx, target, req, header) }()
 		go func() {
-			if t.untilSilent(ctx, target, req.wait); ctx.Err() == nil {
+			if t.untilSilent(ctx, target, req.wait, header); ctx.Err() == nil {
 				t.nodes.failed(target)
 				if !req.once && copies < copiesMax {
 					silent <- struct{}{}
@@ -80,15 +106,38 @@ func (t *transport) exchange(ctx context.Context, req request) reply {
 	}
 }
 
-func (t *transport) fetch(ctx context.Context, method, url string, body []byte) (*http.Response, []byte, error) {
+// header returns the headers that all copies of a request share.
+func (t *transport) header(req request) (header http.Header, err error) {
+	token := t.config.Token
+	if t.config.TokenFunc != nil {
+		if token, err = t.config.TokenFunc(); err != nil {
+			return nil, err
+		}
+	}
+	header = http.Header{
+		"Content-Type": {cmp.Or(req.contentType, "application/json")},
+		"User-Agent":   {userAgent},
+		"X-Request-Id": {fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())},
+	}
+	if token != "" {
+		header.Set("Authorization", "Bearer "+token)
+	}
+	return header, checkToken(token)
+}
+
+func checkToken(token string) error {
+	if strings.ContainsFunc(token, func(r rune) bool { return r < '!' || r > '~' }) {
+		return errors.New("qiang: the token must be printable ASCII without whitespace")
+	}
+	return nil
+}
+
+func (t *transport) fetch(ctx context.Context, method, url string, header http.Header, body []byte) (*http.Response, []byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
-	req.Header.Set("Content-Type", "application/json")
-	if t.token != "" {
-		req.Header.Set("Authorization", "Bearer "+t.token)
-	}
+	req.Header = header.Clone()
 	response, err := t.http.Do(req)
 	if err != nil {
 		return nil, nil, err
@@ -100,22 +149,24 @@ func (t *transport) fetch(ctx context.Context, method, url string, body []byte) 
 	return response, content.Bytes(), err
 }
 
-func (t *transport) send(ctx context.Context, target *node, req request) reply {
-	response, content, err := t.fetch(ctx, req.method, target.url+req.path, req.body)
+func (t *transport) send(ctx context.Context, target *node, req request, header http.Header) reply {
+	response, content, err := t.fetch(ctx, req.method, target.url+req.path, header, req.body)
 	if err != nil {
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			t.nodes.failed(target)
 		}
-		return failure(err.Error(), !notSent(err))
+		result := failure(err.Error(), !notSent(err))
+		result.from(trace{target, header.Get("X-Request-Id")})
+		return result
 	}
-	result := reply{body: content}
+	result := reply{status: response.StatusCode, body: content}
 	if response.StatusCode >= 300 {
-		var problem Problem
+		var problem problemJSON
 		// A body that is not a problem leaves the code empty.
 		_ = json.Unmarshal(content, &problem)
 		problem.Status = response.StatusCode
 		result = rejection(problem)
-	} else if !bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")) || (req.path != batchPath && !json.Valid(content)) {
+	} else if req.path != batchPath && !isSuccessBody(content) {
 		// The batcher checks the response to a batch while it splits it.
 		result = malformed()
 	}
@@ -128,21 +179,22 @@ func (t *transport) send(ctx context.Context, target *node, req request) reply {
 	} else {
 		t.nodes.responded(target, response.Header.Get("Qiang-Leader"))
 	}
-	result.node = target
+	// A gateway may have replaced the id.
+	result.from(trace{target, cmp.Or(response.Header.Get("X-Request-Id"), header.Get("X-Request-Id"))})
 	return result
 }
 
 // untilSilent returns when the node fails a health check, when the request has stalled, or when
 // ctx ends.
-func (t *transport) untilSilent(ctx context.Context, target *node, wait time.Duration) {
-	interval := t.hedgeDelay
+func (t *transport) untilSilent(ctx context.Context, target *node, wait time.Duration, header http.Header) {
+	interval := t.config.HedgeDelay
 	if wait > 0 {
 		interval = max(interval, longPollCheck)
 	}
-	stalledAt := time.Now().Add(wait + stallDelays*t.hedgeDelay)
+	stalledAt := time.Now().Add(wait + stallDelays*t.config.HedgeDelay)
 	for time.Now().Before(stalledAt) && sleep(ctx, interval) {
-		check, cancel := context.WithTimeout(ctx, t.hedgeDelay)
-		response, _, err := t.fetch(check, http.MethodGet, target.url+"/readyz", nil)
+		check, cancel := context.WithTimeout(ctx, t.config.HedgeDelay)
+		response, _, err := t.fetch(check, http.MethodGet, target.url+"/readyz", header, nil)
 		cancel()
 		if err != nil || response.StatusCode >= 500 {
 			return

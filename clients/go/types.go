@@ -29,6 +29,25 @@ type Item struct {
 	PriceCents  *int64       `json:"price_cents"`
 	Currency    string       `json:"currency"`
 	Added       []AddedUnits `json:"added,omitempty"`
+	// RefundedCents is set in an Order, if the item has a price.
+	RefundedCents *int64 `json:"refunded_cents,omitempty"`
+	// Pools is set in an Order, if the item takes its units from pools.
+	Pools []string `json:"pools,omitempty"`
+}
+
+// Refund is what an order has had refunded for one promotion in one currency, also if it lists no
+// such item any more.
+type Refund struct {
+	PromotionID   string `json:"promotion_id"`
+	Currency      string `json:"currency"`
+	RefundedCents int64  `json:"refunded_cents"`
+}
+
+// Revenue has the payments and refunds of a promotion in one currency.
+type Revenue struct {
+	Currency      string `json:"currency"`
+	PaidCents     int64  `json:"paid_cents"`
+	RefundedCents int64  `json:"refunded_cents"`
 }
 
 // AddedUnits are units that an exchange added to an item, at the price of that time. The item's
@@ -89,6 +108,9 @@ type Order struct {
 	DrawEntry bool `json:"draw_entry"`
 	// Served means that the order was granted its units from a waiting list.
 	Served bool `json:"served"`
+	// ConfirmedAt stays set after a refund.
+	ConfirmedAt *time.Time `json:"confirmed_at"`
+	Refunds     []Refund   `json:"refunds"`
 }
 
 // OrderResult is the updated order or a business refusal.
@@ -165,6 +187,11 @@ type Price struct {
 	Currency       string `json:"currency"`
 }
 
+// SinglePrice returns a price without a higher original price.
+func SinglePrice(cents int64, currency string) *Price {
+	return &Price{OriginalCents: cents, PromotionCents: cents, Currency: currency}
+}
+
 // Terms are the settings of a promotion that can be changed. Zero values are not sent.
 type Terms struct {
 	Title            string       `json:"title,omitempty"`
@@ -228,6 +255,9 @@ type Promotion struct {
 	Available *int64 `json:"available"`
 	// Waiting is the number of waiting orders.
 	Waiting int64 `json:"waiting"`
+	// Revenue is nil if the node reports none. RevenueIncomplete means that it lacks some older orders.
+	Revenue           []Revenue `json:"revenue"`
+	RevenueIncomplete bool      `json:"revenue_incomplete"`
 }
 
 // Availability is what a product page shows of a promotion.
@@ -243,4 +273,12 @@ type Availability struct {
 	ServerTime        time.Time  `json:"server_time"`
 	// Available is as in Promotion.
 	Available *int64 `json:"available"`
+	// Buyable says whether a grab of one unit would be granted, limits aside. If not, Reason has its
+	// code. Buyable is nil if the node is older.
+	Buyable *bool      `json:"buyable"`
+	Reason  string     `json:"reason"`
+	DrawAt  *time.Time `json:"draw_at"`
+	// WaitingListOpen says whether GrabOrWait could join the list or the draw. It is nil if the node
+	// is older.
+	WaitingListOpen *bool `json:"waiting_list_open"`
 }

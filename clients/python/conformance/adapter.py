@@ -8,10 +8,12 @@ import dataclasses
 import json
 import os
 import ssl
+import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import qiang
@@ -23,21 +25,36 @@ CONVERSIONS: dict[str, Any] = {
     "draw": lambda fields: qiang.Draw(datetime.fromisoformat(fields["at"])),
     "limits": lambda fields: qiang.Limits(**fields),
     "rate": lambda fields: qiang.Rate(**fields),
-    "price": lambda fields: qiang.Price(**fields),
+    "price": lambda fields: (
+        qiang.Price(**fields)
+        if "original_cents" in fields
+        else qiang.Price.single(fields["promotion_cents"], fields["currency"])
+    ),
     "after": lambda fields: qiang.FeedPosition(**fields),
     **dict.fromkeys(("starts_at", "ends_at", "pay_by", "pay_before"), datetime.fromisoformat),
 }
 
 clients: dict[str, Any] = {}
+attempts: dict[str, list[dict[str, Any]]] = {}
 running: dict[int, asyncio.Task[None]] = {}
 threads = ThreadPoolExecutor(64)
 
 
-def open_client(args: dict[str, Any]) -> Any:
+def open_client(client: str, args: dict[str, Any]) -> Any:
+    def on_attempt(attempt: qiang.Attempt) -> None:
+        assert args["hook"] != "fail", "the hook fails on purpose"
+        attempts.setdefault(client, []).append(dataclasses.asdict(attempt) | {"duration_ms": attempt.duration_s * 1000})
+
     options: dict[str, Any] = {name: args[name] for name in ("token", "cancel_abandoned") if name in args}
     options |= {name: args[f"{name}_ms"] / 1000 for name in ("timeout", "hedge_delay") if f"{name}_ms" in args}
+    if "token_file" in args:
+        options["token"] = Path(args["token_file"]).read_text
+    if "hook" in args:
+        options["on_attempt"] = on_attempt
     if "ca" in args:
         options["ssl"] = ssl.create_default_context(cafile=args["ca"])
+        # This is the default from Python 3.13 on.
+        options["ssl"].verify_flags |= ssl.VERIFY_X509_STRICT
     return (qiang.Client if IS_BLOCKING else qiang.AsyncClient)(args["nodes"], **options)
 
 
@@ -60,9 +77,18 @@ async def execute(command: dict[str, Any]) -> Any:
     if op == "abort":
         return running[args["call"]].cancel()
     if op == "open":
-        clients[command["client"]] = open_client(args)
+        clients[command["client"]] = open_client(command["client"], args)
         return None
-    args = {name: CONVERSIONS[name](v) if name in CONVERSIONS and v is not None else v for name, v in args.items()}
+    if op == "attempts":
+        return attempts.get(command["client"])
+    if op == "confirm_in_another_loop":
+        return await in_thread(asyncio.run, clients[command["client"]].confirm(args["id"]))
+    if op == "run_under_gevent":
+        worker = [sys.executable, str(Path(__file__).with_name("gevent_worker.py")), args["url"]]
+        done = await in_thread(subprocess.run, worker, capture_output=True, text=True, timeout=50)
+        return {"status": done.returncode, "output": done.stdout + done.stderr}
+    if op != "merge_promotion":
+        args = {name: CONVERSIONS[name](v) if name in CONVERSIONS and v is not None else v for name, v in args.items()}
     if "timeout_ms" in command:
         args["timeout"] = command["timeout_ms"] / 1000
     method = getattr(clients[command["client"]], op)
@@ -77,7 +103,7 @@ async def execute(command: dict[str, Any]) -> Any:
     if op in ("grab", "grab_or_wait"):
         assert bool(result) == result.granted
         return {"granted": result.granted, "waiting": isinstance(result, qiang.Waiting), **dataclasses.asdict(result)}
-    if op in ("confirm", "cancel", "change_order"):
+    if op in ("confirm", "cancel", "abandon", "change_order"):
         return {"ok": result.ok, **dataclasses.asdict(result)}
     return result
 
@@ -92,12 +118,13 @@ async def serve(command: dict[str, Any]) -> None:
     try:
         outcome = {"value": await execute(command)}
     except qiang.ApiError as error:
-        outcome = {"error": "api", "problem": error.problem, "message": str(error)}
+        outcome = {"error": "api", "problem": error.problem, "message": str(error), "request_id": error.request_id}
     except asyncio.CancelledError:
         outcome = {"error": "cancelled"}
     except Exception as error:
         kinds = {qiang.UnavailableError: "unavailable", qiang.OutcomeUnknownError: "unknown", ValueError: "argument"}
-        outcome = {"error": kinds.get(type(error), "other"), "message": repr(error)}
+        outcome = {"error": kinds.get(type(error), "other"), "message": f"{error!r} {error}"}
+        outcome["request_id"] = error.request_id if isinstance(error, qiang.QiangError) else None
     del running[command["call"]]
     outcome |= {"call": command["call"], "ms": (time.monotonic() - start) * 1000}
     print(json.dumps(outcome, default=to_json), flush=True)

@@ -1,5 +1,6 @@
 // Lets the conformance suite drive the TypeScript client. The protocol is in ../../conformance/adapters.py.
 
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import * as qiang from "../src/index.js";
 
@@ -7,6 +8,7 @@ import * as qiang from "../src/index.js";
 type Arguments = any;
 
 const clients = new Map<string, qiang.Client>();
+const attempts = new Map<string, object[]>();
 const running = new Map<number, AbortController>();
 
 async function collect<T>(values: AsyncIterable<T>): Promise<T[]> {
@@ -24,6 +26,22 @@ async function readFeed(client: qiang.Client, { count, ...options }: Arguments, 
   return { changes, position: feed.position };
 }
 
+function open(name: string, args: Arguments): qiang.Client {
+  const reported: object[] = [];
+  attempts.set(name, reported);
+  const onAttempt = (attempt: qiang.Attempt) => {
+    if (args.hook === "fail") throw new Error("the hook fails on purpose");
+    reported.push({ ...attempt, request_id: attempt.requestId, duration_ms: attempt.durationMs });
+  };
+  return new qiang.Client(args.nodes, {
+    token: args.token_file ? () => readFileSync(args.token_file, "utf8") : args.token,
+    timeoutMs: args.timeout_ms,
+    hedgeDelayMs: args.hedge_delay_ms,
+    cancelAbandoned: args.cancel_abandoned,
+    onAttempt: args.hook && onAttempt,
+  });
+}
+
 async function execute(
   op: string,
   name: string,
@@ -31,10 +49,8 @@ async function execute(
   options: qiang.CallOptions & { signal: AbortSignal },
 ) {
   if (op === "abort") return running.get(args.call)?.abort();
-  if (op === "open") {
-    const { token, timeout_ms: timeoutMs, hedge_delay_ms: hedgeDelayMs, cancel_abandoned: cancelAbandoned } = args;
-    return void clients.set(name, new qiang.Client(args.nodes, { token, timeoutMs, hedgeDelayMs, cancelAbandoned }));
-  }
+  if (op === "open") return void clients.set(name, open(name, args));
+  if (op === "attempts") return attempts.get(name);
   const client = clients.get(name);
   if (!client) throw new Error(`no client ${name}`);
   const { id, ...body } = args;
@@ -44,6 +60,8 @@ async function execute(
     grab_or_wait: () => client.grabOrWait(body, options),
     confirm: () => client.confirm(id, options),
     cancel: () => client.cancel(id, body, options),
+    abandon: () => client.abandon(id, body.promotion_ids, options),
+    erase: () => client.erase(id, options),
     get_order: () => client.getOrder(id, options),
     change_order: () => client.changeOrder(id, body, options),
     list_orders: () => collect(client.listOrders(body, options)),
@@ -51,6 +69,7 @@ async function execute(
     get_promotion: () => client.getPromotion(id, options),
     list_promotions: () => collect(client.listPromotions(body, options)),
     change_promotion: () => client.changePromotion(id, body, options),
+    merge_promotion: () => client.mergePromotion(id, body, options),
     stop_promotion: () => client.stopPromotion(id, options),
     resume_promotion: () => client.resumePromotion(id, options),
     call_off_promotion: () => client.callOffPromotion(id, body, options),
@@ -64,11 +83,11 @@ async function execute(
 }
 
 function describe(error: unknown): object {
-  const message = String(error);
-  if (error instanceof qiang.ApiError) return { error: "api", problem: error.problem, message };
-  if (error instanceof qiang.UnavailableError) return { error: "unavailable", message };
-  if (error instanceof qiang.OutcomeUnknownError) return { error: "unknown", message };
-  return { error: error instanceof TypeError || error instanceof RangeError ? "argument" : "other", message };
+  const details = { message: String(error), request_id: error instanceof qiang.QiangError ? error.requestId : null };
+  if (error instanceof qiang.ApiError) return { error: "api", problem: error.problem, ...details };
+  if (error instanceof qiang.UnavailableError) return { error: "unavailable", ...details };
+  if (error instanceof qiang.OutcomeUnknownError) return { error: "unknown", ...details };
+  return { error: error instanceof TypeError || error instanceof RangeError ? "argument" : "other", ...details };
 }
 
 for await (const line of createInterface({ input: process.stdin })) {

@@ -1,4 +1,4 @@
-import { Call } from "./call.js";
+import { Call, type Trace } from "./call.js";
 import { invalidRequest } from "./errors.js";
 import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
 import type { Transport } from "./transport.js";
@@ -80,7 +80,9 @@ export class Batcher {
     const deadline = Math.max(...batch.map((entry) => entry.call.deadline));
     const call = new Call(Math.max(1, deadline - performance.now()));
     const body = `{"requests":[${batch.map((entry) => entry.json).join(",")}]}`;
-    const reply = await this.transport.exchange({ method: "POST", path: "/v1/batch", body }, call);
+    const trace: Trace = {};
+    for (const entry of batch) entry.call.trace = trace;
+    const reply = await this.transport.exchange({ method: "POST", path: "/v1/batch", body }, call, trace);
     call.finish();
 
     if (batch.length > 1 && (reply.status === 400 || reply.status === 413)) {
@@ -101,7 +103,7 @@ export class Batcher {
     batch.forEach((entry, position) => {
       const json = complete ? results[position] : undefined;
       const result = toReply(Number(json?.status) || 0, json);
-      if (reply.node && isNodeFailure(result)) this.transport.nodes.failed(reply.node);
+      if (trace.node && isNodeFailure(result)) this.transport.nodes.failed(trace.node);
       result.uncertain ||= reply.uncertain;
       result.retryAfterMs = reply.retryAfterMs;
       entry.deliver(result);

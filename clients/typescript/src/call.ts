@@ -1,5 +1,14 @@
+import type { Node } from "./nodes.js";
+
 /** The longest delay that `setTimeout` accepts. */
 export const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** Where an HTTP request went. The calls of a batch share it. */
+export interface Trace {
+  requestId?: string;
+  /** The node that responded, or else the last one that was tried. */
+  node?: Node;
+}
 
 /** The deadline of one call, and what is known about its earlier attempts. */
 export class Call {
@@ -8,6 +17,8 @@ export class Call {
   expired = false;
   /** An attempt got no definite response, so it may have taken effect, or may still do so. */
   uncertain = false;
+  /** That of the last attempt that left the client's queues. */
+  trace: Trace | undefined;
   readonly #timer: ReturnType<typeof setTimeout>;
   #interrupt: ((value: undefined) => void) | undefined;
 

@@ -6,8 +6,8 @@ import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { type Node, Nodes } from "./nodes.js";
 import { OrderQueues, type Ticket } from "./order-queues.js";
 import { isRefusal, type Reply } from "./reply.js";
-import { type Effect, retry } from "./retry.js";
-import { type Request, Transport } from "./transport.js";
+import { Retrier } from "./retry.js";
+import { type Request, routeOf, Transport } from "./transport.js";
 import type * as api from "./types.js";
 
 /** How long the cancel of an abandoned grab is retried in the background. */
@@ -16,18 +16,30 @@ const CANCEL_TIMEOUT_MS = 60_000;
 const FEED_PAUSE_MS = 1000;
 
 export interface ClientOptions {
-  /** The bearer token. */
-  token?: string | undefined;
+  /** The bearer token, or a function that returns the current one for each request. */
+  token?: string | (() => string) | undefined;
   /** The deadline of each call, including all retries. The default is 10 s. */
   timeoutMs?: number | undefined;
   /** How long a node may be silent before a health check, and how long that check may take. The default is 300 ms. */
   hedgeDelayMs?: number | undefined;
-  /** Whether to cancel a grab that may still be granted after its call has ended. The default is true. */
+  /**
+   * Whether to cancel a grab that may still be granted after its call has ended. The default is false. This is safe
+   * only if you never repeat a grab, because an aborted repeat would cancel the first grant.
+   */
   cancelAbandoned?: boolean | undefined;
   /** Replaces the global `fetch`, for example to set a CA or a proxy. */
   fetch?: typeof fetch | undefined;
+  /** Receives each attempt, for your metrics or traces. */
+  onAttempt?: ((attempt: api.Attempt) => void) | undefined;
   /** Receives failures of background work. The default is `console.warn`. */
   onWarning?: ((message: string) => void) | undefined;
+}
+
+interface ListPage {
+  orders: api.Order[];
+  promotions: api.Promotion[];
+  next: string | null;
+  may_repeat?: boolean;
 }
 
 /** A client for one cluster. Create one and share it: only the calls of one client are batched together. */
@@ -36,6 +48,7 @@ export class Client {
   readonly #timeoutMs: number;
   readonly #transport: Transport;
   readonly #batcher: Batcher;
+  readonly #retrier: Retrier;
   readonly #orders = new OrderQueues();
   #closing = false;
 
@@ -46,6 +59,7 @@ export class Client {
     const hedgeDelayMs = Math.min(checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300), TIMER_MS_MAX);
     this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, options.token);
     this.#batcher = new Batcher(this.#transport);
+    this.#retrier = new Retrier(this.#transport, options.onAttempt && ((attempt) => void this.#report(attempt)));
   }
 
   /** Reserves stock for an order. A refusal such as `sold_out` is a result, not an error. */
@@ -71,7 +85,7 @@ export class Client {
     const ticket = this.#orders.enter(grab.order_id);
     let abandoned = false;
     try {
-      const { body, problem } = await this.#inOrder(ticket, call, "idempotent", () => this.#batcher.send(json, call));
+      const { body, problem } = await this.#inOrder(ticket, call, () => this.#batched("grab", json, call));
       if (problem) {
         if (!isRefusal(problem)) throw new ApiError(problem);
         // A promotion refused this copy, but it could still grant a copy that is stuck in another node.
@@ -82,7 +96,10 @@ export class Client {
       if (grant.outcome === "waiting") {
         return { granted: false, order_id: grant.order_id, position: grant.position, replayed: grant.replayed };
       }
-      if (grant.outcome !== "granted") throw new OutcomeUnknownError(`the outcome "${grant.outcome}" is not known`);
+      if (grant.outcome !== "granted")
+        throw new OutcomeUnknownError(`the outcome "${grant.outcome}" is not known`, {
+          requestId: call.trace?.requestId,
+        });
       return {
         granted: true,
         order_id: grant.order_id,
@@ -94,7 +111,7 @@ export class Client {
       abandoned = error instanceof OutcomeUnknownError;
       throw error;
     } finally {
-      if (abandoned && (this.#options.cancelAbandoned ?? true)) void this.#cancelAbandoned(json).finally(ticket.leave);
+      if (abandoned && this.#options.cancelAbandoned) void this.#cancelAbandoned(json).finally(ticket.leave);
       else ticket.leave();
     }
   }
@@ -102,35 +119,44 @@ export class Client {
   /** Marks an order as paid. If the result's code is `order_returned`, refund the payment. */
   async confirm(orderId: string, options?: api.CallOptions): Promise<api.OrderResult> {
     const json = encode({ confirm: { order_id: orderId } });
-    return orderResult(await this.#onOrder(orderId, options, "idempotent", (call) => this.#batcher.send(json, call)));
+    return orderResult(await this.#onOrder(orderId, options, (call) => this.#batched("confirm", json, call)));
   }
 
   /** Releases all units of an order. */
   async cancel(orderId: string, cancel: api.Cancel, options?: api.CallOptions): Promise<api.OrderResult> {
     const json = encode({ cancel: { ...cancel, order_id: orderId } });
-    return orderResult(await this.#onOrder(orderId, options, "idempotent", (call) => this.#batcher.send(json, call)));
+    return orderResult(await this.#onOrder(orderId, options, (call) => this.#batched("cancel", json, call)));
+  }
+
+  /**
+   * Gives up an order id for good: releases its units, or blocks a grab that has not arrived yet. `promotionIds` are
+   * those of the grab. A confirmed order stays, and the result is `order_confirmed`.
+   */
+  abandon(orderId: string, promotionIds: readonly string[], options?: api.CallOptions): Promise<api.OrderResult> {
+    return this.cancel(orderId, abandonment(promotionIds), options);
   }
 
   async getOrder(orderId: string, options?: api.CallOptions): Promise<api.Order> {
     const request: Request = { method: "GET", path: `/v1/orders/${segment(orderId)}` };
-    return bodyOf(await this.#onOrder(orderId, options, "read", (call) => this.#transport.exchange(request, call)));
+    return bodyOf(await this.#onOrder(orderId, options, (call) => this.#execute(request, call)));
   }
 
   /** Releases or takes units, moves the deadline or transfers the order. Not retried after an unknown outcome. */
   async changeOrder(orderId: string, change: api.OrderChange, options?: api.CallOptions): Promise<api.OrderResult> {
     const path = `/v1/orders/${segment(orderId)}`;
     const request: Request = { method: "PATCH", path, body: encode(change), once: true };
-    return orderResult(
-      await this.#onOrder(orderId, options, "once", (call) => this.#transport.exchange(request, call)),
-    );
+    return orderResult(await this.#onOrder(orderId, options, (call) => this.#execute(request, call)));
   }
 
-  /** Reads the matching orders page by page. The timeout applies to each page. */
+  /** Reads the matching orders page by page, also across a failover. The timeout applies to each page. */
   listOrders(filter: api.OrderFilter = {}, options?: api.CallOptions): AsyncGenerator<api.Order, void> {
-    return this.#list("orders", { ...filter }, options);
+    return withoutRepeats(this.#pages("orders", { ...filter }, options));
   }
 
-  async createPromotion(promotion: api.NewPromotion, options?: api.CallOptions): Promise<api.Promotion> {
+  async createPromotion(
+    promotion: api.WithOptionalOriginalPrice<api.NewPromotion>,
+    options?: api.CallOptions,
+  ): Promise<api.Promotion> {
     return bodyOf(await this.#request({ method: "POST", path: "/v1/promotions", body: encode(promotion) }, options));
   }
 
@@ -145,13 +171,28 @@ export class Client {
   ): AsyncGenerator<api.Promotion, void> {
     const { promotion_ids, ...rest } = filter;
     if (promotion_ids?.length === 0) return;
-    yield* this.#list<api.Promotion>("promotions", { ...rest, promotion_id: promotion_ids }, options);
+    for await (const page of this.#pages("promotions", { ...rest, promotion_id: promotion_ids }, options)) {
+      yield* page.promotions;
+    }
   }
 
-  /** Not retried after an unknown outcome. */
-  async changePromotion(id: string, change: api.PromotionChange, options?: api.CallOptions): Promise<api.Promotion> {
+  /**
+   * Replaces each given term as a whole, so `limits` removes the limits that it omits. See `mergePromotion`. Not
+   * retried after an unknown outcome.
+   */
+  async changePromotion(
+    id: string,
+    change: api.WithOptionalOriginalPrice<api.PromotionChange>,
+    options?: api.CallOptions,
+  ): Promise<api.Promotion> {
     const request: Request = { method: "PATCH", path: promotionPath(id), body: encode(change), once: true };
     return bodyOf(await this.#request(request, options));
+  }
+
+  /** `{ limits: { per_ip: 500 } }` changes one limit and keeps the others. Not retried after an unknown outcome. */
+  async mergePromotion(id: string, patch: api.PromotionPatch, options?: api.CallOptions): Promise<api.Promotion> {
+    const request: Request = { method: "PATCH", path: promotionPath(id), body: encode(patch), once: true };
+    return bodyOf(await this.#request({ ...request, contentType: "application/merge-patch+json" }, options));
   }
 
   /** Pauses a sale. Not retried after an unknown outcome. */
@@ -167,19 +208,7 @@ export class Client {
   /** Ends a sale and releases its held orders, and with `refund` its paid orders. */
   async callOffPromotion(id: string, { refund = false } = {}, options?: api.CallOptions): Promise<api.Promotion> {
     const request: Request = { method: "POST", path: `${promotionPath(id)}/call-off`, body: encode({ refund }) };
-    const call = this.#newCall(options);
-    let started = false;
-    try {
-      for (; ; started = true) {
-        const reply = await retry(this.#transport, call, "idempotent", () => this.#transport.exchange(request, call));
-        const promotion = bodyOf<api.Promotion & { done?: boolean }>(reply);
-        if (promotion.done !== false) return promotion;
-      }
-    } catch (cause) {
-      throw started ? new OutcomeUnknownError("the call-off may be incomplete", { cause }) : cause;
-    } finally {
-      call.finish();
-    }
+    return (await this.#untilDone<api.Promotion>("call-off", request, options)).at(-1) as api.Promotion;
   }
 
   async deletePromotion(id: string, options?: api.CallOptions): Promise<api.Promotion> {
@@ -192,11 +221,21 @@ export class Client {
     return bodyOf(await this.#request({ method: "GET", path }, options));
   }
 
+  /**
+   * Removes a buyer's account from its orders, and returns their number. It cannot be undone. While the account has
+   * held or waiting orders, it throws an `ApiError` with the code `open_orders`.
+   */
+  async erase(pin: string, options?: api.CallOptions): Promise<number> {
+    const request: Request = { method: "POST", path: `/v1/pins/${segment(pin)}/erase` };
+    const steps = await this.#untilDone<{ erased_orders: number }>("erasure", request, options);
+    return steps.reduce((sum, step) => sum + step.erased_orders, 0);
+  }
+
   /** The change feed. While it follows the feed, it outlasts any outage of the cluster. */
   changes(options: FeedOptions = {}): ChangeFeed {
-    const { types: type, promotion_id, follow = true, signal } = options;
+    const { types: type, promotion_id, order_id, follow = true, signal } = options;
     return new ChangeFeed(options, async ({ cursor: after, history }, waitMs) => {
-      const path = `/v1/changes?${query({ after, history, type, promotion_id, wait_ms: waitMs })}`;
+      const path = `/v1/changes?${query({ after, history, type, promotion_id, order_id, wait_ms: waitMs })}`;
       const timeoutMs = this.#timeoutMs + waitMs;
       try {
         const page = bodyOf<ChangePage>(await this.#request({ method: "GET", path, waitMs }, { timeoutMs, signal }));
@@ -225,48 +264,71 @@ export class Client {
     return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal);
   }
 
-  async #inOrder({ previous }: Ticket, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
+  async #inOrder({ previous }: Ticket, call: Call, run: () => Promise<Reply>): Promise<Reply> {
     try {
       if (previous) await call.wait((deliver) => void previous.then(deliver));
-      return await retry(this.#transport, call, effect, attempt);
+      return await run();
     } finally {
       call.finish();
     }
   }
 
-  #onOrder(
-    orderId: string,
-    options: api.CallOptions | undefined,
-    effect: Effect,
-    attempt: (call: Call) => Promise<Reply>,
-  ): Promise<Reply> {
+  #onOrder(orderId: string, options: api.CallOptions | undefined, run: (call: Call) => Promise<Reply>): Promise<Reply> {
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(orderId);
-    return this.#inOrder(ticket, call, effect, () => attempt(call)).finally(ticket.leave);
+    return this.#inOrder(ticket, call, () => run(call)).finally(ticket.leave);
+  }
+
+  #batched(operation: string, json: string, call: Call): Promise<Reply> {
+    return this.#retrier.run(operation, call, "idempotent", () => this.#batcher.send(json, call));
+  }
+
+  #execute(request: Request, call: Call): Promise<Reply> {
+    const effect = request.method === "GET" ? "read" : request.once ? "once" : "idempotent";
+    return this.#retrier.run(routeOf(request), call, effect, () => this.#transport.exchange(request, call));
   }
 
   #request(request: Request, options: api.CallOptions | undefined): Promise<Reply> {
     const call = this.#newCall(options);
-    const effect = request.method === "GET" ? "read" : request.once ? "once" : "idempotent";
-    return retry(this.#transport, call, effect, () => this.#transport.exchange(request, call)).finally(() =>
-      call.finish(),
-    );
+    return this.#execute(request, call).finally(() => call.finish());
   }
 
-  async *#list<T>(name: string, filter: Query, options: api.CallOptions | undefined): AsyncGenerator<T, void> {
+  /** Repeats a request that works in steps, and returns the response to each step. */
+  async #untilDone<T>(name: string, request: Request, options: api.CallOptions | undefined): Promise<T[]> {
+    const call = this.#newCall(options);
+    const steps: (T & { done?: boolean })[] = [];
+    try {
+      do steps.push(bodyOf(await this.#execute(request, call)));
+      while (steps.at(-1)?.done === false);
+      return steps;
+    } catch (cause) {
+      if (!steps.length) throw cause;
+      throw new OutcomeUnknownError(`the ${name} may be incomplete`, { cause, requestId: call.trace?.requestId });
+    } finally {
+      call.finish();
+    }
+  }
+
+  async *#pages(name: string, filter: Query, options: api.CallOptions | undefined): AsyncGenerator<ListPage, void> {
     let after: string | undefined;
     let node: Node | undefined;
-    do {
+    for (let mayRepeat = false; ; ) {
       // A node remembers the lists that it serves, so all pages come from the same node.
-      const reply = await this.#request(
-        { method: "GET", path: `/v1/${name}?${query({ ...filter, after })}`, node },
-        options,
-      );
-      const page = bodyOf<Record<string, unknown>>(reply);
-      yield* page[name] as T[];
-      after = (page.next as string | null) ?? undefined;
-      node = reply.node;
-    } while (after !== undefined);
+      const request: Request = { method: "GET", path: `/v1/${name}?${query({ ...filter, after })}`, node };
+      const call = this.#newCall(options);
+      const reply = await this.#execute(request, call).finally(() => call.finish());
+      node = call.trace?.node;
+      if (after !== undefined && reply.problem?.code === "orders_moved") {
+        // The new leader stores the orders in another sequence, so the list starts again.
+        [after, mayRepeat] = [undefined, true];
+        continue;
+      }
+      const page = bodyOf<ListPage>(reply);
+      mayRepeat ||= page.may_repeat === true;
+      yield { ...page, may_repeat: mayRepeat };
+      if (!page.next) return;
+      after = page.next;
+    }
   }
 
   /** Takes the grab as JSON, because the caller may have changed its object since. */
@@ -274,9 +336,8 @@ export class Client {
     const { order_id, items } = (JSON.parse(grabJson) as { grab: api.GrabRequest }).grab;
     const call = new Call(CANCEL_TIMEOUT_MS);
     try {
-      const promotion_ids = [...new Set(items.map((item) => item.promotion_id))];
-      const json = encode({ cancel: { order_id, reason: "downstream", promotion_ids } });
-      orderResult(await retry(this.#transport, call, "idempotent", () => this.#batcher.send(json, call)));
+      const json = encode({ cancel: { order_id, ...abandonment(items.map((item) => item.promotion_id)) } });
+      orderResult(await this.#batched("cancel", json, call));
     } catch (error) {
       this.#warn(`cannot cancel the abandoned order ${order_id}; it may hold stock until it expires: ${error}`);
     } finally {
@@ -284,8 +345,32 @@ export class Client {
     }
   }
 
+  /** A hook that throws or rejects must not change the result of the call. */
+  async #report(attempt: api.Attempt): Promise<void> {
+    try {
+      await this.#options.onAttempt?.(attempt);
+    } catch (error) {
+      this.#warn(`onAttempt failed: ${error}`);
+    }
+  }
+
   #warn(message: string): void {
     (this.#options.onWarning ?? console.warn)(`qiang: ${message}`);
+  }
+}
+
+function abandonment(promotionIds: readonly string[]): api.Cancel {
+  return { reason: "downstream", promotion_ids: [...new Set(promotionIds)] };
+}
+
+async function* withoutRepeats(pages: AsyncIterable<ListPage>): AsyncGenerator<api.Order, void> {
+  const seen = new Set<string>();
+  for await (const page of pages) {
+    for (const order of page.orders) {
+      if (page.may_repeat && seen.has(order.order_id)) continue;
+      seen.add(order.order_id);
+      yield order;
+    }
   }
 }
 

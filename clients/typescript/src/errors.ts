@@ -3,6 +3,13 @@ import type { Problem } from "./types.js";
 /** The base class of the errors of a call. */
 export class QiangError extends Error {
   override name = "QiangError";
+  /** The `X-Request-Id` of the last attempt. Undefined if the call made no attempt. */
+  readonly requestId?: string | undefined;
+
+  constructor(message?: string, options?: { cause?: unknown; requestId?: string | undefined }) {
+    super(options?.requestId ? `${message} (request ${options.requestId})` : message, options);
+    this.requestId = options?.requestId;
+  }
 }
 
 /** The request was rejected, and a retry would be rejected too. Nothing was changed. */
@@ -13,7 +20,7 @@ export class ApiError extends QiangError {
   readonly code: string;
 
   constructor(readonly problem: Problem) {
-    super(`${problem.status} ${problem.code}: ${problem.detail}`);
+    super(`${problem.status} ${problem.code}: ${problem.detail}`, { requestId: problem.request_id });
     this.status = problem.status;
     this.code = problem.code;
   }

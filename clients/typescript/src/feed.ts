@@ -17,6 +17,7 @@ export interface FeedOptions {
   /** Only these types. `order.*` and `promotion.*` are allowed. */
   types?: readonly ChangeType[] | undefined;
   promotion_id?: string | undefined;
+  order_id?: string | undefined;
   /** If false, the iteration stops at the end of the feed. By default it waits for new changes. */
   follow?: boolean | undefined;
   /** Aborting ends the iteration. */

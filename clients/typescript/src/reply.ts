@@ -1,5 +1,9 @@
-import type { Node } from "./nodes.js";
-import type { Problem } from "./types.js";
+import type { Attempt, Problem } from "./types.js";
+
+/** The start of the `type` of every error that a node writes. */
+const PROBLEM_TYPE = "urn:problem-type:qiang:";
+/** Every successful response of a node has one of these fields. */
+const SUCCESS_FIELDS = ["order_id", "results", "promotion_id", "orders", "promotions", "changes", "erased_orders"];
 
 /** The result of one attempt: a response, one result of a batch, or a failure. */
 export interface Reply {
@@ -12,7 +16,6 @@ export interface Reply {
   /** A copy of the request may have taken effect without a response, or may still do so. */
   uncertain: boolean;
   retryAfterMs?: number | undefined;
-  node?: Node | undefined;
 }
 
 export function failure(detail: string, uncertain: boolean): Reply {
@@ -21,21 +24,22 @@ export function failure(detail: string, uncertain: boolean): Reply {
 
 /** Classifies a response by its status, so that unknown codes need no special handling. */
 export function toReply(status: number, json: unknown): Reply {
-  const body = typeof json === "object" && json !== null && !Array.isArray(json) ? json : undefined;
+  const body = (typeof json === "object" && json !== null ? json : {}) as Record<string, unknown>;
   if (status < 300) {
-    return body && status >= 200 ? { status, body, uncertain: false } : failure("the response is malformed", true);
+    const usable = status >= 200 && SUCCESS_FIELDS.some((name) => name in body);
+    return usable ? { status, body, uncertain: false } : failure("the response is malformed", true);
   }
-  const problem: Problem =
-    body && "code" in body && typeof body.code === "string"
-      ? { detail: "", ...body, code: body.code, status }
-      : { status, code: "", detail: "the response is not from a qiang node" };
-  // A node's 503 means that nothing was done. A gateway's 503 does not.
-  return { status, problem, uncertain: status >= 500 && (status !== 503 || problem.code === "") };
+  if (typeof body.type === "string" && body.type.startsWith(PROBLEM_TYPE) && typeof body.code === "string") {
+    const problem = { detail: "", ...body, code: body.code, status };
+    return { status, problem, uncertain: status >= 500 && status !== 503 };
+  }
+  // A gateway may have forwarded the request, whatever it responds.
+  return { status, problem: { status, code: "", detail: "the response is not from a qiang node" }, uncertain: true };
 }
 
-/** Whether another node may do better. A node that runs an older version responds with `not_found`. */
+/** Whether another node may do better. An older node or a gateway may lack the route. */
 export function isNodeFailure({ status, problem }: Reply): boolean {
-  return status === 0 || status >= 500 || problem?.code === "not_found";
+  return status === 0 || status >= 500 || (status === 404 && (problem?.code === "not_found" || problem?.code === ""));
 }
 
 export function isRetryable(reply: Reply): boolean {
@@ -51,4 +55,10 @@ export function isInconclusive(reply: Reply): boolean {
 
 export function isRefusal({ status, code }: Problem): boolean {
   return code !== "" && [404, 409, 410, 422, 429].includes(status);
+}
+
+export function outcomeOf(reply: Reply): Attempt["outcome"] {
+  if (!reply.problem) return "success";
+  if (reply.uncertain && (isRetryable(reply) || isInconclusive(reply))) return "unknown";
+  return isRetryable(reply) ? "not_executed" : "rejected";
 }

@@ -1,7 +1,8 @@
 import type { Call } from "./call.js";
 import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
-import { isInconclusive, isRetryable, type Reply } from "./reply.js";
+import { isInconclusive, isRetryable, outcomeOf, type Reply } from "./reply.js";
 import type { Transport } from "./transport.js";
+import type { Attempt, Problem } from "./types.js";
 
 const BACKOFF_FIRST_MS = 20;
 const BACKOFF_MAX_MS = 500;
@@ -11,33 +12,59 @@ const OVERLOADED_MS = 1000;
 /** A read changes nothing. An idempotent write can be repeated. Other writes are retried only if nothing was done. */
 export type Effect = "read" | "idempotent" | "once";
 
-/** Repeats `attempt` until its reply is a success or a final rejection. Throws if that does not happen in time. */
-export async function retry(
-  transport: Transport,
-  call: Call,
-  effect: Effect,
-  attempt: () => Promise<Reply>,
-): Promise<Reply> {
-  for (let attempts = 1; ; attempts++) {
-    const reply = await attempt();
-    call.uncertain ||= reply.uncertain && effect !== "read";
-    // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
-    const inconclusive = call.uncertain && isInconclusive(reply);
-    if (!reply.problem || !(inconclusive || isRetryable(reply))) return reply;
+export class Retrier {
+  constructor(
+    readonly transport: Transport,
+    readonly onAttempt: ((attempt: Attempt) => void) | undefined,
+  ) {}
 
-    const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
-    const forbidden = inconclusive || transport.closed || (call.uncertain && effect === "once");
-    if (!forbidden && performance.now() + delayMs < call.deadline) {
-      await transport.pause(call, delayMs);
-      if (!call.expired) continue;
+  /** Repeats `attempt` until its reply is a success or a final rejection. Throws if that does not happen in time. */
+  async run(operation: string, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
+    const { transport } = this;
+    for (let attempts = 1; ; attempts++) {
+      const reply = await (this.onAttempt ? this.#observed(operation, call, attempt) : attempt());
+      call.uncertain ||= reply.uncertain && effect !== "read";
+      if (!reply.problem) return reply;
+      const requestId = call.trace?.requestId;
+      if (requestId) reply.problem.request_id = requestId;
+      // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+      const inconclusive = call.uncertain && isInconclusive(reply);
+      if (!(inconclusive || isRetryable(reply))) return reply;
+
+      const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
+      const forbidden = inconclusive || transport.closed || (call.uncertain && effect === "once");
+      if (!forbidden && performance.now() + delayMs < call.deadline) {
+        await transport.pause(call, delayMs);
+        if (!call.expired) continue;
+      }
+      throw giveUp(call, reply.problem);
     }
-    const last = reply.status ? new ApiError(reply.problem) : undefined;
-    const detail = last?.message ?? reply.problem.detail;
-    const options = { cause: call.signal?.aborted ? call.signal.reason : last };
-    if (call.uncertain)
-      throw new OutcomeUnknownError(`the request may or may not have taken effect: ${detail}`, options);
-    throw new UnavailableError(`the request was not executed: ${detail}`, options);
   }
+
+  async #observed(operation: string, call: Call, attempt: () => Promise<Reply>): Promise<Reply> {
+    const [start, earlier] = [performance.now(), call.trace];
+    const reply = await attempt();
+    const trace = call.trace === earlier ? undefined : call.trace;
+    this.onAttempt?.({
+      operation,
+      node: trace?.node?.url,
+      requestId: trace?.requestId,
+      durationMs: performance.now() - start,
+      outcome: outcomeOf(reply),
+      status: reply.status,
+      code: reply.problem?.code ?? "",
+    });
+    return reply;
+  }
+}
+
+function giveUp(call: Call, problem: Problem): Error {
+  const last = problem.status ? new ApiError(problem) : undefined;
+  const detail = last ? `${problem.status} ${problem.code}: ${problem.detail}` : problem.detail;
+  const options = { cause: call.signal?.aborted ? call.signal.reason : last, requestId: problem.request_id };
+  return call.uncertain
+    ? new OutcomeUnknownError(`the request may or may not have taken effect: ${detail}`, options)
+    : new UnavailableError(`the request was not executed: ${detail}`, options);
 }
 
 function backoffMs({ status, retryAfterMs }: Reply, attempts: number, nodeCount: number): number {

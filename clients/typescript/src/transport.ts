@@ -1,8 +1,10 @@
+import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Call } from "./call.js";
+import type { Call, Trace } from "./call.js";
 import type { Node, Nodes } from "./nodes.js";
 import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
 
+const USER_AGENT = "qiang-typescript/0.1.0";
 /** The most copies of one request that are in flight at a time. */
 const COPIES_MAX = 3;
 /** After this many hedge delays, the connection counts as lost even though its node is ready. */
@@ -22,44 +24,68 @@ export interface Request {
   waitMs?: number;
   /** Use this node unless it fails. */
   node?: Node | undefined;
+  /** The default is `application/json`. */
+  contentType?: string;
+}
+
+type Headers = Record<string, string> & { "x-request-id": string };
+
+/** The method and the path, without ids. */
+export function routeOf({ method, path }: Request): string {
+  return `${method} ${path.replace(/\?.*/, "").replace(/^(\/v1\/[^/]+\/)[^/]+/, "$1{id}")}`;
 }
 
 /** Sends one request, and a copy to another node if the first node is silent and fails a health check. */
 export class Transport {
   closed = false;
   readonly #open = new Set<AbortController>();
-  readonly #headers: Record<string, string> = { "content-type": "application/json" };
+  readonly #token: string | (() => string) | undefined;
 
   constructor(
     readonly nodes: Nodes,
     readonly hedgeDelayMs: number,
     readonly fetcher: typeof fetch,
-    token: string | undefined,
+    token: string | (() => string) | undefined,
   ) {
-    if (token === undefined) return;
-    if (!/^[!-~]+$/.test(token)) throw new TypeError("the token must be printable ASCII without whitespace");
-    this.#headers.authorization = `Bearer ${token}`;
+    if (typeof token === "string") authorization(token);
+    this.#token = token;
   }
 
-  /** Returns the first reply. Never throws, and returns when the call expires at the latest. */
-  async exchange(request: Request, call: Call): Promise<Reply> {
+  /** Returns the first reply, and fills in `trace`. Never throws, and returns when the call expires at the latest. */
+  async exchange(request: Request, call: Call, trace: Trace = {}): Promise<Reply> {
     if (this.closed) return failure("the client is closed", false);
+    const headers: Headers = {
+      "content-type": request.contentType ?? "application/json",
+      "user-agent": USER_AGENT,
+      "x-request-id": randomUUID(),
+    };
+    try {
+      const token = this.#token;
+      if (token !== undefined) headers.authorization = authorization(typeof token === "function" ? token() : token);
+    } catch (error) {
+      return failure(`the token callback failed: ${error}`, false);
+    }
     const done = new AbortController();
     this.#open.add(done);
     const used: Node[] = [];
-    const first = await call.wait<Reply>(async (deliver) => {
+    const first = await call.wait<[Reply, Trace]>(async (deliver) => {
       while (!done.signal.aborted && used.length < (request.once ? 1 : COPIES_MAX)) {
         const node = this.nodes.pick(request.node);
         used.push(node);
-        void this.#send(node, request, done.signal).then(deliver);
-        await this.#untilSilent(node, request.waitMs ?? 0, done.signal);
+        call.trace = Object.assign(trace, { node, requestId: headers["x-request-id"] });
+        void this.#send(node, request, headers, done.signal).then(deliver);
+        await this.#untilSilent(node, request.waitMs ?? 0, headers, done.signal);
         if (!done.signal.aborted) this.nodes.failed(node);
       }
     });
     done.abort();
     this.#open.delete(done);
     const last = used.at(-1);
-    if (first) return { ...first, uncertain: first.uncertain || used.length > 1 };
+    if (first) {
+      const [reply, origin] = first;
+      Object.assign(trace, origin);
+      return { ...reply, uncertain: reply.uncertain || used.length > 1 };
+    }
     if (!last) return failure("the request was not sent", false);
     if (!call.signal?.aborted) this.nodes.failed(last);
     return failure(`${last.url} did not respond`, true);
@@ -79,36 +105,44 @@ export class Transport {
     for (const done of this.#open) done.abort();
   }
 
-  async #send(node: Node, { method, path, body }: Request, signal: AbortSignal): Promise<Reply> {
+  async #send(
+    node: Node,
+    { method, path, body }: Request,
+    headers: Headers,
+    signal: AbortSignal,
+  ): Promise<[Reply, Trace]> {
     let reply: Reply;
     let leader: string | null = null;
+    let requestId = headers["x-request-id"];
     try {
-      const init = { method, body: body ?? null, signal, headers: this.#headers, redirect: "manual" } as const;
+      const init = { method, body: body ?? null, signal, headers, redirect: "manual" } as const;
       const response = await this.fetcher(node.url + path, init);
       reply = toReply(response.status, parseJson(await response.text()));
       const retryAfter = response.headers.get("retry-after") ?? "";
       if (/^\d{1,9}$/.test(retryAfter)) reply.retryAfterMs = Number(retryAfter) * 1000;
       leader = response.headers.get("qiang-leader");
+      // A gateway may have replaced the id.
+      requestId = response.headers.get("x-request-id") ?? requestId;
     } catch (error) {
       const cause = ((error as Error | undefined)?.cause ?? error) as { code?: unknown; syscall?: unknown } | undefined;
       const notSent = cause?.syscall === "connect" || NOT_SENT.test(String(cause?.code));
       reply = failure(`${node.url}: ${cause}`, !notSent);
     }
-    if (signal.aborted) return reply;
+    if (signal.aborted) return [reply, { node, requestId }];
     if (isNodeFailure(reply)) this.nodes.failed(node);
     else this.nodes.responded(node, leader);
-    return { ...reply, node };
+    return [reply, { node, requestId }];
   }
 
   /** Returns when the node fails a health check, when the request has stalled, or when `done` is aborted. */
-  async #untilSilent(node: Node, waitMs: number, done: AbortSignal): Promise<void> {
+  async #untilSilent(node: Node, waitMs: number, headers: Headers, done: AbortSignal): Promise<void> {
     const stalledAt = performance.now() + waitMs + STALL_DELAYS * this.hedgeDelayMs;
     const intervalMs = Math.max(this.hedgeDelayMs, waitMs ? LONG_POLL_CHECK_MS : 0);
     try {
       while (performance.now() < stalledAt) {
         await sleep(intervalMs, undefined, { signal: done });
         const signal = AbortSignal.timeout(Math.ceil(this.hedgeDelayMs));
-        const init = { signal, headers: this.#headers, redirect: "manual" } as const;
+        const init = { signal, headers, redirect: "manual" } as const;
         const response = await this.fetcher(`${node.url}/readyz`, init);
         await response.arrayBuffer();
         if (response.status >= 500) return;
@@ -117,6 +151,11 @@ export class Transport {
       // The health check failed, or the request is done.
     }
   }
+}
+
+function authorization(token: string): string {
+  if (!/^[!-~]+$/.test(token)) throw new TypeError("the token must be printable ASCII without whitespace");
+  return `Bearer ${token}`;
 }
 
 function parseJson(text: string): unknown {

@@ -59,6 +59,25 @@ export interface Problem {
   history?: string;
   /** The name of the key that is missing or has reached its limit. */
   key?: string;
+  /** The wait after `rate_limited`. */
+  retry_after_ms?: number;
+  /** Names the request in the logs of the node. */
+  request_id?: string;
+}
+
+/** One attempt of a call. */
+export interface Attempt {
+  /** `grab`, `confirm`, `cancel`, or a route such as `GET /v1/orders/{id}`. */
+  operation: string;
+  /** The URL of the node that responded, or else of the last one that was tried. Undefined if none was tried. */
+  node: string | undefined;
+  requestId: string | undefined;
+  durationMs: number;
+  outcome: "success" | "rejected" | "not_executed" | "unknown";
+  /** 0 without a usable response. */
+  status: number;
+  /** The code of a node's error, or else empty. */
+  code: string;
 }
 
 /** A business refusal, such as `sold_out`. */
@@ -92,6 +111,24 @@ export interface Item {
   price_cents?: number;
   currency?: string;
   added?: AddedUnits[];
+  /** Only in an order, and only if the item has a price. */
+  refunded_cents?: number;
+  /** Only in an order: the pools that the item takes its units from. */
+  pools?: string[];
+}
+
+/** What an order has had refunded for one promotion in one currency, also if it lists no such item any more. */
+export interface Refund {
+  promotion_id: string;
+  currency: string;
+  refunded_cents: number;
+}
+
+/** The payments and refunds of a promotion in one currency. */
+export interface Revenue {
+  currency: string;
+  paid_cents: number;
+  refunded_cents: number;
 }
 
 export interface Grant {
@@ -133,6 +170,9 @@ export interface Order {
   draw_entry?: boolean;
   /** Only if the order joined a waiting list: whether it was granted its units. */
   served?: boolean;
+  /** Stays set after a refund. An older node omits it. */
+  confirmed_at?: string | null;
+  refunds?: Refund[];
 }
 
 export type OrderResult = { ok: true; order: Order } | ({ ok: false } & Refusal);
@@ -204,6 +244,11 @@ export interface Price {
   currency: string;
 }
 
+/** Terms whose price may lack `original_cents`, if there is no higher original price. */
+export type WithOptionalOriginalPrice<Terms> = Omit<Terms, "price"> & {
+  price?: (Omit<Price, "original_cents"> & { original_cents?: number }) | null;
+};
+
 export interface PromotionTerms {
   title?: string;
   starts_at?: string | Date | null;
@@ -231,6 +276,13 @@ export interface NewPromotion extends PromotionTerms {
 export interface PromotionChange extends PromotionTerms {
   add_quantity?: number;
   expected_version?: number;
+}
+
+/** A JSON merge patch: omitted fields stay unchanged at every level, and `null` removes a value. */
+export interface PromotionPatch extends Omit<PromotionChange, "limits" | "rate" | "price"> {
+  limits?: (Omit<Limits, "per_key"> & { per_key?: Record<string, number | null> | null }) | null;
+  rate?: { [Name in keyof Rate]?: number | null } | null;
+  price?: Partial<Price> | null;
 }
 
 export interface PromotionFilter {
@@ -269,6 +321,10 @@ export interface Promotion {
   available?: number;
   /** The number of waiting orders. Only with a waiting list. */
   waiting?: number;
+  /** An older node omits it. */
+  revenue?: Revenue[];
+  /** `revenue` lacks some older orders. */
+  revenue_incomplete?: boolean;
 }
 
 export interface Availability {
@@ -283,6 +339,13 @@ export interface Availability {
   server_time: string;
   /** As in `Promotion`. */
   available?: number;
+  /** Whether a grab of one unit would be granted, limits aside. An older node omits this and the next fields. */
+  buyable?: boolean;
+  /** The code that such a grab would get. */
+  reason?: RefusalCode | null;
+  draw_at?: string | null;
+  /** Whether `grabOrWait` could join the list or the draw. */
+  waiting_list_open?: boolean;
 }
 
 export type ChangeType = Open<
@@ -294,6 +357,7 @@ export type ChangeType = Open<
   | "promotion.created"
   | "promotion.changed"
   | "promotion.closed"
+  | "promotion.called_off"
   | "buyer.erased"
 >;
 
@@ -331,5 +395,9 @@ export interface Change {
   handed_over_ids?: string[];
   /** Those of `order_ids` that another account had grabbed. */
   received_ids?: string[];
+  /** What this change has added to the revenue of its promotions. */
+  amounts?: (Revenue & { promotion_id: string })[];
+  /** Marks the change that starts a call-off. `refund` means that paid orders are released too. */
+  call_off?: { refund: boolean };
   [field: string]: unknown;
 }

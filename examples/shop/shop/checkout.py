@@ -19,7 +19,7 @@ log = logging.getLogger("shop")
 async def buy(qiang: AsyncClient, db: Database, promotion_id: str, order_id: str, buyer: str, ip: str) -> str | None:
     """Reserves one unit and creates the shop's order. Returns the reason for a refusal, or None."""
     if db.order(order_id):
-        # The browser has resent its request. If a second grab timed out, the client would cancel the order.
+        # The browser has resent its request. A second grab would be harmless, but is not needed.
         return None
     grab = await qiang.grab(order_id=order_id, pin=buyer, ip=ip, channel="web", items={promotion_id: 1})
     if not grab.granted:
@@ -45,9 +45,11 @@ async def settle_payment(qiang: AsyncClient, db: Database, order_id: str) -> Non
         return
     if result.ok:
         db.mark_confirmed(order_id)
-    else:
+    elif result.code in ("order_returned", "order_not_found"):
         # A real shop calls its payment provider here, with the order id as the idempotency key.
         db.mark_refunded(order_id)
+    else:
+        log.warning("cannot confirm order %s, and will try again: %s", order_id, result)
 
 
 async def settle_payments(qiang: AsyncClient, db: Database) -> None:

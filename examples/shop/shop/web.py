@@ -49,13 +49,14 @@ def create_app(qiang: AsyncClient, db: Database, promotion: Promotion) -> web.Ap
         """The page polls this route. Any node serves availability from its own memory."""
         buyer = buyer_of(request)
         now = await qiang.availability(promotion.promotion_id)
+        price = promotion.price
         product = {
             "title": promotion.title or promotion.promotion_id,
             "state": now.state,
             "remaining": now.remaining,
             "units": max(promotion.quantity + promotion.added, now.remaining),
-            "sale_cents": promotion.price and promotion.price.promotion_cents,
-            "usual_cents": promotion.price and promotion.price.original_cents,
+            "sale_cents": price and price.promotion_cents,
+            "usual_cents": price.original_cents if price and price.original_cents > price.promotion_cents else None,
             "currency": now.currency,
             "starts_at": now.starts_at and now.starts_at.isoformat(),
             "ends_at": now.ends_at and now.ends_at.isoformat(),
@@ -101,7 +102,7 @@ def order_id_of(request: web.Request) -> str:
 
 @web.middleware
 async def report_outage(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """The client has already retried on all nodes. If a grab's outcome is unknown, it also cancels the order."""
+    """The client has already retried on all nodes. The page repeats its request with the same order id."""
     try:
         return await handler(request)
     except QiangError as error:

@@ -208,7 +208,7 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
 
     // Both buyers pay while qiang is down. The shop crashes, and bob's order ends meanwhile.
     node.kill();
-    // A resent request must not grab again, because a grab that times out cancels its order.
+    // The shop serves a resent request from its own database.
     assert_eq!(shop.call("ann", "PUT", "orders/1")["state"], "held");
     for buyer in ["ann", "bob"] {
         assert_eq!(shop.call(buyer, "POST", "orders/1/pay")["payment"], "paid");

@@ -33,16 +33,28 @@ type arguments struct {
 	After                     qiang.FeedPosition
 	TimeoutMs                 time.Duration `json:"timeout_ms"`
 	HedgeDelayMs              time.Duration `json:"hedge_delay_ms"`
-	CancelAbandoned           *bool         `json:"cancel_abandoned"`
-	PromotionID               string        `json:"promotion_id"`
-	PromotionIDs              []string      `json:"promotion_ids"`
-	SkuID                     string        `json:"sku_id"`
-	PayBefore                 time.Time     `json:"pay_before"`
+	CancelAbandoned           bool          `json:"cancel_abandoned"`
+	TokenFile                 string        `json:"token_file"`
+	Hook                      string
+	OrderID                   string    `json:"order_id"`
+	PromotionID               string    `json:"promotion_id"`
+	PromotionIDs              []string  `json:"promotion_ids"`
+	SkuID                     string    `json:"sku_id"`
+	PayBefore                 time.Time `json:"pay_before"`
 }
 
 type object = map[string]any
 
-var clients, running sync.Map
+type timedAttempt struct {
+	qiang.Attempt
+	DurationMs float64 `json:"duration_ms"`
+}
+
+var (
+	clients, running sync.Map
+	attemptsLock     sync.Mutex
+	attempts         = map[string][]timedAttempt{}
+)
 
 func parse[T any](data []byte) (value T) {
 	if err := json.Unmarshal(data, &value); err != nil {
@@ -66,11 +78,27 @@ func collect[T any](values iter.Seq2[T, error], count int) ([]T, error) {
 
 func open(name string, args arguments) error {
 	config := qiang.Config{
-		Nodes:         args.Nodes,
-		Token:         args.Token,
-		Timeout:       args.TimeoutMs * time.Millisecond,
-		HedgeDelay:    args.HedgeDelayMs * time.Millisecond,
-		KeepAbandoned: args.CancelAbandoned != nil && !*args.CancelAbandoned,
+		Nodes:           args.Nodes,
+		Token:           args.Token,
+		Timeout:         args.TimeoutMs * time.Millisecond,
+		HedgeDelay:      args.HedgeDelayMs * time.Millisecond,
+		CancelAbandoned: args.CancelAbandoned,
+	}
+	if args.TokenFile != "" {
+		config.TokenFunc = func() (string, error) {
+			token, err := os.ReadFile(args.TokenFile)
+			return string(token), err
+		}
+	}
+	if args.Hook != "" {
+		config.OnAttempt = func(_ context.Context, attempt qiang.Attempt) {
+			if args.Hook == "fail" {
+				panic("the hook fails on purpose")
+			}
+			attemptsLock.Lock()
+			defer attemptsLock.Unlock()
+			attempts[name] = append(attempts[name], timedAttempt{attempt, attempt.Duration.Seconds() * 1000})
+		}
 	}
 	if args.CA != "" {
 		pem, err := os.ReadFile(args.CA)
@@ -112,6 +140,10 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		cancel, _ := running.Load(args.Call)
 		cancel.(context.CancelFunc)()
 		return nil, nil
+	case "attempts":
+		attemptsLock.Lock()
+		defer attemptsLock.Unlock()
+		return attempts[cmd.Client], nil
 	case "open":
 		return nil, open(cmd.Client, args)
 	}
@@ -132,6 +164,10 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		return order(c.Confirm(ctx, args.ID))
 	case "cancel":
 		return order(c.Cancel(ctx, args.ID, parse[qiang.Cancel](cmd.Args)))
+	case "abandon":
+		return order(c.Abandon(ctx, args.ID, args.PromotionIDs))
+	case "erase":
+		return c.Erase(ctx, args.ID)
 	case "get_order":
 		return c.GetOrder(ctx, args.ID)
 	case "change_order":
@@ -140,7 +176,11 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		filter := qiang.OrderFilter{PromotionID: args.PromotionID, Pin: args.Pin, State: args.State, PayBefore: args.PayBefore}
 		return collect(c.ListOrders(ctx, filter), 0)
 	case "create_promotion":
-		return c.CreatePromotion(ctx, parse[qiang.NewPromotion](cmd.Args))
+		promotion := parse[qiang.NewPromotion](cmd.Args)
+		if price := promotion.Price; price != nil && price.OriginalCents == 0 {
+			promotion.Price = qiang.SinglePrice(price.PromotionCents, price.Currency)
+		}
+		return c.CreatePromotion(ctx, promotion)
 	case "get_promotion":
 		return c.GetPromotion(ctx, args.ID)
 	case "list_promotions":
@@ -154,6 +194,10 @@ func execute(ctx context.Context, cmd command) (any, error) {
 			}
 		}
 		return c.ChangePromotion(ctx, args.ID, change)
+	case "merge_promotion":
+		patch := parse[qiang.Patch](cmd.Args)
+		delete(patch, "id")
+		return c.MergePromotion(ctx, args.ID, patch)
 	case "stop_promotion":
 		return c.StopPromotion(ctx, args.ID)
 	case "resume_promotion":
@@ -166,7 +210,9 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		return c.Availability(ctx, args.ID)
 	case "changes":
 		stop := args.Follow != nil && !*args.Follow
-		feed := c.Changes(qiang.FeedOptions{After: args.After, Types: args.Types, PromotionID: args.PromotionID, StopAtEnd: stop})
+		feed := c.Changes(qiang.FeedOptions{
+			After: args.After, Types: args.Types, PromotionID: args.PromotionID, OrderID: args.OrderID, StopAtEnd: stop,
+		})
 		changes, err := collect(feed.All(ctx), args.Count)
 		return object{"changes": changes, "position": feed.Position()}, err
 	}
@@ -196,7 +242,7 @@ func serve(ctx context.Context, cmd command) object {
 	default:
 		outcome["error"] = "argument"
 	}
-	outcome["message"] = err.Error()
+	outcome["message"], outcome["request_id"] = err.Error(), qiang.RequestID(err)
 	return outcome
 }
 

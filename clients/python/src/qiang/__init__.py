@@ -6,7 +6,10 @@ from ._feed import AsyncChangeFeed
 from ._sync import ChangeFeed, Client
 from ._types import (
     AddedUnits,
+    Amount,
+    Attempt,
     Availability,
+    CallOff,
     Change,
     ChangeItem,
     Draw,
@@ -22,17 +25,22 @@ from ._types import (
     Promotion,
     PromotionTerms,
     Rate,
+    Refund,
     Refusal,
+    Revenue,
     Waiting,
     WaitingList,
 )
 
 __all__ = [
     "AddedUnits",
+    "Amount",
     "ApiError",
     "AsyncChangeFeed",
     "AsyncClient",
+    "Attempt",
     "Availability",
+    "CallOff",
     "Change",
     "ChangeFeed",
     "ChangeItem",
@@ -52,7 +60,9 @@ __all__ = [
     "PromotionTerms",
     "QiangError",
     "Rate",
+    "Refund",
     "Refusal",
+    "Revenue",
     "UnavailableError",
     "Waiting",
     "WaitingList",

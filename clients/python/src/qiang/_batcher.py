@@ -5,7 +5,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from ._encoding import REQUEST_BYTES_MAX
-from ._reply import Call, Reply
+from ._reply import Call, Reply, Trace
 from ._transport import Request, Transport
 
 # Calls queue up and share a batch only while this many batches are in flight.
@@ -69,7 +69,7 @@ class Batcher:
         self._senders.discard(sender)
         self._start_sender()
 
-    def _take(self) -> list[_Entry]:
+    def _take(self, trace: Trace) -> list[_Entry]:
         batch: list[_Entry] = []
         size = 0
         now = asyncio.get_running_loop().time()
@@ -80,19 +80,21 @@ class Batcher:
                 if batch and (len(batch) >= batch[0].batch_size_max or size > REQUEST_BYTES_MAX):
                     break
                 entry.call.in_flight = True
+                entry.call.trace = trace
                 batch.append(entry)
             self._queue.popleft()
         return batch
 
     async def _send_next(self) -> None:
         self._starting = False
-        batch = self._take()
+        trace = Trace()
+        batch = self._take(trace)
         self._start_sender()
         if not batch:
             return
         body = '{"requests":[' + ",".join([entry.json for entry in batch]) + "]}"
         call = Call(max(entry.call.deadline for entry in batch))
-        reply = await self._transport.exchange(Request("POST", "/v1/batch", body), call)
+        reply = await self._transport.exchange(Request("POST", "/v1/batch", body), call, trace)
 
         if len(batch) > 1 and reply.status in (400, 413):
             for entry in reversed(batch):
@@ -101,20 +103,20 @@ class Batcher:
                 entry.call.uncertain |= reply.uncertain
                 self._queue.appendleft(entry)
         elif reply.is_success:
-            self._deliver_results(batch, reply)
+            self._deliver_results(batch, reply, trace)
         else:
             for entry in batch:
                 entry.deliver(reply)
 
-    def _deliver_results(self, batch: list[_Entry], reply: Reply) -> None:
+    def _deliver_results(self, batch: list[_Entry], reply: Reply, trace: Trace) -> None:
         results = reply.body.get("results")
         if not isinstance(results, list) or len(results) != len(batch):
             results = [None] * len(batch)
         for entry, json in zip(batch, results, strict=True):
             status = json.get("status") if isinstance(json, dict) else None
             result = Reply.of(status if isinstance(status, int) else 0, json)
-            if status != 200 and reply.node and result.is_node_failure:
-                self._transport.nodes.failed(reply.node)
+            if status != 200 and trace.node and result.is_node_failure:
+                self._transport.nodes.failed(trace.node)
             result.uncertain |= reply.uncertain
             result.retry_after_s = reply.retry_after_s
             entry.deliver(result)

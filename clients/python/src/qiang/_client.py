@@ -3,10 +3,10 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import datetime
 from ssl import SSLContext
-from typing import Self, Unpack
+from typing import Any, Self, Unpack
 
 from ._batcher import Batcher
 from ._encoding import encode, encode_items, query, segment, without_none
@@ -14,10 +14,11 @@ from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
 from ._nodes import Nodes
 from ._order_queues import OrderQueues
-from ._reply import Call, Reply
-from ._retry import Effect, retry
+from ._reply import Call, Reply, Trace
+from ._retry import Effect, Retrier
 from ._transport import Request, Transport
 from ._types import (
+    Attempt,
     Availability,
     FeedPosition,
     Granted,
@@ -35,36 +36,44 @@ from ._types import (
 CANCEL_TIMEOUT_S = 60.0
 # The pause before a feed tries again after all nodes have failed.
 FEED_PAUSE_S = 1.0
+MERGE_PATCH = "application/merge-patch+json"
 
 _log = logging.getLogger("qiang")
 
 
 class AsyncClient:
-    """A client for one cluster. Share it within one event loop: only the calls of one client are batched together.
+    """A client for one cluster. Share it: only the calls of one client are batched together.
+
+    It belongs to the event loop of its first call. A call from another loop raises `RuntimeError` and sends nothing.
 
     Args:
         nodes: The URL of each node, such as `http://10.0.0.1:7400`.
-        token: The bearer token.
+        token: The bearer token, or a function that returns the current one for each request. It must not block.
         ssl: The TLS settings, for example to trust a private CA.
         timeout: The deadline of each call in seconds, including all retries. Each method can override it.
         hedge_delay: How many seconds a node may be silent before a health check, and how long that check may take.
-        cancel_abandoned: Whether to cancel a grab that may still be granted after its call has ended.
+        cancel_abandoned: Whether to cancel a grab that may still be granted after its call has ended. This is safe
+            only if you never repeat a grab, because an aborted repeat would cancel the first grant.
+        on_attempt: Receives each attempt, for your metrics or traces. It must not block.
     """
 
     def __init__(
         self,
         nodes: Sequence[str],
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         ssl: SSLContext | None = None,
         timeout: float = 10.0,
         hedge_delay: float = 0.3,
-        cancel_abandoned: bool = True,
+        cancel_abandoned: bool = False,
+        on_attempt: Callable[[Attempt], object] | None = None,
     ) -> None:
         self._timeout = _positive("timeout", timeout)
         self._transport = Transport(Nodes(nodes), _positive("hedge_delay", hedge_delay), token, ssl)
         self._batcher = Batcher(self._transport)
+        self._retrier = Retrier(self._transport, on_attempt)
         self._orders = OrderQueues()
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._cancel_abandoned = cancel_abandoned
         self._cancels: set[asyncio.Task[None]] = set()
         self._closing = False
@@ -77,6 +86,8 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
+        if self._loop and not self._loop.is_closed():
+            self._own_loop()
         self._closing = True
         try:
             with contextlib.suppress(TimeoutError):
@@ -132,7 +143,7 @@ class AsyncClient:
             await self._enter(order_id, call)
         abandoned = False
         try:
-            reply = await retry(self._transport, call, "idempotent", lambda: self._batcher.send(json, call))
+            reply = await self._batched("grab", json, call)
             if reply.is_refusal:
                 refusal = Refusal.from_json(reply.status, reply.body)
                 # A promotion refused this copy, but it could still grant a copy that is stuck in another node.
@@ -141,7 +152,7 @@ class AsyncClient:
             if (outcome := _body(reply).get("outcome")) == "waiting":
                 return Waiting.from_json(reply.body)
             if outcome != "granted":
-                raise OutcomeUnknownError(f'the outcome "{outcome}" is not known')
+                raise OutcomeUnknownError(f'the outcome "{outcome}" is not known', request_id=call.request_id)
             return Granted.from_json(reply.body)
         except OutcomeUnknownError:
             abandoned = True
@@ -160,7 +171,7 @@ class AsyncClient:
     async def confirm(self, order_id: str, *, timeout: float | None = None) -> OrderUpdated | Refusal:
         """Marks an order as paid. If the result's code is `order_returned`, refund the payment."""
         json = encode({"confirm": {"order_id": order_id}})
-        return _result(await self._on_order(order_id, timeout, "idempotent", lambda c: self._batcher.send(json, c)))
+        return _result(await self._on_order(order_id, timeout, lambda call: self._batched("confirm", json, call)))
 
     async def cancel(
         self,
@@ -177,11 +188,21 @@ class AsyncClient:
         """
         cancel = without_none(order_id=order_id, reason=reason, refund=refund, promotion_ids=promotion_ids)
         json = encode({"cancel": cancel})
-        return _result(await self._on_order(order_id, timeout, "idempotent", lambda c: self._batcher.send(json, c)))
+        return _result(await self._on_order(order_id, timeout, lambda call: self._batched("cancel", json, call)))
+
+    async def abandon(
+        self, order_id: str, promotion_ids: Iterable[str], *, timeout: float | None = None
+    ) -> OrderUpdated | Refusal:
+        """Gives up an order id for good: releases its units, or blocks a grab that has not arrived yet.
+
+        `promotion_ids` are those of the grab. A confirmed order stays, and the result is `order_confirmed`.
+        """
+        promotion_ids = [promotion_ids] if isinstance(promotion_ids, str) else list(dict.fromkeys(promotion_ids))
+        return await self.cancel(order_id, reason="downstream", promotion_ids=promotion_ids, timeout=timeout)
 
     async def get_order(self, order_id: str, *, timeout: float | None = None) -> Order:
         request = Request("GET", f"/v1/orders/{segment(order_id)}")
-        reply = await self._on_order(order_id, timeout, "read", lambda c: self._transport.exchange(request, c))
+        reply = await self._on_order(order_id, timeout, lambda call: self._execute(request, call))
         return Order.from_json(_body(reply))
 
     async def change_order(
@@ -204,7 +225,7 @@ class AsyncClient:
         units = {name: encode_items(value) for name, value in (("items", items), ("take", take)) if value is not None}
         body = encode(without_none(**units, keys=keys, refund=refund, restock=restock, pay_by=pay_by, pin=pin))
         request = Request("PATCH", f"/v1/orders/{segment(order_id)}", body, once=True)
-        return _result(await self._on_order(order_id, timeout, "once", lambda c: self._transport.exchange(request, c)))
+        return _result(await self._on_order(order_id, timeout, lambda call: self._execute(request, call)))
 
     async def list_orders(
         self,
@@ -215,10 +236,14 @@ class AsyncClient:
         pay_before: datetime | None = None,
         timeout: float | None = None,
     ) -> AsyncIterator[Order]:
-        """Reads the matching orders page by page. The timeout applies to each page."""
-        pages = self._list("orders", timeout, promotion_id=promotion_id, pin=pin, state=state, pay_before=pay_before)
-        async for json in pages:
-            yield Order.from_json(json)
+        """Reads the matching orders page by page, also across a failover. The timeout applies to each page."""
+        pages = self._pages("orders", timeout, promotion_id=promotion_id, pin=pin, state=state, pay_before=pay_before)
+        seen: set[str] = set()
+        async for page in pages:
+            for json in page["orders"]:
+                if not (page["may_repeat"] and json["order_id"] in seen):
+                    seen.add(json["order_id"])
+                    yield Order.from_json(json)
 
     async def create_promotion(
         self,
@@ -246,8 +271,10 @@ class AsyncClient:
     ) -> AsyncIterator[Promotion]:
         """Reads the matching promotions page by page. The timeout applies to each page."""
         if promotion_ids is None or promotion_ids:
-            async for json in self._list("promotions", timeout, promotion_id=promotion_ids, sku_id=sku_id, state=state):
-                yield Promotion.from_json(json)
+            pages = self._pages("promotions", timeout, promotion_id=promotion_ids, sku_id=sku_id, state=state)
+            async for page in pages:
+                for json in page["promotions"]:
+                    yield Promotion.from_json(json)
 
     async def change_promotion(
         self,
@@ -258,9 +285,20 @@ class AsyncClient:
         timeout: float | None = None,
         **terms: Unpack[PromotionTerms],
     ) -> Promotion:
-        """Omitted terms stay unchanged. Not retried after an unknown outcome."""
+        """Replaces each given term as a whole, so `limits` removes the limits that it omits. See `merge_promotion`.
+
+        Not retried after an unknown outcome.
+        """
         body = encode({**without_none(add_quantity=add_quantity, expected_version=expected_version), **terms})
         return await self._promotion(Request("PATCH", _path(promotion_id), body, once=True), timeout)
+
+    async def merge_promotion(self, /, promotion_id: str, *, timeout: float | None = None, **patch: Any) -> Promotion:
+        """Changes single fields: `limits={"per_ip": 500}` keeps the other limits. `None` removes a value.
+
+        The names are those of `change_promotion`. Not retried after an unknown outcome.
+        """
+        request = Request("PATCH", _path(promotion_id), encode(patch), once=True, content_type=MERGE_PATCH)
+        return await self._promotion(request, timeout)
 
     async def stop_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
         """Pauses a sale. Not retried after an unknown outcome."""
@@ -275,14 +313,7 @@ class AsyncClient:
     ) -> Promotion:
         """Ends a sale and releases its held orders, and with `refund` its paid orders."""
         request = Request("POST", _path(promotion_id) + "/call-off", encode({"refund": refund}))
-        call = self._new_call(timeout)
-        json = _body(await self._execute(request, call))
-        try:
-            while json.get("done") is False:
-                json = _body(await self._execute(request, call))
-        except QiangError as error:
-            raise OutcomeUnknownError("the call-off may be incomplete") from error
-        return Promotion.from_json(json)
+        return Promotion.from_json((await self._until_done("call-off", request, timeout))[-1])
 
     async def delete_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
         return await self._promotion(Request("DELETE", _path(promotion_id)), timeout)
@@ -292,12 +323,21 @@ class AsyncClient:
         request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id))
         return Availability.from_json(_body(await self._request(request, timeout)))
 
+    async def erase(self, pin: str, *, timeout: float | None = None) -> int:
+        """Removes a buyer's account from its orders, and returns their number. It cannot be undone.
+
+        While the account has held or waiting orders, it raises an `ApiError` with the code `open_orders`.
+        """
+        steps = await self._until_done("erasure", Request("POST", f"/v1/pins/{segment(pin)}/erase"), timeout)
+        return sum(step["erased_orders"] for step in steps)
+
     def changes(
         self,
         *,
         after: FeedPosition | None = None,
         types: Sequence[str] | None = None,
         promotion_id: str | None = None,
+        order_id: str | None = None,
         follow: bool = True,
     ) -> AsyncChangeFeed:
         """The change feed, by default from the oldest available change. `types` may have "order.*" and "promotion.*".
@@ -306,7 +346,8 @@ class AsyncClient:
         """
 
         async def read_page(position: FeedPosition, wait_s: float) -> Json:
-            place = query(after=position.cursor, history=position.history, type=types, promotion_id=promotion_id)
+            filters = {"type": types, "promotion_id": promotion_id, "order_id": order_id}
+            place = query(after=position.cursor, history=position.history, **filters)
             request = Request("GET", f"/v1/changes?{place}&wait_ms={round(wait_s * 1000)}", wait_s=wait_s)
             while True:
                 try:
@@ -326,7 +367,16 @@ class AsyncClient:
         if self._closing:
             raise UnavailableError("the request was not executed: the client is closed")
         timeout = self._timeout if timeout is None else _positive("timeout", timeout)
-        return Call(asyncio.get_running_loop().time() + timeout)
+        return Call(self._own_loop().time() + timeout)
+
+    def _own_loop(self) -> asyncio.AbstractEventLoop:
+        loop = asyncio.get_running_loop()
+        self._loop = self._loop or loop
+        if self._loop is not loop:
+            raise RuntimeError(
+                "this AsyncClient belongs to another event loop: create one for each loop, or use qiang.Client"
+            )
+        return loop
 
     async def _enter(self, order_id: str, call: Call) -> None:
         try:
@@ -335,36 +385,55 @@ class AsyncClient:
             raise UnavailableError("the request was not executed: an earlier call on the order still runs") from None
 
     async def _on_order(
-        self, order_id: str, timeout: float | None, effect: Effect, attempt: Callable[[Call], Awaitable[Reply]]
+        self, order_id: str, timeout: float | None, run: Callable[[Call], Coroutine[Any, Any, Reply]]
     ) -> Reply:
         call = self._new_call(timeout)
         await self._enter(order_id, call)
         try:
-            return await retry(self._transport, call, effect, lambda: attempt(call))
+            return await run(call)
         finally:
             self._orders.leave(order_id)
+
+    def _batched(self, operation: str, json: str, call: Call) -> Coroutine[Any, Any, Reply]:
+        return self._retrier.run(operation, call, "idempotent", lambda: self._batcher.send(json, call))
 
     async def _request(self, request: Request, timeout: float | None) -> Reply:
         return await self._execute(request, self._new_call(timeout))
 
     async def _execute(self, request: Request, call: Call) -> Reply:
         effect: Effect = "read" if request.method == "GET" else "once" if request.once else "idempotent"
-        return await retry(self._transport, call, effect, lambda: self._transport.exchange(request, call))
+        exchange = self._transport.exchange
+        return await self._retrier.run(request.route, call, effect, lambda: exchange(request, call, Trace()))
+
+    async def _until_done(self, name: str, request: Request, timeout: float | None) -> list[Json]:
+        """Repeats a request that works in steps, and returns the response to each step."""
+        call = self._new_call(timeout)
+        steps = [_body(await self._execute(request, call))]
+        try:
+            while steps[-1].get("done") is False:
+                steps.append(_body(await self._execute(request, call)))
+        except QiangError as error:
+            raise OutcomeUnknownError(f"the {name} may be incomplete", request_id=error.request_id) from error
+        return steps
 
     async def _promotion(self, request: Request, timeout: float | None) -> Promotion:
         return Promotion.from_json(_body(await self._request(request, timeout)))
 
-    async def _list(self, name: str, timeout: float | None, **filters: object) -> AsyncIterator[Json]:
+    async def _pages(self, name: str, timeout: float | None, **filters: object) -> AsyncIterator[Json]:
         after = node = None
+        may_repeat = False
         while True:
             # A node remembers the lists that it serves, so all pages come from the same node.
-            reply = await self._request(
-                Request("GET", f"/v1/{name}?{query(**filters, after=after)}", node=node), timeout
-            )
-            for json in _body(reply)[name]:
-                yield json
-            after, node = reply.body["next"], reply.node
-            if after is None:
+            call = self._new_call(timeout)
+            reply = await self._execute(Request("GET", f"/v1/{name}?{query(**filters, after=after)}", node=node), call)
+            node = call.trace.node if call.trace else None
+            if after and reply.body.get("code") == "orders_moved":
+                # The new leader stores the orders in another sequence, so the list starts again.
+                after, may_repeat = None, True
+                continue
+            may_repeat |= _body(reply).get("may_repeat") is True
+            yield reply.body | {"may_repeat": may_repeat}
+            if (after := reply.body["next"]) is None:
                 return
 
     async def _cancel_grab(self, order_id: str, promotion_ids: list[str]) -> None:
@@ -372,7 +441,7 @@ class AsyncClient:
         try:
             json = encode({"cancel": {"order_id": order_id, "reason": "downstream", "promotion_ids": promotion_ids}})
             call = Call(asyncio.get_running_loop().time() + CANCEL_TIMEOUT_S)
-            _result(await retry(self._transport, call, "idempotent", lambda: self._batcher.send(json, call)))
+            _result(await self._batched("cancel", json, call))
         except QiangError as error:
             _log.warning(
                 "cannot cancel the abandoned order %s; it may hold stock until it expires: %s", order_id, error

@@ -1,10 +1,24 @@
 """The state of a call, and the result of one of its attempts."""
 
 from dataclasses import dataclass
-from typing import Self
+from typing import Literal, Self
 
 from ._nodes import Node
 from ._types import Json
+
+# The start of the `type` of every error that a node writes.
+PROBLEM_TYPE = "urn:problem-type:qiang:"
+# Every successful response of a node has one of these fields.
+SUCCESS_FIELDS = frozenset(("results", "order_id", "promotion_id", "orders", "promotions", "changes", "erased_orders"))
+
+
+@dataclass(slots=True)
+class Trace:
+    """Where an HTTP request went. The calls of a batch share it."""
+
+    request_id: str | None = None
+    # The node that responded, or else the last one that was tried.
+    node: Node | None = None
 
 
 @dataclass(slots=True)
@@ -15,6 +29,12 @@ class Call:
     uncertain: bool = False
     # An attempt has been sent, and its reply has not been processed yet.
     in_flight: bool = False
+    # That of the last attempt that left the client's queues.
+    trace: Trace | None = None
+
+    @property
+    def request_id(self) -> str | None:
+        return self.trace.request_id if self.trace else None
 
 
 @dataclass(slots=True)
@@ -26,7 +46,6 @@ class Reply:
     # A copy of the request may have taken effect without a response, or may still do so.
     uncertain: bool = False
     retry_after_s: float | None = None
-    node: Node | None = None
 
     @classmethod
     def failure(cls, detail: str, uncertain: bool) -> Self:
@@ -35,13 +54,14 @@ class Reply:
     @classmethod
     def of(cls, status: int, body: object) -> Self:
         """Classifies a response by its status, so that unknown codes need no special handling."""
+        fields = body if isinstance(body, dict) else {}
         if status < 300:
-            usable = status >= 200
-            return cls(status, body) if usable and isinstance(body, dict) else cls.failure("malformed response", True)
-        if not isinstance(body, dict) or not isinstance(body.get("code"), str):
-            body = {"code": "", "detail": "the response is not from a qiang node"}
-        # A node's 503 means that nothing was done. A gateway's 503 does not.
-        return cls(status, body, status >= 500 and (status != 503 or not body["code"]))
+            usable = status >= 200 and not SUCCESS_FIELDS.isdisjoint(fields)
+            return cls(status, fields) if usable else cls.failure("malformed response", True)
+        if str(fields.get("type")).startswith(PROBLEM_TYPE) and isinstance(fields.get("code"), str):
+            return cls(status, fields, status >= 500 and status != 503)
+        # A gateway may have forwarded the request, whatever it responds.
+        return cls(status, {"code": "", "detail": "the response is not from a qiang node"}, True)
 
     @property
     def is_success(self) -> bool:
@@ -49,8 +69,8 @@ class Reply:
 
     @property
     def is_node_failure(self) -> bool:
-        """Whether another node may do better. A node that runs an older version responds with `not_found`."""
-        return self.status == 0 or self.status >= 500 or (self.status == 404 and self.body["code"] == "not_found")
+        """Whether another node may do better. An older node or a gateway may lack the route."""
+        return self.status == 0 or self.status >= 500 or (self.status == 404 and self.body["code"] in ("not_found", ""))
 
     @property
     def is_retryable(self) -> bool:
@@ -65,3 +85,11 @@ class Reply:
     @property
     def is_refusal(self) -> bool:
         return self.status in (404, 409, 410, 422, 429) and self.body["code"] != ""
+
+    @property
+    def outcome(self) -> Literal["success", "rejected", "not_executed", "unknown"]:
+        if self.is_success:
+            return "success"
+        if self.uncertain and (self.is_retryable or self.is_inconclusive):
+            return "unknown"
+        return "not_executed" if self.is_retryable else "rejected"

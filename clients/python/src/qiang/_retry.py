@@ -1,14 +1,16 @@
 """Repeats an attempt until its reply is a success or a final rejection."""
 
 import asyncio
+import logging
 import random
+import time
 from collections.abc import Awaitable, Callable
-from typing import Literal
+from typing import Literal, NoReturn
 
 from ._errors import ApiError, OutcomeUnknownError, UnavailableError
-from ._reply import Call, Reply
+from ._reply import Call, Reply, Trace
 from ._transport import Transport
-from ._types import Problem
+from ._types import Attempt, Problem
 
 BACKOFF_FIRST_S = 0.02
 BACKOFF_MAX_S = 0.5
@@ -18,28 +20,62 @@ OVERLOADED_S = 1.0
 # A read changes nothing. An idempotent write can be repeated. Other writes are retried only if nothing was done.
 Effect = Literal["read", "idempotent", "once"]
 
+_log = logging.getLogger("qiang")
 
-async def retry(transport: Transport, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]) -> Reply:
-    attempts = 0
-    while True:
-        reply = await attempt()
-        attempts += 1
-        call.in_flight = False
-        call.uncertain |= reply.uncertain and effect != "read"
-        # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
-        inconclusive = call.uncertain and reply.is_inconclusive
-        if reply.status == 200 or not (inconclusive or reply.is_retryable):
-            return reply
 
-        delay_s = _backoff_s(reply, attempts, len(transport.nodes.all))
-        forbidden = inconclusive or transport.closed or (call.uncertain and effect == "once")
-        if forbidden or asyncio.get_running_loop().time() + delay_s >= call.deadline:
-            problem = Problem.from_json(reply.status, reply.body)
-            cause = ApiError(problem) if reply.status else None
-            if call.uncertain:
-                raise OutcomeUnknownError(f"the request may or may not have taken effect: {problem}") from cause
-            raise UnavailableError(f"the request was not executed: {problem}") from cause
-        await transport.pause(delay_s)
+class Retrier:
+    def __init__(self, transport: Transport, on_attempt: Callable[[Attempt], object] | None) -> None:
+        self._transport = transport
+        self._on_attempt = on_attempt
+
+    async def run(self, operation: str, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]) -> Reply:
+        attempts = 0
+        while True:
+            reply = await (
+                self._observed(operation, call, attempt, self._on_attempt) if self._on_attempt else attempt()
+            )
+            attempts += 1
+            call.in_flight = False
+            call.uncertain |= reply.uncertain and effect != "read"
+            if reply.is_success:
+                return reply
+            reply.body["request_id"] = call.request_id
+            # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
+            inconclusive = call.uncertain and reply.is_inconclusive
+            if not (inconclusive or reply.is_retryable):
+                return reply
+
+            delay_s = _backoff_s(reply, attempts, len(self._transport.nodes.all))
+            forbidden = inconclusive or self._transport.closed or (call.uncertain and effect == "once")
+            if forbidden or asyncio.get_running_loop().time() + delay_s >= call.deadline:
+                _give_up(call, Problem.from_json(reply.status, reply.body))
+            await self._transport.pause(delay_s)
+
+    @staticmethod
+    async def _observed(
+        operation: str, call: Call, attempt: Callable[[], Awaitable[Reply]], hook: Callable[[Attempt], object]
+    ) -> Reply:
+        started_at, earlier = time.monotonic(), call.trace
+        reply = None
+        try:
+            return (reply := await attempt())
+        finally:
+            trace = call.trace if call.trace and call.trace is not earlier else Trace()
+            reply = reply or Reply.failure("the call was cancelled", trace.node is not None)
+            node, duration_s = trace.node.url if trace.node else None, time.monotonic() - started_at
+            code = "" if reply.is_success else reply.body["code"]
+            try:
+                hook(Attempt(operation, node, trace.request_id, duration_s, reply.outcome, reply.status, code))
+            except Exception:
+                _log.exception("on_attempt failed")
+
+
+def _give_up(call: Call, last: Problem) -> NoReturn:
+    cause = ApiError(last) if last.status else None
+    if call.uncertain:
+        message = f"the request may or may not have taken effect: {last}"
+        raise OutcomeUnknownError(message, request_id=call.request_id) from cause
+    raise UnavailableError(f"the request was not executed: {last}", request_id=call.request_id) from cause
 
 
 def _backoff_s(reply: Reply, attempts: int, node_count: int) -> float:

@@ -1,6 +1,7 @@
 """The blocking client. It runs an `AsyncClient` in a background thread, so the calls of all threads share batches."""
 
 import asyncio
+import contextlib
 import functools
 import os
 import threading
@@ -11,52 +12,89 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from ._client import AsyncClient
 from ._errors import UnavailableError
 from ._feed import AsyncChangeFeed
-from ._types import Change, FeedPosition
+from ._threads import new_loop, new_signal, start_thread
+from ._types import Attempt, Change, FeedPosition
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
 class _Worker:
-    """An event loop in a daemon thread, with its client."""
+    """An event loop in a thread of its own, with its client. The first call starts the thread."""
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.closed = False
+        self._closed = False
         self._lock = threading.Lock()
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="qiang-client", daemon=True)
-        self._thread.start()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._on_exit: Callable[[], object] | None = None
+
+    def _started_loop(self) -> asyncio.AbstractEventLoop:
+        """Needs the lock."""
+        if not self._loop:
+            # The thread creates the loop, because gevent ties a socket to the thread that creates it.
+            loops: list[asyncio.AbstractEventLoop | Exception] = []
+            notify, wait = new_signal()
+            start_thread(lambda: self._serve(loops, notify))
+            wait()
+            if isinstance(loops[0], Exception):
+                raise loops[0]
+            self._loop = loops[0]
+        return self._loop
+
+    def _serve(self, loops: list[asyncio.AbstractEventLoop | Exception], started: Callable[[], object]) -> None:
+        try:
+            loops.append(loop := new_loop())
+        except Exception as error:
+            loops.append(error)
+            return
+        finally:
+            started()
+        try:
+            loop.run_forever()
+            loop.run_until_complete(self._shut_down())
+        finally:
+            loop.close()
+            if self._on_exit:
+                self._on_exit()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        tasks: list[asyncio.Task[T]] = []
+        notify, wait = new_signal()
+
+        def start() -> None:
+            tasks.append(asyncio.create_task(coroutine))
+            tasks[0].add_done_callback(lambda _: notify())
+
         with self._lock:
-            if self.closed:
+            if self._closed:
                 coroutine.close()
                 raise UnavailableError("the request was not executed: the client is closed")
-            future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+            loop = self._started_loop()
+            loop.call_soon_threadsafe(start)
         try:
-            return future.result()
+            wait()
         except BaseException:
-            # KeyboardInterrupt abandons the call.
-            future.cancel()
+            # KeyboardInterrupt, or gevent's timeout, aborts the call. The loop may have been closed meanwhile.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(lambda: tasks[0].cancel())
             raise
+        return tasks[0].result()
 
     def close(self) -> None:
         with self._lock:
-            if self.closed:
-                return
-            self.closed = True
-        asyncio.run_coroutine_threadsafe(self._shut_down(), self._loop).result()
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+            was_closed, self._closed = self._closed, True
+        if self._loop and not was_closed:
+            self._on_exit, wait = new_signal()
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            wait()
 
     async def _shut_down(self) -> None:
         await self.client.close()
         # The remaining calls fail at their next attempt, and their threads wait for that result.
         while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
             await asyncio.gather(*tasks, return_exceptions=True)
-        await self._loop.shutdown_asyncgens()
+        await asyncio.get_running_loop().shutdown_asyncgens()
 
     def next(self, iterator: AsyncIterator[T]) -> T:
         async def step() -> T:
@@ -113,20 +151,28 @@ class Client:
     """The blocking form of `AsyncClient`, with the same arguments and methods.
 
     Share one client among all threads. It may be created before a fork: each process starts its own thread.
+    It also works with gevent. `token` and `on_attempt` are called on the client's thread.
     """
 
     def __init__(
         self,
         nodes: Sequence[str],
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         ssl: SSLContext | None = None,
         timeout: float = 10.0,
         hedge_delay: float = 0.3,
-        cancel_abandoned: bool = True,
+        cancel_abandoned: bool = False,
+        on_attempt: Callable[[Attempt], object] | None = None,
     ) -> None:
         self._new_client: Callable[[], AsyncClient] = lambda: AsyncClient(
-            nodes, token=token, ssl=ssl, timeout=timeout, hedge_delay=hedge_delay, cancel_abandoned=cancel_abandoned
+            nodes,
+            token=token,
+            ssl=ssl,
+            timeout=timeout,
+            hedge_delay=hedge_delay,
+            cancel_abandoned=cancel_abandoned,
+            on_attempt=on_attempt,
         )
         self._new_client()  # Checks the arguments.
         # By process id. A child keeps its parent's worker, whose finalizers would close shared connections.
@@ -136,9 +182,7 @@ class Client:
         # No lock is used, because a fork could copy it while it is held.
         pid = os.getpid()
         if pid not in self._workers:
-            worker = _Worker(self._new_client())
-            if self._workers.setdefault(pid, worker) is not worker:
-                worker.close()
+            self._workers.setdefault(pid, _Worker(self._new_client()))
         return self._workers[pid]
 
     def __enter__(self) -> Self:
@@ -155,6 +199,7 @@ class Client:
     grab_or_wait = _blocking(AsyncClient.grab_or_wait)
     confirm = _blocking(AsyncClient.confirm)
     cancel = _blocking(AsyncClient.cancel)
+    abandon = _blocking(AsyncClient.abandon)
     get_order = _blocking(AsyncClient.get_order)
     change_order = _blocking(AsyncClient.change_order)
     list_orders = _iterating(AsyncClient.list_orders)
@@ -162,11 +207,13 @@ class Client:
     get_promotion = _blocking(AsyncClient.get_promotion)
     list_promotions = _iterating(AsyncClient.list_promotions)
     change_promotion = _blocking(AsyncClient.change_promotion)
+    merge_promotion = _blocking(AsyncClient.merge_promotion)
     stop_promotion = _blocking(AsyncClient.stop_promotion)
     resume_promotion = _blocking(AsyncClient.resume_promotion)
     call_off_promotion = _blocking(AsyncClient.call_off_promotion)
     delete_promotion = _blocking(AsyncClient.delete_promotion)
     availability = _blocking(AsyncClient.availability)
+    erase = _blocking(AsyncClient.erase)
 
     def changes(
         self,
@@ -174,10 +221,12 @@ class Client:
         after: FeedPosition | None = None,
         types: Sequence[str] | None = None,
         promotion_id: str | None = None,
+        order_id: str | None = None,
         follow: bool = True,
     ) -> ChangeFeed:
         """See `AsyncClient.changes`."""
         worker = self._worker()
-        return ChangeFeed(
-            worker, worker.client.changes(after=after, types=types, promotion_id=promotion_id, follow=follow)
+        feed = worker.client.changes(
+            after=after, types=types, promotion_id=promotion_id, order_id=order_id, follow=follow
         )
+        return ChangeFeed(worker, feed)

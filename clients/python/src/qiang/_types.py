@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 _CHANGE_TYPES = {
     *(f"order.{name}" for name in ("waiting", "granted", "confirmed", "returned", "changed")),
-    *(f"promotion.{name}" for name in ("created", "changed", "closed")),
+    *(f"promotion.{name}" for name in ("created", "changed", "closed", "called_off")),
     "buyer.erased",
 }
 
@@ -38,10 +38,6 @@ class AddedUnits:
     at: datetime
 
 
-def _build_items(cls: type[T], items: list[Json]) -> list[T]:
-    return [_build(cls, i, added=tuple(_build(AddedUnits, units) for units in i.get("added", ()))) for i in items]
-
-
 @dataclass(frozen=True, slots=True)
 class Item:
     promotion_id: str
@@ -49,6 +45,44 @@ class Item:
     price_cents: int | None
     currency: str | None
     added: tuple[AddedUnits, ...] = ()
+    refunded_cents: int | None = None
+    pools: tuple[str, ...] = ()
+
+    @classmethod
+    def from_json(cls, json: Json) -> Self:
+        return _build(cls, json, added=_build_all(AddedUnits, json, "added"), pools=tuple(json.get("pools", ())))
+
+
+@dataclass(frozen=True, slots=True)
+class Refund:
+    """What an order has had refunded for one promotion in one currency, also if it lists no such item any more."""
+
+    promotion_id: str
+    currency: str
+    refunded_cents: int
+
+
+@dataclass(frozen=True, slots=True)
+class Revenue:
+    """The payments and refunds of a promotion in one currency."""
+
+    currency: str
+    paid_cents: int
+    refunded_cents: int
+
+
+@dataclass(frozen=True, slots=True)
+class Amount:
+    """What one change has added to the revenue of a promotion."""
+
+    promotion_id: str
+    currency: str
+    paid_cents: int
+    refunded_cents: int
+
+
+def _build_all(cls: type[T], json: Json, name: str) -> tuple[T, ...]:
+    return tuple(_build(cls, element) for element in json.get(name) or ())
 
 
 @dataclass(slots=True)
@@ -124,10 +158,13 @@ class Order:
     position: int | None = None
     draw_entry: bool | None = None
     served: bool | None = None
+    confirmed_at: datetime | None = None
+    refunds: tuple[Refund, ...] = ()
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
-        return _build(cls, json, items=_build_items(Item, json["items"]))
+        items = [Item.from_json(item) for item in json["items"]]
+        return _build(cls, json, items=items, refunds=_build_all(Refund, json, "refunds"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +179,10 @@ class OrderUpdated:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """An error response. `code` is empty if it came from something else than a node, such as a gateway."""
+    """An error response. `code` is empty if it came from something else than a node, such as a gateway.
+
+    `retry_after_ms` is the wait after `rate_limited`. `request_id` names the request in the logs of the node.
+    """
 
     status: int
     code: str
@@ -156,6 +196,8 @@ class Problem:
     oldest: str | None = None
     history: str | None = None
     key: str | None = None
+    retry_after_ms: int | None = None
+    request_id: str | None = None
 
     def __str__(self) -> str:
         return f"{self.status} {self.code}: {self.detail}" if self.status else self.detail
@@ -175,6 +217,23 @@ class Refusal(Problem):
 
     def __bool__(self) -> Literal[False]:
         return False
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """One attempt of a call.
+
+    `operation` is "grab", "confirm", "cancel", or a route such as "GET /v1/orders/{id}". `node` and `request_id` are
+    None if no node was tried. `status` is 0 without a usable response, and `code` is that of a node's error.
+    """
+
+    operation: str
+    node: str | None
+    request_id: str | None
+    duration_s: float
+    outcome: Literal["success", "rejected", "not_executed", "unknown"]
+    status: int
+    code: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +278,11 @@ class Price:
     promotion_cents: int
     currency: str
 
+    @classmethod
+    def single(cls, cents: int, currency: str) -> Self:
+        """A price without a higher original price."""
+        return cls(cents, cents, currency)
+
 
 class PromotionTerms(TypedDict, total=False):
     """The keyword arguments that create or change a promotion. Times need a time zone. `None` removes a value."""
@@ -238,7 +302,10 @@ class PromotionTerms(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
-    """`available` is the smallest remainder of the promotion and its pools. `waiting` counts its waiting orders."""
+    """`available` is the smallest remainder of the promotion and its pools. `waiting` counts its waiting orders.
+
+    `revenue_incomplete` means that `revenue` lacks some older orders. Both are None if the node reports no revenue.
+    """
 
     promotion_id: str
     kind: int
@@ -267,16 +334,25 @@ class Promotion:
     pools: list[str] | None = None
     available: int | None = None
     waiting: int | None = None
+    revenue: tuple[Revenue, ...] | None = None
+    revenue_incomplete: bool | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
         types = {"rate": Rate, "price": Price, "waiting_list": WaitingList, "draw": Draw}
         terms: Json = {name: _build(term, json[name]) for name, term in types.items() if json.get(name)}
+        if "revenue" in json:
+            terms["revenue"] = _build_all(Revenue, json, "revenue")
         return _build(cls, json, limits=_build(Limits, json["limits"]), **terms)
 
 
 @dataclass(frozen=True, slots=True)
 class Availability:
+    """`buyable` says whether a grab of one unit would be granted, limits aside. If not, `reason` has its code.
+
+    `waiting_list_open` says whether `grab_or_wait` could join the list or the draw. An older node leaves them None.
+    """
+
     promotion_id: str
     state: str
     remaining: int
@@ -287,6 +363,10 @@ class Availability:
     ends_at: datetime | None
     server_time: datetime
     available: int | None = None
+    buyable: bool | None = None
+    reason: str | None = None
+    draw_at: datetime | None = None
+    waiting_list_open: bool | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
@@ -316,6 +396,13 @@ class ChangeItem:
 
 
 @dataclass(frozen=True, slots=True)
+class CallOff:
+    """Marks the change that starts a call-off. `refund` means that paid orders are released too."""
+
+    refund: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Change:
     """An entry of the change feed. Fields that its type lacks are None. `raw` has all fields as they were sent.
 
@@ -339,9 +426,14 @@ class Change:
     order_ids: list[str] | None = None
     handed_over_ids: list[str] | None = None
     received_ids: list[str] | None = None
+    amounts: tuple[Amount, ...] = ()
+    call_off: CallOff | None = None
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
         # A newer type may use the same field names for other things.
         known = json if json["type"] in _CHANGE_TYPES else {name: json[name] for name in ("cursor", "type", "at")}
-        return _build(cls, known, items=_build_items(ChangeItem, known.get("items", [])), raw=json)
+        items = [_build(ChangeItem, i, added=_build_all(AddedUnits, i, "added")) for i in known.get("items", [])]
+        call_off = _build(CallOff, known["call_off"]) if known.get("call_off") else None
+        amounts = _build_all(Amount, known, "amounts")
+        return _build(cls, known, items=items, amounts=amounts, call_off=call_off, raw=json)

@@ -4,51 +4,11 @@ use super::clients::{install_node_clients, install_redis_py};
 use super::serving;
 use qiang_tests::{Cluster, Node, NodeBuilder, RedisClient, free_port, wait_until};
 use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const WITHIN: Duration = Duration::from_secs(30);
-
-/// The clients below get a mode and the ports of all nodes. Each grabs, prints its server's role,
-/// waits for a line of input, and does the same again. It retries a failed grab, as a shop does.
-const REDIS_PY: &str = r#"
-import sys, time, redis
-mode, nodes = sys.argv[1], [("127.0.0.1", int(port)) for port in sys.argv[2:]]
-if mode == "cluster":
-    shop = redis.RedisCluster(startup_nodes=[redis.cluster.ClusterNode(*node) for node in nodes])
-else:
-    shop = redis.Sentinel(nodes, socket_timeout=5).master_for("qiang")
-for step in range(2):
-    deadline = time.monotonic() + 30
-    while True:
-        try:
-            shop.execute_command("GRAB", f"py-{mode}-{step}", "p", "203.0.113.9", "app", "A", 1)
-            break
-        except (redis.RedisError, redis.exceptions.RedisClusterException):
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-    print(shop.info()["role"], flush=True)
-    sys.stdin.readline()
-"#;
-
-const IOREDIS: &str = r#"
-const Redis = require("ioredis");
-const [mode, ...ports] = process.argv.slice(1);
-const nodes = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-const shop = mode === "cluster" ? new Redis.Cluster(nodes) : new Redis({ sentinels: nodes, name: "qiang" });
-shop.on("error", () => {});
-const lines = require("readline").createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-(async () => {
-  for (const step of [0, 1]) {
-    const grab = () => shop.call("GRAB", `js-${mode}-${step}`, "p", "203.0.113.9", "app", "A", 1);
-    const deadline = Date.now() + 30000;
-    while (!(await grab().catch(() => null))) if (Date.now() > deadline) process.exit(1);
-    console.log((await shop.info()).match(/role:(\w+)/)[1]);
-    await lines.next();
-  }
-  process.exit(0);
-})();
-"#;
 
 fn on_port(node: NodeBuilder, port: u16) -> NodeBuilder {
     node.env("QIANG_REDIS__LISTEN", &format!("127.0.0.1:{port}"))
@@ -204,41 +164,55 @@ impl Drop for Shop {
     }
 }
 
-#[test]
-fn redis_py_and_ioredis_survive_a_killed_leader_in_cluster_and_sentinel_mode() {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let python = install_redis_py(home.path()).filter(|_| install_node_clients(home.path()));
-    let Some(python) = python else { return };
-    let (mut cluster, ports, leader) = cluster_of_four();
+/// Starts each client library in both modes, applies `fault` to the leader, and requires a further
+/// grab of each client on the new leader.
+fn shops_survive(python: &Path, home: &Path, libraries: &[&str], fault: fn(&mut Node)) {
+    let (mut cluster, mut ports, leader) = cluster_of_four();
     cluster.any().promotion("A").quantity(100).create();
-    let programs = [(&*python, "-c", REDIS_PY), ("node".as_ref(), "-e", IOREDIS)];
+    // The worst case: a client asks the failed node first.
+    ports.swap(0, leader - 1);
+    let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/black_box/redis");
     let mut shops = Vec::new();
-    for (program, flag, code) in programs {
+    for library in libraries {
         for mode in ["cluster", "sentinel"] {
+            let (program, file) = match *library {
+                "redis-py" => (python, "failover_client.py"),
+                _ => ("node".as_ref(), "failover_client.cjs"),
+            };
             let mut command = Command::new(program);
+            command.arg(here.join(file)).args([library, mode]);
             command
-                .args([flag, code, mode])
-                .args(ports.map(|port| port.to_string()));
-            command
-                .current_dir(home.path())
+                .args(ports.map(|port| port.to_string()))
+                .env("NODE_PATH", home.join("node_modules"))
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped());
             shops.push(Shop(command.spawn().expect("the client starts")));
         }
     }
-    assert_eq!(
-        shops.iter_mut().map(Shop::role).collect::<Vec<_>>(),
-        ["master"; 4]
-    );
-    cluster.node_mut(leader as u64).kill();
-    let killed_at = Instant::now();
-    for Shop(child) in &mut shops {
-        writeln!(child.stdin.as_mut().expect("a pipe")).expect("the client is running");
-    }
-    assert_eq!(
-        shops.iter_mut().map(Shop::role).collect::<Vec<_>>(),
-        ["master"; 4]
-    );
-    println!("all clients had grabbed after {:?}", killed_at.elapsed());
-    assert_eq!(cluster.any().promotion_by_id("A").remaining(), 92);
+    let masters = vec!["master"; shops.len()];
+    let mut roles_after_a_grab = || {
+        for Shop(child) in &mut shops {
+            writeln!(child.stdin.as_mut().expect("a pipe")).expect("the client is running");
+        }
+        shops.iter_mut().map(Shop::role).collect::<Vec<_>>()
+    };
+    assert_eq!(roles_after_a_grab(), masters);
+    fault(cluster.node_mut(leader as u64));
+    let failed_at = Instant::now();
+    assert_eq!(roles_after_a_grab(), masters);
+    println!("all clients had grabbed after {:?}", failed_at.elapsed());
+    let survivor = cluster.node(leader as u64 % 4 + 1);
+    let sold = 100 - survivor.promotion_by_id("A").remaining();
+    assert_eq!(usize::try_from(sold), Ok(2 * masters.len()));
+}
+
+#[test]
+fn clients_with_the_documented_options_survive_a_killed_and_a_frozen_leader() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let python = install_redis_py(home.path()).filter(|_| install_node_clients(home.path()));
+    let Some(python) = python else { return };
+    let libraries = ["redis-py", "ioredis", "node-redis"];
+    shops_survive(&python, home.path(), &libraries, Node::kill);
+    // The only timeout of node-redis is for idle sockets, so under load it stays on a frozen node.
+    shops_survive(&python, home.path(), &libraries[..2], |node| node.pause());
 }

@@ -3,8 +3,10 @@ package qiang.client;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
+import java.io.UncheckedIOException;
 import java.lang.reflect.RecordComponent;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.time.Duration;
@@ -18,6 +20,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -33,7 +36,8 @@ import java.util.function.Supplier;
 final class Adapter {
     private final Map<String, QiangClient> clients = new ConcurrentHashMap<>();
     private final Map<Long, Runnable> aborts = new ConcurrentHashMap<>();
-    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final Map<String, List<Attempt>> attempts = new ConcurrentHashMap<>();
+    private final ExecutorService threads = Executors.newCachedThreadPool(task -> new Thread(task, "adapter"));
     private final BlockingQueue<Runnable> heldResults = new LinkedBlockingQueue<>();
     private final boolean isAsync;
 
@@ -63,6 +67,7 @@ final class Adapter {
             } else {
                 outcome.put("error", kind(error));
                 outcome.put("message", error.toString());
+                outcome.put("request_id", error instanceof QiangException failed ? failed.requestId() : null);
                 outcome.put("problem", error instanceof ApiException rejected ? toJson(rejected.problem()) : null);
             }
             System.out.println(Encoding.json(outcome));
@@ -95,6 +100,10 @@ final class Adapter {
             } catch (ReflectiveOperationException error) {
                 throw new IllegalStateException(error);
             }
+        }
+        if (value instanceof Attempt attempt) {
+            fields.remove("duration");
+            fields.put("duration_ms", attempt.duration().toNanos() / 1e6);
         }
         if (value instanceof GrabOrWaitResult result) {
             fields.put("granted", result.granted());
@@ -131,6 +140,10 @@ final class Adapter {
                 });
             } else if (op.equals("open")) {
                 return inThread(() -> run(this::open));
+            } else if (op.equals("attempts")) {
+                return inThread(() -> attempts.get(command.string("client")));
+            } else if (op.equals("threads")) {
+                return inThread(() -> Thread.getAllStackTraces().keySet().stream().map(Thread::getName).toList());
             }
             QiangClient shared = clients.get(command.string("client"));
             long timeoutMs = command.number("timeout_ms");
@@ -138,12 +151,15 @@ final class Adapter {
             AsyncQiangClient a = c.async();
             String id = args.string("id");
             boolean refund = args.flag("refund");
+            List<String> promotionIds = args.strings("promotion_ids");
             return switch (op) {
                 case "close" -> inThread(() -> run(c::close));
                 case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
                 case "grab_or_wait" -> either(() -> c.grabOrWait(grab()), () -> a.grabOrWait(grab()));
                 case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
                 case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
+                case "abandon" -> either(() -> c.abandon(id, promotionIds), () -> a.abandon(id, promotionIds));
+                case "erase" -> either(() -> c.erase(id), () -> a.erase(id));
                 case "get_order" -> either(() -> c.getOrder(id), () -> a.getOrder(id));
                 case "change_order" -> either(
                         () -> c.changeOrder(id, orderChange()), () -> a.changeOrder(id, orderChange()));
@@ -154,6 +170,8 @@ final class Adapter {
                 case "list_promotions" -> inThread(() -> c.listPromotions(promotionFilter()).toList());
                 case "change_promotion" -> either(
                         () -> c.changePromotion(id, promotionChange()), () -> a.changePromotion(id, promotionChange()));
+                case "merge_promotion" -> either(
+                        () -> c.mergePromotion(id, patch()), () -> a.mergePromotion(id, patch()));
                 case "stop_promotion" -> either(() -> c.stopPromotion(id), () -> a.stopPromotion(id));
                 case "resume_promotion" -> either(() -> c.resumePromotion(id), () -> a.resumePromotion(id));
                 case "call_off_promotion" -> either(
@@ -204,6 +222,19 @@ final class Adapter {
             ifSet("hedge_delay_ms", name -> builder.hedgeDelay(Duration.ofMillis(args.number(name))));
             ifSet("cancel_abandoned", name -> builder.cancelAbandoned(args.flag(name)));
             ifSet("hold_results", name -> builder.executor(heldResults::add));
+            ifSet("token_file", name -> builder.tokenSupplier(() -> {
+                try {
+                    return Files.readString(Path.of(args.string(name)));
+                } catch (IOException error) {
+                    throw new UncheckedIOException(error);
+                }
+            }));
+            ifSet("hook", name -> builder.onAttempt(attempt -> {
+                if (args.string(name).equals("fail")) {
+                    throw new IllegalStateException("the hook fails on purpose");
+                }
+                attempts.computeIfAbsent(command.string("client"), key -> new CopyOnWriteArrayList<>()).add(attempt);
+            }));
             ifSet("ca", name -> {
                 try {
                     builder.trust(Path.of(args.string(name)));
@@ -269,6 +300,24 @@ final class Adapter {
             return withTerms(change);
         }
 
+        private PromotionPatch patch() {
+            PromotionPatch patch = new PromotionPatch();
+            args.toMap().forEach((name, value) -> set(patch, name, value));
+            return patch;
+        }
+
+        private void set(PromotionPatch patch, String path, Object value) {
+            if (value instanceof Map<?, ?> fields) {
+                fields.forEach((name, nested) -> set(patch, path + "." + name, nested));
+            } else if (value instanceof Long number) {
+                patch.set(path, number);
+            } else if (value == null) {
+                patch.remove(path);
+            } else if (!path.equals("id")) {
+                patch.set(path, (String) value);
+            }
+        }
+
         private <T extends PromotionTerms<T>> T withTerms(T terms) {
             ifSet("title", name -> terms.title(args.string(name)));
             ifSet("starts_at", name -> terms.startsAt(args.time(name)));
@@ -277,11 +326,17 @@ final class Adapter {
             ifSet("rate", name -> terms.rate(args.object(name, Rate::of)));
             ifSet("payment_timeout_ms", name -> terms.paymentTimeout(Duration.ofMillis(args.number(name))));
             ifSet("channels", name -> terms.channels(args.strings(name)));
-            ifSet("price", name -> terms.price(args.object(name, Price::of)));
+            ifSet("price", name -> terms.price(args.object(name, this::price)));
             ifSet("waiting_list", name -> terms.waitingList(args.object(name, WaitingList::of)));
             ifSet("draw", name -> terms.drawAt(args.object(name, Draw::of).at()));
             ifSet("pools", name -> terms.pools(args.strings(name)));
             return terms;
+        }
+
+        private Price price(JsonObject json) {
+            return json.fields().containsKey("original_cents")
+                    ? Price.of(json)
+                    : Price.single(json.number("promotion_cents"), json.string("currency"));
         }
 
         private FeedResult readFeed(QiangClient client) {
@@ -289,6 +344,7 @@ final class Adapter {
                     args.object("after", json -> new FeedPosition(json.string("cursor"), json.string("history")));
             FeedOptions options = FeedOptions.after(after == null ? FeedPosition.OLDEST : after);
             ifSet("types", name -> options.types(args.strings(name).toArray(String[]::new)));
+            ifSet("order_id", name -> options.orderId(args.string(name)));
             ifSet("follow", name -> options.follow(args.flag(name)));
             ChangeFeed feed = client.changes(options.promotionId(args.string("promotion_id")));
             List<Change> changes = new ArrayList<>();

@@ -8,7 +8,7 @@ public final class ApiException extends QiangException {
 
     /** Applications need this constructor only in their tests. */
     public ApiException(Problem problem) {
-        super(problem.summary(), null);
+        super(problem.summary(), null, problem.requestId());
         this.problem = problem;
     }
 

@@ -1,6 +1,7 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.util.Collection;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -40,6 +41,11 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.cancel(orderId, cancel));
     }
 
+    /** See {@link QiangClient#abandon}. */
+    public CompletableFuture<OrderResult> abandon(String orderId, Collection<String> promotionIds) {
+        return session.async(timeout, () -> operations.abandon(orderId, promotionIds));
+    }
+
     /** See {@link QiangClient#getOrder}. */
     public CompletableFuture<Order> getOrder(String orderId) {
         return session.async(timeout, () -> operations.getOrder(orderId));
@@ -65,6 +71,11 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.changePromotion(promotionId, change));
     }
 
+    /** See {@link QiangClient#mergePromotion}. */
+    public CompletableFuture<Promotion> mergePromotion(String promotionId, PromotionPatch patch) {
+        return session.async(timeout, () -> operations.mergePromotion(promotionId, patch));
+    }
+
     /** See {@link QiangClient#stopPromotion}. */
     public CompletableFuture<Promotion> stopPromotion(String promotionId) {
         return session.async(timeout, () -> operations.stopPromotion(promotionId));
@@ -88,5 +99,10 @@ public final class AsyncQiangClient {
     /** See {@link QiangClient#availability}. */
     public CompletableFuture<Availability> availability(String promotionId) {
         return session.async(timeout, () -> operations.availability(promotionId));
+    }
+
+    /** See {@link QiangClient#erase}. */
+    public CompletableFuture<Long> erase(String pin) {
+        return session.async(timeout, () -> operations.erase(pin));
     }
 }

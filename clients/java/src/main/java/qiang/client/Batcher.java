@@ -82,15 +82,17 @@ final class Batcher {
             return;
         }
         senders++;
+        Trace trace = new Trace();
         startSender();
         StringJoiner body = new StringJoiner(",", "{\"requests\":[", "]}");
         long deadline = batch.get(0).call.deadline;
         for (Entry entry : batch) {
             body.add(entry.json);
+            entry.call.trace = trace;
             deadline = Math.max(deadline, entry.call.deadline);
         }
         Request request = Request.write("POST", "/v1/batch", body.toString(), Request.Effect.IDEMPOTENT);
-        Operation<Reply> exchange = call -> transport.exchange(request, call);
+        Operation<Reply> exchange = call -> transport.exchange(request, call, trace);
         new Call(deadline).run(transport.loop, exchange).whenComplete((reply, error) -> {
             senders--;
             deliver(batch, error == null ? reply : Reply.failure(error.toString(), true));

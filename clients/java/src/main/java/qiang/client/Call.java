@@ -16,6 +16,9 @@ final class Call {
     /** An attempt got no definite response, so it may have taken effect, or may still do so. */
     boolean uncertain;
 
+    /** That of the last attempt that left the client's queues, or null. */
+    Trace trace;
+
     /** Cancels the granted or waiting order of a grab, in case its caller will not see the result. */
     Runnable cancelOrder;
 
@@ -39,6 +42,10 @@ final class Call {
         CompletableFuture<T> future = expired ? CompletableFuture.completedFuture(null) : new CompletableFuture<>();
         waiting = future;
         return future;
+    }
+
+    String requestId() {
+        return trace == null ? null : trace.requestId;
     }
 
     void abort() {

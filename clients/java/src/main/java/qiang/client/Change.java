@@ -31,7 +31,19 @@ public record Change(
         String by,
         List<String> orderIds,
         List<String> handedOverIds,
-        List<String> receivedIds) {
+        List<String> receivedIds,
+        List<Amount> amounts,
+        CallOff callOff) {
+
+    /** A change that moves no money and starts no call-off. */
+    public Change(
+            String cursor, String type, Instant at, String orderId, String promotionId, String pin, String reason,
+            boolean paid, Instant payBy, List<Item> items, Map<String, Object> raw, boolean drawEntry, boolean served,
+            String by, List<String> orderIds, List<String> handedOverIds, List<String> receivedIds) {
+        this(
+                cursor, type, at, orderId, promotionId, pin, reason, paid, payBy, items, raw, drawEntry, served, by,
+                orderIds, handedOverIds, receivedIds, List.of(), null);
+    }
 
     /** A change that concerns no waiting list, token or erasure. */
     public Change(
@@ -41,6 +53,9 @@ public record Change(
                 cursor, type, at, orderId, promotionId, pin, reason, paid, payBy, items, raw, false, false, null,
                 List.of(), List.of(), List.of());
     }
+
+    /** Marks the change that starts a call-off. {@code refund} means that paid orders are released too. */
+    public record CallOff(boolean refund) {}
 
     /** An item of an order. {@code released} and {@code taken} are the units that the change gave back and added. */
     public record Item(
@@ -83,6 +98,8 @@ public record Change(
                 json.string("by"),
                 json.strings("order_ids"),
                 json.strings("handed_over_ids"),
-                json.strings("received_ids"));
+                json.strings("received_ids"),
+                json.objects("amounts", Amount::of),
+                json.object("call_off", callOff -> new CallOff(callOff.flag("refund"))));
     }
 }

@@ -34,16 +34,8 @@ final class EventLoop implements Executor {
     private Future<?> expiry;
     private long expiryAt;
 
-    EventLoop() {
-        thread = new ScheduledThreadPoolExecutor(1, task -> {
-            Thread daemon = new Thread(task, "qiang-client");
-            daemon.setDaemon(true);
-            return daemon;
-        });
-        thread.setRemoveOnCancelPolicy(true);
-        // The thread ends when it is idle. The loop is never shut down, so late responses need no special case.
-        thread.setKeepAliveTime(5, TimeUnit.SECONDS);
-        thread.allowCoreThreadTimeOut(true);
+    EventLoop(ScheduledThreadPoolExecutor thread) {
+        this.thread = thread;
     }
 
     @Override

@@ -32,6 +32,12 @@ public final class FeedOptions {
         return this;
     }
 
+    /** Only the changes of this order. */
+    public FeedOptions orderId(String orderId) {
+        filter.put("order_id", orderId);
+        return this;
+    }
+
     /** If false, the iteration stops at the end of the feed instead of waiting for new changes. */
     public FeedOptions follow(boolean follow) {
         this.follow = follow;

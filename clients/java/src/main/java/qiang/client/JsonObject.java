@@ -30,6 +30,10 @@ record JsonObject(Map<?, ?> fields) {
         return Boolean.TRUE.equals(fields.get(name));
     }
 
+    Boolean flagOrNull(String name) {
+        return fields.get(name) instanceof Boolean flag ? flag : null;
+    }
+
     Instant time(String name) {
         try {
             return fields.get(name) instanceof String text ? parseTime(text) : null;

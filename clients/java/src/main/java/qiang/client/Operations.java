@@ -1,7 +1,10 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
 import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -51,7 +54,7 @@ final class Operations {
         return call -> {
             OrderQueues.Ticket ticket = orders.enter(orderId);
             CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
-            return reply.thenApply(Operations::grabResult).whenComplete((result, error) -> {
+            return reply.thenApply(last -> grabResult(last, call)).whenComplete((result, error) -> {
                 // A promotion refused this copy, but it could still grant a copy that is stuck in another node.
                 boolean abandoned = result instanceof Refusal refusal
                         ? call.uncertain && refusal.problem().promotionId() != null && refusal.problem().order() == null
@@ -68,7 +71,7 @@ final class Operations {
         };
     }
 
-    private static GrabOrWaitResult grabResult(Reply reply) {
+    private static GrabOrWaitResult grabResult(Reply reply, Call call) {
         if (reply.isRefusal()) {
             return new Refusal(reply.problem());
         }
@@ -77,7 +80,7 @@ final class Operations {
             return Waiting.of(reply.body());
         }
         if (!"granted".equals(outcome)) {
-            throw new OutcomeUnknownException("the outcome \"" + outcome + "\" is not known", null);
+            throw new OutcomeUnknownException("the outcome \"" + outcome + "\" is not known", null, call.requestId());
         }
         return Grant.of(reply.body());
     }
@@ -106,6 +109,11 @@ final class Operations {
         return onOrder(orderId, batched("cancel", fields), Operations::orderResult);
     }
 
+    Operation<OrderResult> abandon(String orderId, Collection<String> promotionIds) {
+        Cancel cancel = Cancel.because(Cancel.Reason.DOWNSTREAM);
+        return cancel(orderId, cancel.promotionIds(new LinkedHashSet<>(promotionIds)));
+    }
+
     Operation<Order> getOrder(String orderId) {
         Request request = Request.read("/v1/orders/" + Encoding.segment(orderId));
         return onOrder(orderId, send(request), reply -> Order.of(reply.bodyOrThrow()));
@@ -129,6 +137,10 @@ final class Operations {
         return promotion(Request.write("PATCH", path(id), Encoding.body(change.fields), Effect.ONCE));
     }
 
+    Operation<Promotion> mergePromotion(String id, PromotionPatch patch) {
+        return promotion(Request.mergePatch(path(id), Encoding.body(patch.fields)));
+    }
+
     Operation<Promotion> stopPromotion(String id) {
         return promotion(Request.write("POST", path(id) + "/stop", null, Effect.ONCE));
     }
@@ -140,18 +152,32 @@ final class Operations {
     Operation<Promotion> callOffPromotion(String id, boolean refund) {
         String body = Encoding.body(Map.of("refund", refund));
         Operation<Reply> step = send(Request.write("POST", path(id) + "/call-off", body, Effect.IDEMPOTENT));
-        return call -> callOff(step, call, false);
+        return call -> untilDone("call-off", step, call, new ArrayList<>())
+                .thenApply(steps -> Promotion.of(steps.get(steps.size() - 1)));
     }
 
-    private CompletableFuture<Promotion> callOff(Operation<Reply> step, Call call, boolean started) {
+    Operation<Long> erase(String pin) {
+        String path = "/v1/pins/" + Encoding.segment(pin) + "/erase";
+        Operation<Reply> step = send(Request.write("POST", path, null, Effect.IDEMPOTENT));
+        return call -> untilDone("erasure", step, call, new ArrayList<>())
+                .thenApply(steps -> steps.stream().mapToLong(json -> json.number("erased_orders")).sum());
+    }
+
+    /** Repeats a request that works in steps, and adds the response to each step to the list. */
+    private CompletableFuture<List<JsonObject>> untilDone(
+            String name, Operation<Reply> step, Call call, List<JsonObject> steps) {
+        String incomplete = "the " + name + " may be incomplete";
         return step.apply(call)
                 .thenApply(Reply::bodyOrThrow)
-                .exceptionallyCompose(error -> CompletableFuture.failedFuture(started
-                        ? new OutcomeUnknownException("the call-off may be incomplete", error.getCause())
-                        : error))
-                .thenCompose(json -> Boolean.FALSE.equals(json.fields().get("done"))
-                        ? callOff(step, call, true)
-                        : CompletableFuture.completedFuture(Promotion.of(json)));
+                .exceptionallyCompose(error -> CompletableFuture.failedFuture(steps.isEmpty()
+                        ? error
+                        : new OutcomeUnknownException(incomplete, error.getCause(), call.requestId())))
+                .thenCompose(json -> {
+                    steps.add(json);
+                    return Boolean.FALSE.equals(json.fields().get("done"))
+                            ? untilDone(name, step, call, steps)
+                            : CompletableFuture.completedFuture(steps);
+                });
     }
 
     Operation<Promotion> deletePromotion(String id) {
@@ -165,12 +191,14 @@ final class Operations {
 
     /** Sends a request that is not batched, with retries. */
     Operation<Reply> send(Request request) {
-        return call -> new Retry(transport, call, request.effect(), () -> transport.exchange(request, call)).run();
+        String route = request.route();
+        return call -> new Retry(
+                transport, route, call, request.effect(), () -> transport.exchange(request, call, new Trace())).run();
     }
 
     private Operation<Reply> batched(String kind, Map<String, ?> fields) {
         String json = Encoding.body(Map.of(kind, fields));
-        return call -> new Retry(transport, call, Effect.IDEMPOTENT, () -> batcher.send(json, call)).run();
+        return call -> new Retry(transport, kind, call, Effect.IDEMPOTENT, () -> batcher.send(json, call)).run();
     }
 
     private <T> Operation<T> onOrder(String orderId, Operation<Reply> send, Function<Reply, T> convert) {

@@ -6,6 +6,10 @@ public final class OutcomeUnknownException extends QiangException {
 
     /** Applications need this constructor only in their tests. */
     public OutcomeUnknownException(String detail, Throwable cause) {
-        super("the request may or may not have taken effect: " + detail, cause);
+        this(detail, cause, null);
+    }
+
+    OutcomeUnknownException(String detail, Throwable cause, String requestId) {
+        super("the request may or may not have taken effect: " + detail, cause, requestId);
     }
 }

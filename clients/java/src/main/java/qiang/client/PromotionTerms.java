@@ -31,7 +31,7 @@ public abstract sealed class PromotionTerms<T extends PromotionTerms<T>> permits
         return set("ends_at", time);
     }
 
-    /** Replaces all limits. */
+    /** Replaces all limits. To change one of them, use a {@link PromotionPatch}. */
     public T limits(Limits limits) {
         return set("limits", limits.toJson());
     }

@@ -10,10 +10,14 @@ import java.security.cert.Certificate;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
 import javax.net.ssl.SSLContext;
@@ -71,6 +75,14 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.cancel(orderId, cancel));
     }
 
+    /**
+     * Gives up an order id for good: releases its units, or blocks a grab that has not arrived yet. The promotions are
+     * those of the grab. A confirmed order stays, and the result is {@code order_confirmed}.
+     */
+    public OrderResult abandon(String orderId, Collection<String> promotionIds) {
+        return session.block(timeout, operations.abandon(orderId, promotionIds));
+    }
+
     /** Reads an order. */
     public Order getOrder(String orderId) {
         return session.block(timeout, operations.getOrder(orderId));
@@ -91,9 +103,14 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.getPromotion(promotionId));
     }
 
-    /** Changes a promotion. Not retried after an unknown outcome. */
+    /** Replaces each given term as a whole. See {@link #mergePromotion}. Not retried after an unknown outcome. */
     public Promotion changePromotion(String promotionId, PromotionChange change) {
         return session.block(timeout, operations.changePromotion(promotionId, change));
+    }
+
+    /** Changes single fields, such as one limit, and keeps the others. Not retried after an unknown outcome. */
+    public Promotion mergePromotion(String promotionId, PromotionPatch patch) {
+        return session.block(timeout, operations.mergePromotion(promotionId, patch));
     }
 
     /** Pauses a sale. Not retried after an unknown outcome. */
@@ -121,7 +138,15 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.availability(promotionId));
     }
 
-    /** Reads the matching orders page by page. The timeout applies to each page. */
+    /**
+     * Removes a buyer's account from its orders, and returns their number. It cannot be undone. While the account has
+     * held or waiting orders, it throws an {@link ApiException} with the code {@code open_orders}.
+     */
+    public long erase(String pin) {
+        return session.block(timeout, operations.erase(pin));
+    }
+
+    /** Reads the matching orders page by page, also across a failover. The timeout applies to each page. */
     public Stream<Order> listOrders(OrderFilter filter) {
         return list("orders", filter.fields, Order::of);
     }
@@ -136,7 +161,10 @@ public final class QiangClient implements AutoCloseable {
         return new ChangeFeed(session, timeout, options);
     }
 
-    /** Rejects new calls on all views, and waits up to the timeout for calls on orders and for background cancels. */
+    /**
+     * Rejects new calls on all views, and waits up to the timeout for calls on orders and for background cancels. Then
+     * it ends the client's threads.
+     */
     @Override
     public void close() {
         session.close(timeout);
@@ -157,10 +185,11 @@ public final class QiangClient implements AutoCloseable {
     /** The settings of a client. */
     public static final class Builder {
         final List<String> nodes;
-        String token;
+        Supplier<String> tokens = () -> null;
+        Consumer<Attempt> onAttempt;
         SSLContext sslContext;
         Duration hedgeDelay = Duration.ofMillis(300);
-        boolean cancelAbandoned = true;
+        boolean cancelAbandoned;
         Executor executor;
         private Duration timeout = Duration.ofSeconds(10);
 
@@ -170,10 +199,19 @@ public final class QiangClient implements AutoCloseable {
 
         /** The bearer token, or null for none. */
         public Builder token(String token) {
-            if (token != null && !token.matches("[!-~]+")) {
-                throw new IllegalArgumentException("the token must be printable ASCII without whitespace");
-            }
-            this.token = token;
+            Transport.checkedToken(token);
+            return tokenSupplier(() -> token);
+        }
+
+        /** Returns the current token for each request. It runs on the client's own thread, and must not block. */
+        public Builder tokenSupplier(Supplier<String> tokens) {
+            this.tokens = Objects.requireNonNull(tokens, "tokens");
+            return this;
+        }
+
+        /** Receives each attempt, for metrics or traces. It runs on the client's own thread, and must not block. */
+        public Builder onAttempt(Consumer<Attempt> hook) {
+            onAttempt = hook;
             return this;
         }
 
@@ -214,7 +252,10 @@ public final class QiangClient implements AutoCloseable {
             return this;
         }
 
-        /** Whether to cancel a grab that may still be granted after its call has ended. The default is true. */
+        /**
+         * Whether to cancel a grab that may still be granted after its call has ended. The default is false. This is
+         * safe only if you never repeat a grab, because an aborted repeat would cancel the first grant.
+         */
         public Builder cancelAbandoned(boolean cancelAbandoned) {
             this.cancelAbandoned = cancelAbandoned;
             return this;

@@ -5,7 +5,15 @@ public abstract sealed class QiangException extends RuntimeException
         permits ApiException, UnavailableException, OutcomeUnknownException {
     private static final long serialVersionUID = 1L;
 
-    QiangException(String message, Throwable cause) {
-        super(message, cause);
+    private final String requestId;
+
+    QiangException(String message, Throwable cause, String requestId) {
+        super(requestId == null ? message : message + " (request " + requestId + ")", cause);
+        this.requestId = requestId;
+    }
+
+    /** The {@code X-Request-Id} of the last attempt, or null if the call made no attempt. */
+    public String requestId() {
+        return requestId;
     }
 }

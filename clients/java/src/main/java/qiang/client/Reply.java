@@ -1,47 +1,81 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 
 /**
  * The result of one attempt: a response, one result of a batch, or a failure.
  *
+ * @param status 0 if there was no usable response
  * @param body set for a success
- * @param problem set otherwise; its status is 0 if there was no usable response
+ * @param problem set otherwise
  * @param uncertain a copy of the request may have taken effect without a response, or may still do so
  * @param retryAfter null without the header
  */
-record Reply(JsonObject body, Problem problem, boolean uncertain, Duration retryAfter, Nodes.Node node) {
+record Reply(int status, JsonObject body, Problem problem, boolean uncertain, Duration retryAfter, Nodes.Node node) {
+    /** The start of the {@code type} of every error that a node writes. */
+    private static final String PROBLEM_TYPE = "urn:problem-type:qiang:";
+
+    /** Every successful response of a node has one of these fields. */
+    private static final List<String> SUCCESS_FIELDS =
+            List.of("order_id", "results", "promotion_id", "orders", "promotions", "changes", "erased_orders");
+
     static Reply failure(String detail, boolean uncertain) {
-        return new Reply(null, Problem.of(0, "", detail), uncertain, null, null);
+        return new Reply(0, null, Problem.of(0, "", detail), uncertain, null, null);
     }
 
     /** Classifies a response by its status, so that unknown codes need no special handling. */
     static Reply of(int status, Object json, Duration retryAfter, Nodes.Node node) {
-        JsonObject body = json instanceof Map<?, ?> fields ? new JsonObject(fields) : null;
+        JsonObject body = new JsonObject(json instanceof Map<?, ?> fields ? fields : Map.of());
         if (status < 300) {
-            boolean usable = body != null && status >= 200;
-            return usable ? new Reply(body, null, false, retryAfter, node) : failure("the response is malformed", true);
+            return status >= 200 && isSuccess(body)
+                    ? new Reply(status, body, null, false, retryAfter, node)
+                    : failure("the response is malformed", true);
         }
-        Problem problem = body != null && body.string("code") != null
-                ? Problem.of(status, body)
-                : Problem.of(status, "", "the response is not from a qiang node");
-        // A node's 503 means that nothing was done. A gateway's 503 does not.
-        boolean uncertain = status >= 500 && (status != 503 || problem.code().isEmpty());
-        return new Reply(null, problem, uncertain, retryAfter, node);
+        if (String.valueOf(body.string("type")).startsWith(PROBLEM_TYPE) && body.string("code") != null) {
+            return new Reply(status, null, Problem.of(status, body), status >= 500 && status != 503, retryAfter, node);
+        }
+        // A gateway may have forwarded the request, whatever it responds.
+        Problem foreign = Problem.of(status, "", "the response is not from a qiang node");
+        return new Reply(status, null, foreign, true, retryAfter, node);
+    }
+
+    private static boolean isSuccess(JsonObject body) {
+        for (String name : SUCCESS_FIELDS) {
+            if (body.fields().containsKey(name)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     Reply uncertainIf(boolean condition) {
-        return condition ? new Reply(body, problem, true, retryAfter, node) : this;
+        return condition ? new Reply(status, body, problem, true, retryAfter, node) : this;
     }
 
-    int status() {
-        return problem == null ? 200 : problem.status();
+    Reply withRequestId(String id) {
+        return problem == null ? this : new Reply(status, body, problem.withRequestId(id), uncertain, retryAfter, node);
     }
 
-    /** Whether another node may do better. A node that runs an older version responds with not_found. */
+    String code() {
+        return problem == null ? "" : problem.code();
+    }
+
+    /** As in {@link Attempt}. */
+    String outcome() {
+        if (problem == null) {
+            return "success";
+        }
+        if (uncertain && (isRetryable() || isInconclusive())) {
+            return "unknown";
+        }
+        return isRetryable() ? "not_executed" : "rejected";
+    }
+
+    /** Whether another node may do better. An older node or a gateway may lack the route. */
     boolean isNodeFailure() {
-        return status() == 0 || status() >= 500 || (status() == 404 && problem.code().equals("not_found"));
+        return status == 0 || status >= 500 || (status == 404 && (code().equals("not_found") || code().isEmpty()));
     }
 
     boolean isRetryable() {

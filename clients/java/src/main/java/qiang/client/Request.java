@@ -1,6 +1,7 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.util.regex.Pattern;
 
 /**
  * An HTTP request.
@@ -9,7 +10,12 @@ import java.time.Duration;
  * @param longPoll how long the node may hold the request
  * @param node if not null, this node is used unless it fails
  */
-record Request(String method, String path, String body, Effect effect, Duration longPoll, Nodes.Node node) {
+record Request(
+        String method, String path, String contentType, String body, Effect effect, Duration longPoll,
+        Nodes.Node node) {
+    private static final String JSON = "application/json";
+    private static final Pattern ID = Pattern.compile("^(/v1/[^/]+/)[^/]+");
+
     enum Effect {
         /** Changes nothing. */
         READ,
@@ -20,7 +26,7 @@ record Request(String method, String path, String body, Effect effect, Duration 
     }
 
     static Request read(String path, Duration longPoll, Nodes.Node node) {
-        return new Request("GET", path, null, Effect.READ, longPoll, node);
+        return new Request("GET", path, JSON, null, Effect.READ, longPoll, node);
     }
 
     static Request read(String path) {
@@ -28,6 +34,15 @@ record Request(String method, String path, String body, Effect effect, Duration 
     }
 
     static Request write(String method, String path, String body, Effect effect) {
-        return new Request(method, path, body, effect, Duration.ZERO, null);
+        return new Request(method, path, JSON, body, effect, Duration.ZERO, null);
+    }
+
+    static Request mergePatch(String path, String body) {
+        return new Request("PATCH", path, "application/merge-patch+json", body, Effect.ONCE, Duration.ZERO, null);
+    }
+
+    /** The method and the path, without ids. */
+    String route() {
+        return method + " " + ID.matcher(path.split("\\?")[0]).replaceFirst("$1{id}");
     }
 }

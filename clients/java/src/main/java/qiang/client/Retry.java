@@ -1,5 +1,6 @@
 package qiang.client;
 
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
@@ -14,13 +15,17 @@ final class Retry {
     private static final long OVERLOADED_MS = 1000;
 
     private final Transport transport;
+    private final String operation;
     private final Call call;
     private final Request.Effect effect;
     private final Supplier<CompletableFuture<Reply>> attempt;
     private int attempts;
 
-    Retry(Transport transport, Call call, Request.Effect effect, Supplier<CompletableFuture<Reply>> attempt) {
+    Retry(
+            Transport transport, String operation, Call call, Request.Effect effect,
+            Supplier<CompletableFuture<Reply>> attempt) {
         this.transport = transport;
+        this.operation = operation;
         this.call = call;
         this.effect = effect;
         this.attempt = attempt;
@@ -28,10 +33,30 @@ final class Retry {
 
     CompletableFuture<Reply> run() {
         attempts++;
-        return attempt.get().thenCompose(this::onReply);
+        if (transport.onAttempt == null) {
+            return attempt.get().thenCompose(this::onReply);
+        }
+        long start = System.nanoTime();
+        Trace earlier = call.trace;
+        return attempt.get().thenCompose(reply -> {
+            report(reply, call.trace == earlier ? new Trace() : call.trace, System.nanoTime() - start);
+            return onReply(reply);
+        });
     }
 
-    private CompletableFuture<Reply> onReply(Reply reply) {
+    private void report(Reply reply, Trace trace, long nanos) {
+        String node = trace.node == null ? null : trace.node.url;
+        Duration duration = Duration.ofNanos(nanos);
+        try {
+            transport.onAttempt.accept(new Attempt(
+                    operation, node, trace.requestId, duration, reply.outcome(), reply.status(), reply.code()));
+        } catch (RuntimeException error) {
+            Session.LOG.log(System.Logger.Level.WARNING, "onAttempt failed", error);
+        }
+    }
+
+    private CompletableFuture<Reply> onReply(Reply received) {
+        Reply reply = received.withRequestId(call.requestId());
         call.uncertain |= reply.uncertain() && effect != Request.Effect.READ;
         // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
         boolean inconclusive = call.uncertain && reply.isInconclusive();
@@ -50,7 +75,9 @@ final class Retry {
     private QiangException giveUp(Reply last) {
         String detail = last.problem().summary();
         Throwable cause = last.status() == 0 ? null : new ApiException(last.problem());
-        return call.uncertain ? new OutcomeUnknownException(detail, cause) : new UnavailableException(detail, cause);
+        return call.uncertain
+                ? new OutcomeUnknownException(detail, cause, call.requestId())
+                : new UnavailableException(detail, cause, call.requestId());
     }
 
     private long backoffMs(Reply reply) {

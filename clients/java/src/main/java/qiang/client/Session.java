@@ -7,21 +7,25 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
 /**
  * Connects callers to the event loop.
  *
- * <p>One thread owns the queues, the timers and the state of the nodes, so they need no locks. It never blocks, and
- * never runs the application's callbacks.
+ * <p>One thread owns the queues, the timers and the state of the nodes, so they need no locks. It never blocks.
+ * Of the application's code, it runs only the token supplier and the hook for attempts.
  */
 final class Session {
     static final System.Logger LOG = System.getLogger("qiang.client");
 
+    /** Idle threads end at once. This bounds the wait for a callback of the application that still runs. */
+    private static final long THREADS_END_NANOS = Duration.ofSeconds(5).toNanos();
+
     final Operations operations;
-    private final EventLoop loop = new EventLoop();
+    private final Threads threads;
+    private final EventLoop loop;
     private final Transport transport;
     private final OrderQueues orders;
     private final Executor callbacks;
@@ -35,13 +39,12 @@ final class Session {
         if (options.sslContext != null) {
             http.sslContext(options.sslContext);
         }
-        transport = new Transport(nodes, loop, http.build(), options.token, options.hedgeDelay);
+        threads = new Threads(http);
+        loop = new EventLoop(threads.loop);
+        transport = new Transport(nodes, loop, threads.http, options);
         orders = new OrderQueues(loop);
         operations = new Operations(transport, orders, options.cancelAbandoned);
-        int threads = Math.max(2, Runtime.getRuntime().availableProcessors());
-        callbacks = options.executor != null
-                ? options.executor
-                : new ForkJoinPool(threads, ForkJoinPool.defaultForkJoinWorkerThreadFactory, null, true);
+        callbacks = options.executor != null ? options.executor : threads.callbacks;
     }
 
     boolean isClosing() {
@@ -125,10 +128,11 @@ final class Session {
 
     void close(Duration timeout) {
         closing = true;
-        CompletableFuture.supplyAsync(orders::drained, loop)
-                .thenCompose(drained -> drained)
-                .completeOnTimeout(null, timeout.toNanos(), TimeUnit.NANOSECONDS)
-                .thenRunAsync(transport::close, loop)
-                .join();
+        CompletableFuture<Void> drained = new CompletableFuture<>();
+        Future<?> timer = loop.schedule(() -> drained.complete(null), timeout.toNanos());
+        loop.execute(() -> orders.drained().thenRun(() -> drained.complete(null)));
+        drained.thenRunAsync(transport::close, loop).join();
+        timer.cancel(false);
+        threads.close(System.nanoTime() + THREADS_END_NANOS);
     }
 }

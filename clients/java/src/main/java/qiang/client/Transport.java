@@ -12,11 +12,15 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
 import javax.net.ssl.SSLHandshakeException;
 
 /**
@@ -24,6 +28,8 @@ import javax.net.ssl.SSLHandshakeException;
  * event loop.
  */
 final class Transport {
+    private static final String USER_AGENT = "qiang-java/0.1.0";
+
     /** The most copies of one request that are in flight at a time. */
     private static final int COPIES_MAX = 3;
 
@@ -35,28 +41,45 @@ final class Transport {
 
     final Nodes nodes;
     final EventLoop loop;
-    private HttpClient http;
-    private final String token;
+    final Consumer<Attempt> onAttempt;
+    private final HttpClient http;
+    private final Supplier<String> tokens;
     private final Duration hedgeDelay;
     private final Set<Exchange> open = new HashSet<>();
     private final Set<CompletableFuture<Void>> pauses = new HashSet<>();
     boolean closed;
 
-    Transport(Nodes nodes, EventLoop loop, HttpClient http, String token, Duration hedgeDelay) {
+    Transport(Nodes nodes, EventLoop loop, HttpClient http, QiangClient.Builder options) {
         this.nodes = nodes;
         this.loop = loop;
         this.http = http;
-        this.token = token;
-        this.hedgeDelay = hedgeDelay;
+        tokens = options.tokens;
+        hedgeDelay = options.hedgeDelay;
+        onAttempt = options.onAttempt;
     }
 
-    /** Completes with the first reply, when the call expires at the latest. */
-    CompletableFuture<Reply> exchange(Request request, Call call) {
+    /** Null means no token. */
+    static String checkedToken(String token) {
+        if (token != null && !token.matches("[!-~]+")) {
+            throw new IllegalArgumentException("the token must be printable ASCII without whitespace");
+        }
+        return token;
+    }
+
+    /** Completes with the first reply, when the call expires at the latest. Fills in the trace. */
+    CompletableFuture<Reply> exchange(Request request, Call call, Trace trace) {
         if (closed || call.expired) {
             String detail = closed ? "the client is closed" : "the request was not sent";
             return CompletableFuture.completedFuture(Reply.failure(detail, false));
         }
-        Exchange exchange = new Exchange(request, call.newWait());
+        String token;
+        try {
+            token = checkedToken(tokens.get());
+        } catch (RuntimeException error) {
+            return CompletableFuture.completedFuture(Reply.failure("the token callback failed: " + error, false));
+        }
+        call.trace = trace;
+        Exchange exchange = new Exchange(request, token, trace, call.newWait());
         exchange.sendCopy();
         open.add(exchange);
         return exchange.first.thenApply(reply -> {
@@ -87,14 +110,12 @@ final class Transport {
         closed = true;
         List.copyOf(open).forEach(exchange -> exchange.first.complete(Reply.failure("the client is closed", true)));
         List.copyOf(pauses).forEach(pause -> pause.complete(null));
-        // Java 17 cannot close an HttpClient. Its thread and connections end when it is garbage collected.
-        http = null;
     }
 
-    private HttpRequest.Builder newRequest(Nodes.Node node, String path) {
-        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(node.url + path));
-        builder.header("Content-Type", "application/json");
-        return token == null ? builder : builder.header("Authorization", "Bearer " + token);
+    /** A random UUID could block the event loop while it waits for entropy. */
+    private static String newRequestId() {
+        ThreadLocalRandom random = ThreadLocalRandom.current();
+        return HexFormat.of().toHexDigits(random.nextLong()) + HexFormat.of().toHexDigits(random.nextLong());
     }
 
     private static Reply toReply(Nodes.Node node, HttpResponse<String> response, Throwable error) {
@@ -116,6 +137,9 @@ final class Transport {
     /** The copies of one request. */
     private final class Exchange {
         private final Request request;
+        private final String token;
+        private final Trace trace;
+        private final String requestId = newRequestId();
         private final CompletableFuture<Reply> first;
         private final List<Future<?>> pending = new ArrayList<>();
         private Future<?> timer;
@@ -126,18 +150,30 @@ final class Transport {
 
         private long stalledAt;
 
-        Exchange(Request request, CompletableFuture<Reply> first) {
+        Exchange(Request request, String token, Trace trace, CompletableFuture<Reply> first) {
             this.request = request;
+            this.token = token;
+            this.trace = trace;
             this.first = first;
+            trace.requestId = requestId;
+        }
+
+        private HttpRequest.Builder newRequest(String path) {
+            HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(node.url + path))
+                    .header("Content-Type", request.contentType())
+                    .header("User-Agent", USER_AGENT)
+                    .header("X-Request-Id", requestId);
+            return token == null ? builder : builder.header("Authorization", "Bearer " + token);
         }
 
         void sendCopy() {
             copies++;
             node = nodes.pick(request.node());
+            trace.node = node;
             stalledAt = System.nanoTime() + request.longPoll().toNanos() + STALL_DELAYS * hedgeDelay.toNanos();
             BodyPublisher body =
                     request.body() == null ? BodyPublishers.noBody() : BodyPublishers.ofString(request.body());
-            HttpRequest copy = newRequest(node, request.path()).method(request.method(), body).build();
+            HttpRequest copy = newRequest(request.path()).method(request.method(), body).build();
             Nodes.Node target = node;
             CompletableFuture<HttpResponse<String>> sent = http.sendAsync(copy, BodyHandlers.ofString());
             pending.add(sent);
@@ -145,15 +181,19 @@ final class Transport {
                 // The response is parsed outside the event loop.
                 Reply reply = toReply(target, response, error);
                 String leader = error == null ? response.headers().firstValue("qiang-leader").orElse("") : "";
-                loop.execute(() -> onReply(target, reply, leader));
+                // A gateway may have replaced the id.
+                String id = error == null ? response.headers().firstValue("x-request-id").orElse(requestId) : requestId;
+                loop.execute(() -> onReply(target, reply, leader, id));
             });
             scheduleCheck();
         }
 
-        private void onReply(Nodes.Node from, Reply reply, String leader) {
+        private void onReply(Nodes.Node from, Reply reply, String leader, String id) {
             if (first.isDone()) {
                 return;
             }
+            trace.node = from;
+            trace.requestId = id;
             if (reply.isNodeFailure()) {
                 nodes.failed(from);
             } else {
@@ -168,9 +208,10 @@ final class Transport {
         }
 
         private void check() {
-            HttpRequest check = newRequest(node, "/readyz").timeout(hedgeDelay).build();
-            http.sendAsync(check, BodyHandlers.discarding())
-                    .handle((response, error) -> error == null && response.statusCode() < 500)
+            HttpRequest check = newRequest("/readyz").timeout(hedgeDelay).build();
+            CompletableFuture<HttpResponse<Void>> sent = http.sendAsync(check, BodyHandlers.discarding());
+            pending.add(sent);
+            sent.handle((response, error) -> error == null && response.statusCode() < 500)
                     .thenAcceptAsync(this::onChecked, loop);
         }
 

@@ -6,6 +6,10 @@ public final class UnavailableException extends QiangException {
 
     /** Applications need this constructor only in their tests. */
     public UnavailableException(String detail, Throwable cause) {
-        super("the request was not executed: " + detail, cause);
+        this(detail, cause, null);
+    }
+
+    UnavailableException(String detail, Throwable cause, String requestId) {
+        super("the request was not executed: " + detail, cause, requestId);
     }
 }
