@@ -17,6 +17,11 @@ impl Random {
             |_| crate::millis_since_epoch(SystemTime::now()).unsigned_abs(),
             |text| text.parse().expect("TEST_SEED is a whole number"),
         );
+        Self::from_seed(seed)
+    }
+
+    /// A generator with this seed, which is printed to stderr.
+    pub fn from_seed(seed: u64) -> Self {
         eprintln!("seed: {seed} (repeat with TEST_SEED={seed})");
         Self(seed)
     }

@@ -39,11 +39,19 @@ impl FakeClock {
 
     /// Configures a node to use this clock.
     pub fn apply_to(&self, node: NodeBuilder) -> NodeBuilder {
-        node.env("LD_PRELOAD", &self.library.to_string_lossy())
-            .env("FAKETIME_TIMESTAMP_FILE", &self.file().to_string_lossy())
-            .env("FAKETIME_NO_CACHE", "1")
-            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-            .env("FAKETIME_DISABLE_SHM", "1")
+        let variables = self.environment().into_iter();
+        variables.fold(node, |node, (name, value)| node.env(name, &value))
+    }
+
+    /// The environment variables that make a process use this clock.
+    pub fn environment(&self) -> [(&'static str, String); 5] {
+        [
+            ("LD_PRELOAD", self.library.display().to_string()),
+            ("FAKETIME_TIMESTAMP_FILE", self.file().display().to_string()),
+            ("FAKETIME_NO_CACHE", "1".to_owned()),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+            ("FAKETIME_DISABLE_SHM", "1".to_owned()),
+        ]
     }
 
     fn file(&self) -> PathBuf {

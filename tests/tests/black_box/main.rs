@@ -2,6 +2,7 @@
 //! and as a cluster of processes. All tests are in one executable, so that it is linked once and
 //! they run in parallel.
 
+mod agreement;
 mod archive;
 mod cluster;
 mod command_line;

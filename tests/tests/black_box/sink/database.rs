@@ -15,10 +15,10 @@ use std::time::Duration;
 pub(super) const WITHIN: Duration = Duration::from_secs(90);
 
 /// A sink process that is killed on drop.
-pub(super) struct Sink(Child);
+pub(crate) struct Sink(Child);
 
 impl Sink {
-    pub(super) fn start(database: &Database, node: &Node) -> Self {
+    pub(crate) fn start(database: &Database, node: &Node) -> Self {
         Self::of(database.sink(&node.http_address(), &["--create-tables"]))
     }
 

@@ -1,6 +1,6 @@
 //! `qiang sink`: delivers flows to external systems.
 
-mod database;
+pub(crate) mod database;
 mod drivers;
 mod erasure;
 mod fair_sales;

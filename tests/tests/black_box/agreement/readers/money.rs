@@ -1,0 +1,89 @@
+//! Computes payments and refunds from the units and unit prices in the change feed.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::agreement::state::{add, list, number, purchases, select, text};
+
+/// What a change of an order pays and refunds, by promotion and currency: the difference between
+/// its paid units at each price.
+pub fn amounts(before: &Value, after: &Value) -> Vec<Value> {
+    let mut difference = BTreeMap::<(&str, String, i64), i64>::new();
+    for (order, sign) in [(before, -1), (after, 1)] {
+        let items = list(&order["items"]).iter();
+        for item in items.filter(|_| order["state"] == "confirmed") {
+            for purchase in purchases(item)
+                .iter()
+                .filter(|it| it["currency"].is_string())
+            {
+                let currency = text(&purchase["currency"]).to_owned();
+                let key = (
+                    text(&item["promotion_id"]),
+                    currency,
+                    number(&purchase["price_cents"]),
+                );
+                *difference.entry(key).or_default() += sign * number(&purchase["quantity"]);
+            }
+        }
+    }
+    let mut amounts = Vec::new();
+    for ((id, currency, price), units) in difference {
+        if price * units != 0 {
+            let total = total_of(
+                &mut amounts,
+                &json!({"promotion_id": id, "currency": currency}),
+            );
+            let field = if units > 0 {
+                "paid_cents"
+            } else {
+                "refunded_cents"
+            };
+            add(total, field, price * units.abs());
+        }
+    }
+    amounts
+}
+
+/// Adds an amount to the `revenue` of its promotion.
+pub fn add_revenue(promotion: &mut Value, amount: &Value) {
+    let revenue = promotion["revenue"].as_array_mut().expect("a list");
+    let total = total_of(revenue, &select(amount, &["currency"]));
+    for field in ["paid_cents", "refunded_cents"] {
+        add(total, field, number(&amount[field]));
+    }
+}
+
+/// Adds the refunds among `amounts` to an order's `refunds`, and shows them on its priced items.
+pub fn add_refunds(order: &mut Value, amounts: &[Value]) {
+    let key = |of: &Value| select(of, &["promotion_id", "currency"]);
+    let mut refunds = list(&order["refunds"]).to_vec();
+    for amount in amounts.iter().filter(|it| it["refunded_cents"] != 0) {
+        let total = total_of(&mut refunds, &key(amount));
+        add(total, "refunded_cents", number(&amount["refunded_cents"]));
+        total["paid_cents"] = Value::Null;
+    }
+    let items = order["items"].as_array_mut().expect("a list").iter_mut();
+    for item in items.filter(|item| item["currency"].is_string()) {
+        let refund = refunds.iter().find(|refund| key(refund) == key(item));
+        item["refunded_cents"] = json!(refund.map_or(0, |it| number(&it["refunded_cents"])));
+    }
+    order["refunds"] = json!((!refunds.is_empty()).then_some(refunds));
+}
+
+/// The order of lists of amounts.
+pub fn sort_key(amount: &Value) -> (Option<String>, String) {
+    let id = amount["promotion_id"].as_str().map(str::to_owned);
+    (id, text(&amount["currency"]).to_owned())
+}
+
+/// The element of a sorted list that has the fields of `key`. It is inserted if it is missing.
+fn total_of<'a>(totals: &'a mut Vec<Value>, key: &Value) -> &'a mut Value {
+    let found = totals.binary_search_by_key(&sort_key(key), sort_key);
+    let at = found.unwrap_or_else(|at| {
+        totals.insert(at, key.clone());
+        (totals[at]["paid_cents"], totals[at]["refunded_cents"]) = (json!(0), json!(0));
+        at
+    });
+    &mut totals[at]
+}

@@ -1,0 +1,125 @@
+//! The generator of writes. To cover a new kind of write, add a function to [`WRITES`]. To cover a
+//! new option of a promotion, add it to the table in `promotions`.
+//!
+//! Stock is scarce and buyers are few, so many writes are refused by a business rule. Any other
+//! error fails the test.
+
+mod orders;
+mod promotions;
+
+use std::collections::BTreeSet;
+
+use qiang_tests::{Random, Response};
+
+use super::sale::Sale;
+
+pub use self::orders::{PINS, grab_body};
+
+/// Sends a request, or several. Returns the last response, or `None` if nothing suits the write.
+type Write = fn(&mut Step<'_>) -> Option<Response>;
+
+/// The name of each write, and its relative frequency.
+const WRITES: &[(&str, u64, Write)] = &[
+    ("create a promotion", 6, promotions::create),
+    ("change its terms", 5, promotions::change_terms),
+    ("change its price", 6, promotions::change_price),
+    ("change its quantity", 6, promotions::change_quantity),
+    ("move its draw", 2, promotions::draw_now),
+    ("stop or resume it", 3, promotions::stop_or_resume),
+    ("call it off", 2, promotions::call_off),
+    ("reopen it", 2, promotions::reopen),
+    ("delete it", 2, promotions::delete),
+    ("grab", 14, orders::grab),
+    ("grab a cart", 14, orders::grab_cart),
+    ("grab or wait", 20, orders::grab_or_wait),
+    ("grab and pay in a batch", 6, orders::grab_and_pay_in_batch),
+    ("grab over Redis", 3, orders::grab_over_redis),
+    ("confirm", 14, orders::confirm),
+    ("cancel or refund", 8, orders::cancel),
+    ("cancel in advance", 2, orders::cancel_in_advance),
+    ("release some units", 9, orders::release),
+    ("exchange", 14, orders::exchange),
+    ("exchange many times", 2, orders::exchange_many_times),
+    ("transfer", 4, orders::transfer),
+    ("move the deadline", 4, orders::move_deadline),
+    ("erase a buyer", 2, orders::erase),
+];
+
+/// The sale starts with this many promotions.
+const FIRST_PROMOTIONS: usize = 8;
+
+pub struct Writer {
+    random: Random,
+    count: u64,
+    succeeded: BTreeSet<&'static str>,
+}
+
+/// What a write works with.
+pub struct Step<'a> {
+    sale: &'a mut Sale,
+    random: Random,
+}
+
+impl Writer {
+    pub fn new(random: Random) -> Self {
+        Writer {
+            random,
+            count: 0,
+            succeeded: BTreeSet::new(),
+        }
+    }
+
+    pub fn write(&mut self, sale: &mut Sale) {
+        // Each write has its own generator, so that its choices do not shift those of the next.
+        self.count += 1;
+        let mut random = self.random.fork(self.count);
+        let weighted = WRITES
+            .iter()
+            .flat_map(|write| (0..write.1).map(move |_| write));
+        let (name, _, write) = match sale.ids.promotions.len() {
+            ..FIRST_PROMOTIONS => &WRITES[0],
+            _ => *random.pick(&weighted.collect::<Vec<_>>()),
+        };
+        let Some(response) = write(&mut Step { sale, random }) else {
+            return;
+        };
+        assert!(
+            matches!(response.status, 200..=202 | 404 | 409),
+            "write {}, {name}: {response}",
+            self.count
+        );
+        if response.status < 300 {
+            self.succeeded.insert(name);
+        }
+    }
+
+    pub fn assert_every_kind_succeeded(&self) {
+        for (name, ..) in WRITES {
+            assert!(self.succeeded.contains(name), "never succeeded: {name}");
+        }
+    }
+}
+
+impl Step<'_> {
+    fn chance(&mut self, percent: u64) -> bool {
+        self.random.below(100) < percent
+    }
+
+    /// A number from `least` to `most`.
+    fn between(&mut self, least: i64, most: i64) -> i64 {
+        least + self.random.below(least.abs_diff(most) + 1).cast_signed()
+    }
+
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        (!choices.is_empty()).then(|| self.random.pick(choices).clone())
+    }
+
+    /// Up to `count` different elements.
+    fn pick_several<T: Clone + PartialEq>(&mut self, choices: &[T], count: i64) -> Vec<T> {
+        let mut picked = Vec::new();
+        for _ in 0..count {
+            picked.extend(self.pick(choices).filter(|one| !picked.contains(one)));
+        }
+        picked
+    }
+}

@@ -1,0 +1,249 @@
+//! The writes that place and change orders.
+
+use qiang_tests::{RedisClient, Response};
+use serde_json::{Value, json};
+
+use super::Step;
+use crate::agreement::sale::after_stretches;
+use crate::agreement::state::{list, number, text};
+
+pub const PINS: [&str; 8] = ["ann", "bob", "cai", "dan", "eva", "fei", "gus", "hua"];
+
+/// The last two share a /64 network.
+const IPS: [&str; 4] = ["203.0.113.1", "203.0.113.2", "2001:db8::1", "2001:db8::2"];
+
+/// Most writes choose among this many of the newest orders, so that their changes add up.
+const RECENT: usize = 30;
+
+/// How many orders a write reads to find one that suits it.
+const SEARCHES: usize = 12;
+
+/// More than it takes to use up the 32 lines of an order, if emptied lines counted.
+const MANY_EXCHANGES: usize = 14;
+
+/// A grab by buyer number `buyer`. Two buyers share each card and each address.
+pub fn grab_body(order_id: &str, buyer: usize, items: &[Value]) -> Value {
+    json!({
+        "order_id": order_id, "pin": PINS[buyer], "ip": IPS[buyer % IPS.len()], "channel": "app",
+        "keys": {"card": format!("card-{}", buyer / 2)}, "items": items,
+    })
+}
+
+fn item(promotion_id: &str, quantity: i64) -> Value {
+    json!({"promotion_id": promotion_id, "quantity": quantity})
+}
+
+fn holds_units(order: &Value) -> bool {
+    matches!(text(&order["state"]), "held" | "confirmed")
+}
+
+impl Step<'_> {
+    fn new_order_id(&mut self) -> String {
+        let ids = &mut self.sale.ids.orders;
+        ids.push(format!("o-{}", ids.len()));
+        ids[ids.len() - 1].clone()
+    }
+
+    /// Up to `count` items of popular promotions that match.
+    fn items(&mut self, count: i64, matches: impl Fn(&Value) -> bool) -> Option<Vec<Value>> {
+        let ids = self.pick_several(&self.popular(matches), count);
+        let items: Vec<Value> = ids.iter().map(|id| item(id, self.between(1, 3))).collect();
+        (!items.is_empty()).then_some(items)
+    }
+
+    fn active_items(&mut self, count: i64) -> Option<Vec<Value>> {
+        self.items(count, |promotion| promotion["state"] == "active")
+    }
+
+    fn new_grab(&mut self, items: &[Value]) -> Value {
+        let buyer = self.random.below(PINS.len() as u64) as usize;
+        let mut grab = grab_body(&self.new_order_id(), buyer, items);
+        grab["channel"] = json!(self.pick(&["app", "app", "web", "kiosk"]));
+        grab
+    }
+
+    fn pick_order(&mut self, matches: impl Fn(&Value) -> bool) -> Option<Value> {
+        let all = self.sale.ids.orders.clone();
+        let first = if self.chance(70) {
+            all.len().saturating_sub(RECENT)
+        } else {
+            0
+        };
+        (0..SEARCHES).find_map(|_| {
+            let id = self.pick(&all[first..])?;
+            let response = self.sale.node.order(&id).response();
+            (response.status == 200)
+                .then(|| response.json())
+                .filter(&matches)
+        })
+    }
+
+    fn change(&self, order: &Value, change: &Value) -> Response {
+        self.sale
+            .node
+            .order(text(&order["order_id"]))
+            .change(change)
+    }
+
+    /// The first of the order's items with fewer units.
+    fn fewer_units(&mut self, order: &Value) -> Option<Value> {
+        let old = self.pick(list(&order["items"]))?;
+        let kept = self.between(0, number(&old["quantity"]) - 1);
+        Some(item(text(&old["promotion_id"]), kept))
+    }
+}
+
+pub fn grab(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.items(1, |_| true)?;
+    let grab = step.new_grab(&items);
+    Some(step.sale.node.post("/v1/grabs", &grab))
+}
+
+pub fn grab_cart(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.active_items(3)?;
+    let grab = step.new_grab(&items);
+    Some(step.sale.node.post("/v1/grabs", &grab))
+}
+
+pub fn grab_or_wait(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.items(1, |promotion| promotion["waiting_list"].is_object())?;
+    let mut grab = step.new_grab(&items);
+    grab["wait"] = json!(true);
+    Some(step.sale.node.post("/v1/grabs", &grab))
+}
+
+/// The grant and the payment share one log entry.
+pub fn grab_and_pay_in_batch(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.active_items(2)?;
+    let grab = step.new_grab(&items);
+    let requests = json!([{"grab": grab}, {"confirm": {"order_id": grab["order_id"]}}]);
+    Some(
+        step.sale
+            .node
+            .post("/v1/batch", &json!({"requests": requests})),
+    )
+}
+
+pub fn grab_over_redis(step: &mut Step<'_>) -> Option<Response> {
+    let (item, id) = (step.active_items(1)?.remove(0), step.new_order_id());
+    let (promotion, units) = (text(&item["promotion_id"]), &item["quantity"]);
+    let grab = format!(
+        "GRAB {id} ann {} app {promotion} {units} KEY card card-0",
+        IPS[0]
+    );
+    RedisClient::connect(&step.sale.redis_address).call(&grab);
+    Some(step.sale.node.order(&id).response())
+}
+
+pub fn confirm(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(|order| order["state"] == "held")?;
+    Some(step.sale.node.order(text(&order["order_id"])).confirm())
+}
+
+pub fn cancel(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(|order| order["state"] != "returned")?;
+    let reason = step.pick(&["user", "user", "stock", "downstream"]);
+    let order = step.sale.node.order(text(&order["order_id"]));
+    Some(order.cancel_with(&json!({"reason": reason, "refund": true})))
+}
+
+pub fn cancel_in_advance(step: &mut Step<'_>) -> Option<Response> {
+    let (ids, id) = (
+        step.pick_several(&step.popular(|_| true), 2),
+        step.new_order_id(),
+    );
+    let cancel = json!({"reason": "downstream", "promotion_ids": ids});
+    Some(step.sale.node.order(&id).cancel_with(&cancel))
+}
+
+/// For a paid order, this is a partial refund.
+pub fn release(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(holds_units)?;
+    let (item, restock) = (step.fewer_units(&order)?, step.chance(70));
+    Some(step.change(
+        &order,
+        &json!({"items": [item], "refund": true, "restock": restock}),
+    ))
+}
+
+/// Takes units of one or two promotions, and often releases others in the same decision.
+pub fn exchange(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(holds_units)?;
+    let count = step.between(1, 2);
+    let mut take = step.active_items(count)?;
+    if step.chance(30) {
+        let own = step.pick(list(&order["items"]))?;
+        take = vec![item(
+            text(&own["promotion_id"]),
+            number(&own["quantity"]) + 1,
+        )];
+    }
+    let mut change = json!({"take": take, "keys": {"card": "card-0"}, "refund": true});
+    let fewer = step.fewer_units(&order)?;
+    let is_taken = take
+        .iter()
+        .any(|taken| taken["promotion_id"] == fewer["promotion_id"]);
+    if !is_taken && step.chance(60) {
+        (change["items"], change["restock"]) = (json!([fewer]), json!(step.chance(80)));
+    }
+    if step.chance(15) {
+        change["pin"] = json!(step.pick(&PINS));
+    }
+    Some(step.change(&order, &change))
+}
+
+/// Swaps all units of an order for one other unit, again and again.
+pub fn exchange_many_times(step: &mut Step<'_>) -> Option<Response> {
+    let mut order = step.pick_order(holds_units)?;
+    let (ids, mut last) = (
+        step.popular(|promotion| promotion["state"] == "active"),
+        None,
+    );
+    for id in ids.iter().cycle().take(MANY_EXCHANGES) {
+        let old = list(&order["items"])
+            .iter()
+            .map(|old| text(&old["promotion_id"]));
+        let mut take: Vec<Value> = old
+            .filter(|old| old != id)
+            .map(|old| item(old, 0))
+            .collect();
+        take.push(item(id, 1));
+        let change = json!({"take": take, "keys": {"card": "card-1"}, "refund": true});
+        let response = step.change(&order, &change);
+        match response.status {
+            200 => order = last.insert(response).json(),
+            404 | 409 => {}
+            _ => return Some(response),
+        }
+    }
+    last
+}
+
+pub fn transfer(step: &mut Step<'_>) -> Option<Response> {
+    let (order, pin) = (step.pick_order(holds_units)?, step.pick(&PINS));
+    Some(step.change(&order, &json!({"pin": pin})))
+}
+
+pub fn move_deadline(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(|order| order["state"] == "held")?;
+    let stretches = step.between(0, 3);
+    let pay_by = step.sale.time_in(after_stretches(stretches));
+    Some(step.change(&order, &json!({"pay_by": pay_by})))
+}
+
+/// Pays the buyer's held orders and cancels the waiting ones, because they would block the erasure.
+pub fn erase(step: &mut Step<'_>) -> Option<Response> {
+    let (pin, node) = (step.pick(&PINS)?, &step.sale.node);
+    loop {
+        let response = node.post_text(&format!("/v1/pins/{pin}/erase"), "");
+        if response.status != 409 {
+            return Some(response);
+        }
+        for id in list(&response.refused(409, "open_orders")["orders"]) {
+            let order = node.order(text(id));
+            if order.confirm().status != 200 {
+                order.cancel("user").expect(200);
+            }
+        }
+    }
+}
