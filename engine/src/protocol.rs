@@ -18,3 +18,6 @@ pub const EXACT_MONEY: u16 = 15;
 
 /// The protocol that added changes of a promotion's imported quantity, SKUs and kind.
 pub const REVISIONS: u16 = 15;
+
+/// The protocol that gave call-offs a command and a record of their own.
+pub const CALL_OFFS: u16 = 15;

@@ -63,7 +63,7 @@ pub enum PromotionAction {
     Resumed,
     /// It had ended, and was opened again.
     Reopened,
-    /// A call-off ended it.
+    /// It was called off.
     CalledOff,
     /// It was deleted.
     Deleted,
@@ -192,6 +192,13 @@ impl AuditedPromotion {
                     ..after.clone()
                 };
                 (action, Some(before))
+            }
+            FlowRecord::PromotionCalledOff(call_off) => {
+                let before = PromotionValues {
+                    closed: after.closed.filter(|_| !call_off.ends),
+                    ..after.clone()
+                };
+                (PromotionAction::CalledOff, Some(before))
             }
             _ => return None,
         };

@@ -1,29 +1,28 @@
 //! Change events: one event for each decision in a log entry, whatever shards it concerns.
 //!
 //! An entry stores each shard's records separately. `decisions` joins the records of each decision
-//! and puts the decisions in one order. `order_event` describes a decision about an order.
+//! and puts the decisions in one order. `order_event` describes a decision about an order. `cut`
+//! shortens an entry for a restore.
 //!
 //! Invariant: the events of an entry and their order depend on the entry's bytes alone, and are the
 //! same in every version. Cursors of the change feed number them.
 
+mod cut;
 mod decisions;
 mod erasure_event;
 mod order_event;
 mod whole_order_event;
 
+pub use cut::{change_set_until, request_starts};
 pub use erasure_event::ErasureEvent;
 pub use order_event::{EventItem, OrderEvent, OrderEventKind};
 
 use self::decisions::{StoredRecord, decisions_in};
-use crate::change_set::ChangeSet;
 use crate::codec::DecodeError;
 pub use crate::details::Release;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Promotion};
-use crate::record::{FlowRecord, PromotionChanged};
-
-/// The position of the last event of an entry, in a cursor.
-const LAST: u16 = u16::MAX;
+use crate::record::{CallOff, FlowRecord, PromotionChanged};
 
 /// One decision, as readers of the change feed see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,13 +42,15 @@ pub enum ChangeEvent {
         /// The time of the decision.
         at: UnixMs,
     },
+    /// A promotion was called off.
+    PromotionCalledOff(CallOff),
     /// A buyer's account was removed from some orders.
     BuyerErased(Box<ErasureEvent>),
 }
 
 impl ChangeEvent {
     /// The names of all types of event.
-    pub const TYPE_NAMES: [&str; 9] = [
+    pub const TYPE_NAMES: [&str; 10] = [
         "order.granted",
         "order.confirmed",
         "order.returned",
@@ -59,6 +60,7 @@ impl ChangeEvent {
         "promotion.closed",
         "order.waiting",
         "buyer.erased",
+        "promotion.called_off",
     ];
 
     /// The event's type in the API.
@@ -73,7 +75,10 @@ impl ChangeEvent {
             },
             ChangeEvent::PromotionCreated(_) => "promotion.created",
             ChangeEvent::PromotionChanged(_) => "promotion.changed",
-            ChangeEvent::PromotionClosed { .. } => "promotion.closed",
+            ChangeEvent::PromotionCalledOff(call_off) if !call_off.ends => "promotion.called_off",
+            ChangeEvent::PromotionClosed { .. } | ChangeEvent::PromotionCalledOff(_) => {
+                "promotion.closed"
+            }
             ChangeEvent::BuyerErased(_) => "buyer.erased",
         }
     }
@@ -85,6 +90,7 @@ impl ChangeEvent {
             ChangeEvent::PromotionCreated(promotion) => promotion.created_at,
             ChangeEvent::PromotionChanged(changed) => changed.at,
             ChangeEvent::PromotionClosed { at, .. } => *at,
+            ChangeEvent::PromotionCalledOff(call_off) => call_off.at,
             ChangeEvent::BuyerErased(erased) => erased.at,
         }
     }
@@ -99,6 +105,7 @@ impl ChangeEvent {
             ChangeEvent::PromotionCreated(promotion) => promotion.id == *id,
             ChangeEvent::PromotionChanged(changed) => changed.promotion_id == *id,
             ChangeEvent::PromotionClosed { promotion_id, .. } => promotion_id == id,
+            ChangeEvent::PromotionCalledOff(call_off) => call_off.promotion_id == *id,
             ChangeEvent::BuyerErased(erased) => erased.promotion_ids.contains(id),
         }
     }
@@ -130,6 +137,7 @@ impl ChangeEvent {
                 reason: *reason,
                 at: *at,
             },
+            FlowRecord::PromotionCalledOff(call_off) => Self::PromotionCalledOff(call_off.clone()),
             FlowRecord::OrdersErased(erased) => {
                 Self::BuyerErased(Box::new(ErasureEvent::of(decision, erased.at)))
             }
@@ -156,32 +164,4 @@ pub fn attributed_events_in(change_set: &[u8]) -> Result<Vec<AttributedEvent>, D
         }
     })?;
     Ok(events)
-}
-
-/// An encoded change set, cut after its event at `position`. Applying the result gives the state at
-/// that event's cursor.
-pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, DecodeError> {
-    if position == LAST {
-        return ChangeSet::decode(change_set);
-    }
-    // A purge spans shards without being one decision, and a checkpoint covers the whole change
-    // set. Both come after the commands of a batch, so no other record depends on them.
-    let is_kept = |stored: &&&StoredRecord| {
-        !matches!(
-            stored.record,
-            FlowRecord::Forgotten { .. }
-                | FlowRecord::PromotionForgotten { .. }
-                | FlowRecord::Checkpoint { .. }
-        )
-    };
-    let (mut events, mut records) = (0, Vec::new());
-    decisions_in(change_set, |decision| {
-        if events <= usize::from(position) {
-            events += usize::from(ChangeEvent::of(decision).is_some());
-            let kept = decision.iter().filter(is_kept);
-            records.extend(kept.map(|stored| (stored.shard, stored.record.clone())));
-        }
-    })?;
-    let (change_set_id, prev_id) = ChangeSet::peek(change_set)?;
-    Ok(ChangeSet::of(change_set_id, prev_id, &records))
 }

@@ -148,6 +148,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::ChangePromotion { .. }
         | Command::StopPromotion { .. }
         | Command::DeletePromotion { .. }
+        | Command::CallOff { .. }
         | Command::EndPromotion { .. } => (1, 1, TERMS_BYTES_MAX),
         Command::GetOrder { .. }
         | Command::GetPromotion { .. }

@@ -299,6 +299,14 @@ pub enum Command {
     },
     /// Another command, whose change is recorded in the audit trail. Since protocol 14.
     Audited(Box<AuditedCommand>),
+    /// Like [`Command::EndPromotion`], and records that the caller will release the promotion's
+    /// orders.
+    CallOff {
+        /// The promotion.
+        promotion_id: PromotionId,
+        /// Whether paid orders will be released too.
+        refund: bool,
+    },
 }
 
 impl Command {
@@ -331,6 +339,7 @@ impl Command {
             Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => change.exchange.0.is_some(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
+            Command::CallOff { .. } => return protocol::CALL_OFFS,
             Command::ErasePin { .. } => return crate::erasure::PROTOCOL,
             Command::ChangePromotion { change, .. } if change.revision.0.is_some() => {
                 return protocol::REVISIONS;
@@ -380,7 +389,7 @@ impl Command {
     ///
     /// - A change of a promotion may add units each time.
     /// - A retried stop would stop a promotion that was resumed since.
-    /// - A retried end would end a promotion that was reopened since.
+    /// - A retried end or call-off would end a promotion that was reopened since.
     /// - A retried change of an order would undo a later change of its owner.
     pub fn is_idempotent(&self) -> bool {
         !matches!(
@@ -388,6 +397,7 @@ impl Command {
             Command::ChangePromotion { .. }
                 | Command::StopPromotion { .. }
                 | Command::EndPromotion { .. }
+                | Command::CallOff { .. }
                 | Command::ChangeOrder(_)
         )
     }

@@ -37,6 +37,7 @@ impl ErasedPins {
             | FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)
             | FlowRecord::PromotionClosed { .. }
+            | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionReopened { .. }
             | FlowRecord::PromotionForgotten { .. }
             | FlowRecord::Sealed { .. }
@@ -75,6 +76,7 @@ impl ErasedPins {
             ChangeEvent::PromotionCreated(_)
             | ChangeEvent::PromotionChanged(_)
             | ChangeEvent::PromotionClosed { .. }
+            | ChangeEvent::PromotionCalledOff(_)
             | ChangeEvent::BuyerErased(_) => {}
         }
     }

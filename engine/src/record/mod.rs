@@ -149,6 +149,21 @@ pub enum FlowRecord {
     OrdersErased(Box<OrdersErased>),
     /// The erasure of an account is complete, and its older flows are redacted from now on.
     PinErased(Box<PinErased>),
+    /// A promotion was called off. The releases of its orders follow in later log entries.
+    PromotionCalledOff(CallOff),
+}
+
+/// The start of a call-off, or its continuation by a repeated request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallOff {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// Whether paid orders are released too.
+    pub refund: bool,
+    /// Whether this ends the promotion. Otherwise it was closed already, and does not change.
+    pub ends: bool,
+    /// The time of the decision.
+    pub at: UnixMs,
 }
 
 /// A new sub-order that a [`GrantRecord`] alone cannot describe.

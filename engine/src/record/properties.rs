@@ -12,6 +12,7 @@ impl FlowRecord {
     pub fn min_protocol_version(&self) -> u16 {
         match self {
             FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => erasure::PROTOCOL,
+            FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
             FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
@@ -46,6 +47,7 @@ impl FlowRecord {
             FlowRecord::OrderChanged(changed) => changed.at,
             FlowRecord::Placed(placed) => placed.grant.at,
             FlowRecord::OrderReplaced(replaced) => replaced.at,
+            FlowRecord::PromotionCalledOff(call_off) => call_off.at,
             FlowRecord::OrdersErased(erased) => erased.at,
             FlowRecord::PinErased(erased) => erased.at,
             FlowRecord::PromotionClosed { at, .. }
@@ -109,7 +111,10 @@ impl FlowRecord {
         match self {
             FlowRecord::PromotionCreated { .. } => "promotion_created",
             FlowRecord::PromotionChanged(_) => "promotion_changed",
-            FlowRecord::PromotionClosed { .. } => "promotion_closed",
+            FlowRecord::PromotionCalledOff(call_off) if !call_off.ends => "promotion_called_off",
+            FlowRecord::PromotionClosed { .. } | FlowRecord::PromotionCalledOff(_) => {
+                "promotion_closed"
+            }
             FlowRecord::Sealed { .. } => "sealed",
             FlowRecord::Confirmed { .. } => "confirmed",
             FlowRecord::Returned { .. } => "returned",
@@ -140,6 +145,7 @@ impl FlowRecord {
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => changed.promotion_id == *id,
             FlowRecord::PromotionClosed { promotion_id, .. } => promotion_id == id,
+            FlowRecord::PromotionCalledOff(call_off) => call_off.promotion_id == *id,
             FlowRecord::Granted(GrantRecord { items: lines, .. })
             | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
             | FlowRecord::Sealed { lines, .. }
@@ -185,6 +191,7 @@ impl FlowRecord {
             }
             FlowRecord::OrdersErased(erased) => erased.has_order(id),
             FlowRecord::PinErased(_)
+            | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)
             | FlowRecord::PromotionReopened { .. }

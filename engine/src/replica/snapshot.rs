@@ -15,8 +15,9 @@ use crate::audit::AuditTrail;
 use crate::change_set::ChangeSetId;
 use crate::codec::{self, DecodeError};
 use crate::executor::Executor;
-use crate::ids::ShardIndex;
+use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, SHARDS};
+use crate::promotion::Promotion;
 pub use crate::shard::LoadError;
 use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block};
 
@@ -123,6 +124,23 @@ impl Replica {
             shard_range: None,
             ..all
         })
+    }
+
+    /// Reads what [`Replica::save`] wrote, and returns when its oldest promotion was created. It
+    /// needs the memory of only one block.
+    pub fn oldest_promotion_at(input: &mut impl Read) -> Result<Option<UnixMs>, LoadError> {
+        let mut oldest = None;
+        for _ in 0..Head::read(input)?.shards {
+            let mut blocks = BlockReader::new(input)?;
+            while let Some(block) = blocks.next(input)? {
+                if let SavedBlock::Promotions(bytes) = block {
+                    let promotions: Vec<Promotion> = codec::decode(&bytes)?;
+                    let times = promotions.iter().map(|promotion| promotion.created_at);
+                    oldest = times.chain(oldest).min();
+                }
+            }
+        }
+        Ok(oldest)
     }
 
     /// Reads a range of shards. The header and all lower shards must have been read before.

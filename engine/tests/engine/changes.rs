@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in};
+use qiang_engine::change::{
+    ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in, request_starts,
+};
 use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
@@ -77,6 +79,7 @@ impl Leader {
             let shard = match command.inner() {
                 Command::Grab(grab) => shard_index_of(&grab.items[0].promotion_id),
                 Command::CreatePromotion { promotion_id, .. }
+                | Command::CallOff { promotion_id, .. }
                 | Command::ChangePromotion { promotion_id, .. } => shard_index_of(promotion_id),
                 _ => ShardIndex(0),
             };
@@ -206,7 +209,7 @@ proptest! {
     }
 
     #[test]
-    fn a_change_set_cut_after_an_event_gives_the_state_at_that_event(
+    fn a_change_set_cut_after_an_event_gives_the_state_after_its_request(
         commands in commands(),
         protocol in BEFORE_DETAILS..=protocol::NEWEST,
     ) {
@@ -214,22 +217,92 @@ proptest! {
         let before = leader.sequencer.replica().clone();
         let Some(change_set) = leader.decide(&commands) else { return Ok(()) };
         let events = events_in(&change_set).unwrap();
+        let starts = request_starts(&change_set).unwrap();
         let mut previous_bytes = 0;
         for (position, count) in (0..).zip(1..=events.len()) {
             let (mut replica, cut) = (before.clone(), change_set_until(&change_set, position).unwrap());
             replica.apply_change_set(3, &cut).unwrap();
-            // Each event adds records. The states need not differ: an order can be handed back.
-            prop_assert!(cut.encode().len() > previous_bytes);
+            // Each request adds records. The states need not differ: an order can be handed back.
+            prop_assert_eq!(cut.encode().len() > previous_bytes, starts[count - 1] == count - 1);
+            let kept = events.iter().zip(&starts).filter(|(_, start)| **start < count);
+            let kept: Vec<ChangeEvent> = kept.map(|(event, _)| event.clone()).collect();
             previous_bytes = cut.encode().len();
             for id in PROMOTIONS.map(promotion_id) {
                 let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
                 let remaining = i64::try_from(promotion.counters.remaining).unwrap();
-                prop_assert_eq!(remaining, remaining_after(&events[..count], &id));
+                prop_assert_eq!(remaining, remaining_after(&kept, &id));
             }
             let is_whole = replica.shards().eq(leader.sequencer.replica().shards());
             prop_assert!(is_whole || count < events.len());
         }
     }
+}
+
+#[test]
+fn no_cut_puts_units_on_sale_that_were_not_restocked() {
+    for protocol in [BEFORE_DETAILS, protocol::NEWEST] {
+        let mut leader = Leader::with_promotions(protocol);
+        let items = [("A", 5), ("B", 5), ("C", 5), ("D", 5)];
+        leader.decide(&[grab_of("x", &items), grab_of("y", &items), confirm("x")]);
+        let before = leader.sequencer.replica().clone();
+        let entry = leader.decide(&[
+            change("x", &[("A", 1), ("B", 2), ("D", 0)], false, None),
+            confirm("y"),
+            change("y", &items.map(|(id, _)| (id, 0)), false, None),
+        ]);
+        let entry = entry.unwrap();
+        let starts = request_starts(&entry).unwrap();
+        assert_eq!(starts.len(), 3 + 3 + 4);
+        for position in 0..10 {
+            let (mut replica, cut) = (before.clone(), change_set_until(&entry, position));
+            replica.apply_change_set(4, &cut.unwrap()).unwrap();
+            for id in items.map(|(id, _)| promotion_id(id)) {
+                let promotion = replica.shard(shard_index_of(&id)).promotion(&id).unwrap();
+                assert_eq!(promotion.counters.remaining, 90, "{id} at {position}");
+            }
+        }
+    }
+}
+
+#[test]
+fn every_call_off_that_has_an_effect_has_one_event() {
+    let mut leader = Leader::with_promotions(protocol::CALL_OFFS - 1);
+    leader.decide(&[grab_of("x", &[("A", 1)]), confirm("x")]);
+    let call_off = |refund| Command::CallOff {
+        promotion_id: promotion_id("A"),
+        refund,
+    };
+    assert_eq!(call_off(true).min_protocol_version(), protocol::CALL_OFFS);
+    assert_eq!(leader.decide(&[call_off(false)]), None);
+    leader.context.protocol_version = protocol::CALL_OFFS;
+    let mut shard = leader
+        .sequencer
+        .replica()
+        .shard(shard_index_of(&promotion_id("A")))
+        .clone();
+    let open = shard.digest();
+
+    let entry = leader
+        .decide(&[call_off(false), call_off(false), call_off(true)])
+        .unwrap();
+    assert_eq!(
+        summary(&entry),
+        ["promotion.closed", "promotion.called_off"]
+    );
+    let entry = ChangeSet::decode(&entry).unwrap();
+    let records = &entry.sections[0].records;
+    records
+        .iter()
+        .for_each(|record| shard.apply(record).unwrap());
+    let ended = shard.promotion(&promotion_id("A")).unwrap();
+    assert_eq!((ended.closed.is_some(), ended.version), (true, 2));
+    records
+        .iter()
+        .rev()
+        .for_each(|record| shard.revert(record).unwrap());
+    assert_eq!(shard.digest(), open);
+    leader.decide(&[refund("x")]);
+    assert_eq!(leader.decide(&[call_off(true)]), None);
 }
 
 /// One entry with every kind of decision about orders.

@@ -18,7 +18,7 @@ use qiang_engine::order::{
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
 };
-use qiang_engine::record::{GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{CallOff, GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, ShardIndex, TryId, UnixMs};
 
 use crate::support::{ip, order_id, pin, promotion_id};
@@ -387,6 +387,15 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
             },
         ),
         (
+            "promotion_called_off",
+            FlowRecord::PromotionCalledOff(CallOff {
+                promotion_id: promotion_id("A"),
+                refund: true,
+                ends: false,
+                at: AT,
+            }),
+        ),
+        (
             "forgotten_priced",
             FlowRecord::Forgotten {
                 orders: vec![SubOrder {
@@ -468,7 +477,7 @@ fn every_kind_of_record_has_a_golden_file() {
     let kinds: BTreeSet<&str> = kinds.collect();
     let all = "promotion_created promotion_changed promotion_closed granted granted_together sealed \
         confirmed returned undone told forgotten checkpoint order_changed promotion_reopened \
-        promotion_forgotten orders_erased pin_erased";
+        promotion_forgotten orders_erased pin_erased promotion_called_off";
     assert_eq!(kinds, all.split_whitespace().collect());
 }
 

@@ -38,7 +38,9 @@ use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
 pub use restore::{RestoreError, RestoreOptions, Restored, fill, restore};
-pub use roll_forward::{BaseSummary, RestoreTarget, RestoredPoint, RollForward};
+pub use roll_forward::{
+    BaseSummary, RestoreTarget, RestoredPoint, RollForward, oldest_promotion_at,
+};
 pub use segment::{LogPosition, Segment, SegmentEntry};
 pub use take::{Backup, TakeError};
 

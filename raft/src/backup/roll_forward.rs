@@ -1,14 +1,14 @@
 //! Point-in-time restore: loads a backup, and applies the segments after it up to a target.
 //!
 //! Invariant: the change sets go through the engine's own replay, and the state always lies between
-//! two decisions.
+//! two requests.
 
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use qiang_engine::change::{change_set_until, events_in};
+use qiang_engine::change::{change_set_until, request_starts};
 use qiang_engine::codec::DecodeError;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::order::OrderState;
@@ -31,8 +31,10 @@ pub enum RestoreTarget {
     End,
     /// The last change that was decided at or before this time.
     Time(UnixMs),
-    /// The change with this cursor of the change feed.
+    /// The change with this cursor of the change feed, and the rest of its request.
     Cursor(u64),
+    /// The last change before the request that made the change with this cursor.
+    Before(u64),
 }
 
 /// Where a backup lies in the log.
@@ -62,6 +64,15 @@ impl BaseSummary {
             header,
         })
     }
+}
+
+/// When the oldest promotion in the backup at `path` was created. `None` if it has no promotion.
+///
+/// # Errors
+/// See [`BackupError`]; they do not name the file.
+pub fn oldest_promotion_at(path: &Path) -> Result<Option<UnixMs>, BackupError> {
+    let read = read_groups(path, |mut shards| Replica::oldest_promotion_at(&mut shards));
+    read.map(|(_, oldest, _)| oldest)
 }
 
 /// Reads a whole backup that has one sales log. `read_shards` reads that group's state.
@@ -177,12 +188,23 @@ impl RollForward {
             if index <= self.cut.index || self.has_reached_target {
                 continue;
             }
+            if let RestoreTarget::Before(cursor) = self.target
+                && cursor <= *cursors_of(index).end()
+            {
+                let first = request_cursor(index, entry.change_set.as_deref(), cursor);
+                let first = first.map_err(|error| unreadable(index, &error))?;
+                self.target = RestoreTarget::Cursor(first - 1);
+            }
             let mut change_set = entry.change_set.clone();
             let mut cursor = *cursors_of(index).end();
             match (self.target, &entry.change_set) {
                 (RestoreTarget::Time(time), Some(bytes))
                     if decided_at(index, bytes)? > Some(time) =>
                 {
+                    self.has_reached_target = true;
+                    break;
+                }
+                (RestoreTarget::Cursor(last), _) if last < *cursors_of(index).start() => {
                     self.has_reached_target = true;
                     break;
                 }
@@ -250,7 +272,7 @@ impl RollForward {
         let until = match self.target {
             RestoreTarget::End => UnixMs(u64::MAX),
             RestoreTarget::Time(time) => time,
-            RestoreTarget::Cursor(_) => self.at,
+            RestoreTarget::Cursor(_) | RestoreTarget::Before(_) => self.at,
         };
         let versions = Arc::make_mut(&mut self.meta.versions);
         let first_later = versions
@@ -263,11 +285,20 @@ impl RollForward {
     }
 }
 
-/// The part of a change set whose events have cursors up to `last`, and the cursor of its last
-/// event. `None` if there is no such event. `last` lies before the end of the change set's entry.
+/// Where the request starts that made the first event at or after `cursor`, in the entry `index`.
+fn request_cursor(index: u64, change_set: Option<&[u8]>, cursor: u64) -> Result<u64, DecodeError> {
+    let first = *cursors_of(index).start();
+    let starts = change_set.map_or(Ok(Vec::new()), request_starts)?;
+    let position = usize::try_from(cursor.saturating_sub(first)).unwrap_or(usize::MAX);
+    let start = starts.get(position).or(starts.last());
+    Ok(first + start.map_or(0, |start| *start as u64))
+}
+
+/// The requests of a change set that have an event up to the cursor `last`, and the cursor of the
+/// last such event. `None` if there is none. `last` lies before the end of the change set's entry.
 fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, DecodeError> {
     // The entry's last event has the cursor of the entry's end, so it is never included.
-    let Some(highest) = events_in(change_set)?.len().checked_sub(2) else {
+    let Some(highest) = request_starts(change_set)?.len().checked_sub(2) else {
         return Ok(None);
     };
     let [low, high, ..] = last.to_le_bytes();

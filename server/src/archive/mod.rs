@@ -2,6 +2,7 @@
 //!
 //! `archiver` writes the archive and `prune` deletes its oldest files. `verify` checks it, and
 //! `restore` builds a node from it. `catalog` defines the file names, which are the only index.
+//! `lineage` tells whether a series continues an earlier one, and `call_off` finds a call-off.
 //!
 //! Invariants:
 //! - A file gets its name only when it is complete and synced, and never changes afterwards.
@@ -9,8 +10,10 @@
 //!   later base backup. If the log cannot be continued, a new series starts.
 
 mod archiver;
+mod call_off;
 mod catalog;
 mod directory;
+mod lineage;
 mod metrics;
 mod prune;
 mod restore;
@@ -21,6 +24,7 @@ use jiff::Timestamp;
 use qiang_engine::UnixMs;
 
 pub(crate) use self::archiver::{ArchiveOptions, run};
+pub(crate) use self::call_off::{ArchivedCallOff, find_call_off};
 pub(crate) use self::restore::restore;
 pub(crate) use self::verify::{SeriesReport, verify};
 

@@ -4,6 +4,7 @@
 //!
 //! Invariants:
 //! - Nothing is deleted unless the anchor is intact, so the last restorable chain always stays.
+//! - The final state of a series stays if no later series continues its sales.
 //! - After each single deletion, the remaining files are a valid archive.
 
 use std::path::Path;
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use super::catalog::{ArchiveSeries, list_series};
 use super::directory::remove;
+use super::lineage::is_abandoned;
 use crate::program::Failure;
+use crate::program::terminal::print_stderr;
 
 /// Keeps what is needed to restore any point within `keep` before the newest base backup. Counting
 /// from that backup means that a stopped archiver or a wrong local clock deletes nothing. Returns
@@ -21,7 +24,15 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     let Some((series, base)) = anchor(&all, keep) else {
         return Ok(0);
     };
-    let files = obsolete_files(&all, series, base);
+    let kept = (0..series).find(|older| is_abandoned(&all[*older], &all[older + 1..]));
+    if let Some(kept) = kept {
+        print_stderr(format_args!(
+            "{} is kept beyond --keep, because the cluster began again without its promotions: \
+             delete it when you no longer need its orders",
+            all[kept].dir.path.display()
+        ));
+    }
+    let files = obsolete_files(&all, kept.unwrap_or(series), series, base);
     if !files.is_empty() {
         all[series].bases[base].verify()?;
     }
@@ -43,15 +54,24 @@ fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     })
 }
 
-/// The files before the anchor, in the order of their deletion.
-fn obsolete_files(all: &[ArchiveSeries], series: usize, base: usize) -> Vec<&Path> {
+/// The files before the anchor, in the order of their deletion. The series from `first_kept` on
+/// keep their final state, so that no series is missing between two others.
+fn obsolete_files(
+    all: &[ArchiveSeries],
+    first_kept: usize,
+    series: usize,
+    base: usize,
+) -> Vec<&Path> {
     let mut files: Vec<&Path> = Vec::new();
-    for older in &all[..series] {
+    for (position, older) in all[..series].iter().enumerate() {
         let Some(newest) = older.bases.last() else {
             files.extend(older.segments.iter().map(|file| file.path.as_path()));
             continue;
         };
         files.extend(files_before(older, older.bases.len() - 1));
+        if position >= first_kept {
+            continue;
+        }
         let rest = older.segments_after(newest.position).iter().rev();
         files.extend(rest.map(|file| file.path.as_path()));
         files.push(&newest.path);
@@ -100,7 +120,9 @@ mod tests {
 
     fn deleted(all: &[ArchiveSeries], keep_s: u64) -> String {
         let files = anchor(all, Duration::from_secs(keep_s))
-            .map_or_else(Vec::new, |(series, base)| obsolete_files(all, series, base));
+            .map_or_else(Vec::new, |(series, base)| {
+                obsolete_files(all, series, series, base)
+            });
         let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
         names.join(" ")
     }

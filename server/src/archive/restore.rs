@@ -1,7 +1,8 @@
 //! `qiang restore`: chooses a series and a base backup, and applies the segments up to the target.
 //!
 //! Invariant: the restored state is exactly the target's. A gap, a damaged file, or a target that
-//! the archive does not cover is an error, and nothing is created.
+//! the archive does not cover is an error, and nothing is created. So is a series that began
+//! empty after one with sales, unless the operator names it.
 
 use std::path::{Path, PathBuf};
 
@@ -9,6 +10,7 @@ use qiang_engine::UnixMs;
 use qiang_raft::backup::{RestoreError, RestoreOptions, RestoreTarget, RestoredPoint, RollForward};
 
 use super::catalog::{ArchiveSeries, BaseFile, check_no_gap, open_archive, unusable};
+use super::lineage::abandoned_before;
 use super::{cursor_after, cursor_text, now, time_text};
 use crate::program::Failure;
 
@@ -18,8 +20,10 @@ pub(crate) struct RestoreReport {
     pub(crate) point: RestoredPoint,
     pub(crate) series: u64,
     pub(crate) history: String,
-    /// The number of series in the archive.
-    pub(crate) series_count: usize,
+    /// A list of all series, if there are several.
+    pub(crate) all_series: Option<String>,
+    /// The last cursor of the series.
+    pub(crate) last_cursor: u64,
     pub(crate) base: PathBuf,
 }
 
@@ -34,25 +38,44 @@ pub(crate) fn restore(
     on_segment: impl FnMut(usize, usize),
 ) -> Result<RestoreReport, Failure> {
     options.check().map_err(|error| failure_of(&error))?;
-    let mut all = open_archive(archive)?;
-    let series_count = all.len();
-    if let Some(number) = number {
-        all.retain(|series| series.dir.number == number);
-        if all.is_empty() {
-            return Err(Failure::Usage(format!(
-                "the archive has no series {number}: `qiang archive verify` lists its series"
-            )));
-        }
+    let all = open_archive(archive)?;
+    let (series, base) = choose(numbered(&all, number)?, target)?;
+    if number.is_none()
+        && let Some(earlier) = abandoned_before(&all, series)?
+    {
+        let (newer, earlier) = (series.dir.number, earlier.dir.number);
+        return Err(Failure::Usage(format!(
+            "the cluster of series {newer} began without the promotions of series {earlier}, as \
+             after the loss of all disks. Choose --series {earlier} for the orders from before, or \
+             --series {newer} for the new cluster{}",
+            describe(all.iter())
+        )));
     }
-    let (series, base) = choose(&all, target)?;
     let state = roll_forward(series, base, target, on_segment)?;
     let point = state.finish(options, now());
     Ok(RestoreReport {
         point: point.map_err(|error| failure_of(&error))?,
         series: series.dir.number,
         history: series.dir.history.clone(),
-        series_count,
+        all_series: (all.len() > 1).then(|| describe(all.iter())),
+        last_cursor: cursor_after(series.last_index()),
         base: base.path.clone(),
+    })
+}
+
+/// The series with this number, or all series.
+pub(super) fn numbered(
+    all: &[ArchiveSeries],
+    number: Option<u64>,
+) -> Result<&[ArchiveSeries], Failure> {
+    let Some(number) = number else {
+        return Ok(all);
+    };
+    let mut by_number = all.chunk_by(|one, next| one.dir.number == next.dir.number);
+    let found = by_number.find(|series| series[0].dir.number == number);
+    found.ok_or_else(|| {
+        let all = describe(all.iter());
+        Failure::Usage(format!("the archive has no series {number}{all}"))
     })
 }
 
@@ -67,6 +90,10 @@ fn choose(
         RestoreTarget::Cursor(cursor) => (cursor_after(base.position.index)
             ..=cursor_after(series.last_index()))
             .contains(&cursor),
+        RestoreTarget::Before(cursor) => {
+            cursor_after(base.position.index) < cursor
+                && cursor <= cursor_after(series.last_index())
+        }
     };
     let mut found: Vec<(&ArchiveSeries, &BaseFile)> = Vec::new();
     for series in all {
@@ -76,27 +103,30 @@ fn choose(
     match (target, all.last(), &found[..]) {
         // An earlier series would silently give an outdated state.
         (RestoreTarget::End, Some(newest), _) if newest.bases.is_empty() => Err(newest.no_base()),
-        (RestoreTarget::Cursor(_), _, [_, _, ..]) => Err(Failure::Usage(format!(
-            "several series have this cursor, and it means a different change in each: choose one \
-             with --series. {}",
-            describe(found.iter().map(|(series, _)| *series))
-        ))),
+        (RestoreTarget::Cursor(_) | RestoreTarget::Before(_), _, [_, _, ..]) => {
+            Err(Failure::Usage(format!(
+                "several series have this cursor, and it means a different change in each: choose one \
+             with --series{}",
+                describe(found.iter().map(|(series, _)| *series))
+            )))
+        }
         (_, _, [.., newest]) => Ok(*newest),
         (_, _, []) => Err(match all.iter().find(|series| series.bases.is_empty()) {
             Some(series) => series.no_base(),
             None => Failure::Usage(format!(
-                "the archive does not cover --until. {}",
+                "the archive does not cover the target{}",
                 describe(all.iter())
             )),
         }),
     }
 }
 
+/// One line for each series, each after a line break.
 fn describe<'a>(all: impl Iterator<Item = &'a ArchiveSeries>) -> String {
     let describe = |series: &ArchiveSeries| {
         let oldest = series.bases.first()?;
         Some(format!(
-            "Series {} (history {}) starts at {}, and has the cursors {} to {}",
+            "\n  series {} (history {}) starts at {}, and has the cursors {} to {}",
             series.dir.number,
             series.dir.history,
             time_text(oldest.at),
@@ -104,7 +134,7 @@ fn describe<'a>(all: impl Iterator<Item = &'a ArchiveSeries>) -> String {
             cursor_text(cursor_after(series.last_index())),
         ))
     };
-    all.filter_map(describe).collect::<Vec<_>>().join(". ")
+    all.filter_map(describe).collect()
 }
 
 fn roll_forward(

@@ -228,7 +228,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &client()?, &mut out)),
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &client()?, &mut out)),
         TopLevelCommand::Archive(args) => block_on(archive::run(args, client, &mut out)),
-        TopLevelCommand::Restore(args) => restore::run(&args, &mut out),
+        TopLevelCommand::Restore(args) => restore::run(&args, prompt, &mut out),
         TopLevelCommand::Raft(command) => {
             block_on(raft::run(command, prompt, &client()?, &mut out))
         }

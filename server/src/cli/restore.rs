@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use qiang_engine::PromotionId;
 use qiang_raft::backup::RestoreTarget;
 use serde_json::json;
 
 use super::output::Output;
 use super::progress::Progress;
 use super::raft::NewNodeArgs;
-use super::values::TimeArg;
-use crate::archive::{self, cursor_text, time_text};
+use super::values::{Prompt, TimeArg};
+use crate::archive::{self, ArchivedCallOff, cursor_text, time_text};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
@@ -21,7 +22,8 @@ const CURSOR_DIGITS: usize = 20;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new\n  \
-    qiang restore archive --data-dir new --until 2027-11-11T20:04:59+08:00\n\n\
+    qiang restore archive --data-dir new --until 2027-11-11T20:04:59+08:00\n  \
+    qiang restore archive --data-dir new --before-call-off phone\n\n\
     Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
     will sell the same units. Held orders whose payment deadline has passed expire as soon as the node starts.\n\
     A gap or a damaged file before the target gives exit code 6, and nothing is created."
@@ -34,8 +36,15 @@ pub(crate) struct ArchiveRestoreArgs {
     node: NewNodeArgs,
     /// Restore the changes up to and including this time (RFC 3339) or this cursor of
     /// /v1/changes; defaults to the end of the archive
-    #[arg(long, value_name = "TIME|CURSOR", value_parser = target)]
+    #[arg(long, value_name = "TIME|CURSOR", value_parser = target, group = "target")]
     until: Option<RestoreTarget>,
+    /// Restore the changes before the request that made the change with this cursor
+    #[arg(long, value_name = "CURSOR", value_parser = cursor, group = "target")]
+    before: Option<u64>,
+    /// Restore the state just before this promotion was called off. Asks for confirmation if that
+    /// discards other changes too
+    #[arg(long, value_name = "PROMOTION_ID", group = "target")]
+    before_call_off: Option<PromotionId>,
     /// Use this series of the archive; `qiang archive verify` lists them
     #[arg(long, value_name = "NUMBER")]
     series: Option<u64>,
@@ -45,28 +54,70 @@ fn target(text: &str) -> Result<RestoreTarget, String> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(RestoreTarget::Time(text.parse::<TimeArg>()?.unix_ms()));
     }
+    let advice = |why| format!("{why}, or a time such as 2027-11-11T20:00:00+08:00");
+    cursor(text).map(RestoreTarget::Cursor).map_err(advice)
+}
+
+fn cursor(text: &str) -> Result<u64, String> {
     let cursor = text.parse().ok().filter(|_| text.len() == CURSOR_DIGITS);
-    cursor.map(RestoreTarget::Cursor).ok_or_else(|| {
-        format!("write a cursor with all its {CURSOR_DIGITS} digits, or a time such as 2027-11-11T20:00:00+08:00")
-    })
+    cursor.ok_or_else(|| format!("write a cursor with all its {CURSOR_DIGITS} digits"))
+}
+
+/// Shows the call-off, and asks before other changes are discarded with it.
+fn confirm_undo(call_off: &ArchivedCallOff, prompt: Prompt) -> Result<(), Failure> {
+    print_stderr(format_args!(
+        "the call-off began at {}",
+        call_off.describe()
+    ));
+    if call_off.discards_nothing_else() {
+        return Ok(());
+    }
+    let later = &call_off.later;
+    print_stderr(format_args!(
+        "later changes that the restored node will lack: grants: {}, payments: {}, others: {}. \
+         `qiang changes --after {}` lists them while the old cluster runs",
+        later.grants,
+        later.payments,
+        later.others,
+        cursor_text(call_off.cursor)
+    ));
+    prompt.confirm("Restore without these changes?")
 }
 
 /// Runs the command.
-pub(crate) fn run(args: &ArchiveRestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let (target, options) = (
-        args.until.unwrap_or(RestoreTarget::End),
-        args.node.options()?,
-    );
+pub(crate) fn run(
+    args: &ArchiveRestoreArgs,
+    prompt: Prompt,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let options = args.node.options()?;
+    let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
+    if let Some(promotion_id) = &args.before_call_off {
+        let call_off = archive::find_call_off(&args.archive, series, promotion_id)?;
+        confirm_undo(&call_off, prompt)?;
+        (target, series) = (
+            Some(RestoreTarget::Before(call_off.cursor)),
+            Some(call_off.series),
+        );
+    }
+    let target = target.or(args.until).unwrap_or(RestoreTarget::End);
     let progress = Progress::new("replaying the log".to_owned(), "segments");
     let on_segment = |done, total| progress.show_on_terminal(done, total);
-    let restored = archive::restore(&args.archive, target, args.series, &options, on_segment);
+    let restored = archive::restore(&args.archive, target, series, &options, on_segment);
     progress.end();
     let restored = restored?;
     let point = &restored.point;
-    if restored.series_count > 1 && args.series.is_none() {
+    if let Some(all) = &restored.all_series {
+        let used = restored.series;
         print_stderr(format_args!(
-            "the archive has {} series, and series {} was used: `qiang archive verify` lists them",
-            restored.series_count, restored.series
+            "the archive has several series, and series {used} was used{all}"
+        ));
+    }
+    if point.cursor < restored.last_cursor {
+        print_stderr(format_args!(
+            "the series continues up to the cursor {}. The restored node lacks those later changes, \
+             so it sells the units of later orders again",
+            cursor_text(restored.last_cursor)
         ));
     }
     if point.is_config_uncertain {

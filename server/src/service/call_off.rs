@@ -8,7 +8,7 @@ use qiang_engine::command::OrderChange;
 use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
-use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, protocol};
 use qiang_raft::CommandList;
 use tokio::time::{Instant, timeout_at};
 
@@ -42,9 +42,7 @@ impl Service {
         let now = Instant::now();
         let deadline = self.deadline();
         let until = now + deadline.saturating_duration_since(now) / 2;
-        let end = Command::EndPromotion {
-            promotion_id: promotion_id.clone(),
-        };
+        let end = first_command(promotion_id.clone(), refund, self.node.protocol_version());
         self.promotion(promotion_id, end.audited(by)).await?;
         // The promotion has ended, so a later failure must not be reported as "nothing was done".
         match timeout_at(deadline, self.release(promotion_id, refund, by, until)).await {
@@ -158,6 +156,17 @@ impl Service {
             }
         }
         Ok(orders)
+    }
+}
+
+/// The command that starts a call-off, in a cluster that uses this protocol.
+fn first_command(promotion_id: PromotionId, refund: bool, protocol_version: u16) -> Command {
+    if protocol_version < protocol::CALL_OFFS {
+        return Command::EndPromotion { promotion_id };
+    }
+    Command::CallOff {
+        promotion_id,
+        refund,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::api::request::change_types::change_types_named;
 use crate::program::Failure;
 
 /// The types of `GET /v1/flows`.
-const FLOW_TYPES: [&str; 17] = [
+const FLOW_TYPES: [&str; 18] = [
     "promotion_created",
     "promotion_changed",
     "promotion_closed",
@@ -27,6 +27,7 @@ const FLOW_TYPES: [&str; 17] = [
     "order_exchanged",
     "orders_erased",
     "pin_erased",
+    "promotion_called_off",
 ];
 
 /// What a sink delivers.

@@ -224,6 +224,7 @@ impl CounterChange {
             FlowRecord::Undone { order: None, .. }
             | FlowRecord::OrdersErased(_)
             | FlowRecord::PinErased(_)
+            | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionClosed { .. }
             | FlowRecord::Sealed { .. }
             | FlowRecord::Told { .. }

@@ -74,6 +74,7 @@ impl SalesState {
 
     fn apply(&mut self, change: &Value) {
         match text(&change["type"]) {
+            "promotion.called_off" => {}
             kind if kind.starts_with("promotion.") => self.apply_to_promotion(kind, change),
             "order.granted" => self.grant(change),
             "order.returned" if change["before_grab"] == true => {

@@ -8,7 +8,7 @@ use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, OrderExtras, OrderState, ReturnReason, SubOrder};
 use crate::promotion::{CloseReason, Limits, Promotion};
-use crate::record::{FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
+use crate::record::{CallOff, FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
 use crate::shard::state::orders::{Line, stored_remaining};
 use crate::shard::{ApplyError, Shard};
@@ -29,6 +29,7 @@ impl Shard {
                 promotion.version += 1;
                 true
             }),
+            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, true),
             FlowRecord::Granted(granted) => self.place(granted, state_of(granted), None),
             FlowRecord::GrantedTogether(granted) => self.place(granted, OrderState::Held, None),
             FlowRecord::Placed(placed) => {
@@ -88,6 +89,7 @@ impl Shard {
                 promotion.version -= 1;
                 true
             }),
+            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, false),
             FlowRecord::Granted(granted) => self.unplace(granted, state_of(granted)),
             FlowRecord::GrantedTogether(granted) => self.unplace(granted, OrderState::Held),
             FlowRecord::Placed(placed) => self.unplace(&placed.grant, placed.state()),
@@ -239,6 +241,21 @@ impl Shard {
         } else {
             Err(ApplyError::Unbalanced(promotion.id.clone()))
         }
+    }
+
+    fn call_off(&mut self, call_off: &CallOff, is_applied: bool) -> Result<(), ApplyError> {
+        if !call_off.ends {
+            return Ok(());
+        }
+        self.change_promotion(&call_off.promotion_id, |promotion| {
+            promotion.closed = is_applied.then_some((CloseReason::Ended, call_off.at));
+            if is_applied {
+                promotion.version += 1;
+            } else {
+                promotion.version -= 1;
+            }
+            true
+        })
     }
 
     /// Marks a promotion as ended at `at`, or reopens it if `at` is `None`.

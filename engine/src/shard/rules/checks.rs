@@ -128,6 +128,10 @@ impl Shard {
             Command::EndPromotion { promotion_id } => {
                 self.decide_close(promotion_id, CloseReason::Ended, context)
             }
+            Command::CallOff {
+                promotion_id,
+                refund,
+            } => self.decide_call_off(promotion_id, *refund, context),
             Command::FindHolders {
                 promotion_id,
                 paid,
@@ -168,7 +172,8 @@ impl Shard {
             | FlowRecord::PromotionReopened { changed, .. } => {
                 self.answer_about(&changed.promotion_id, false, context)
             }
-            FlowRecord::PromotionClosed { promotion_id, .. } => {
+            FlowRecord::PromotionClosed { promotion_id, .. }
+            | FlowRecord::PromotionCalledOff(record::CallOff { promotion_id, .. }) => {
                 self.answer_about(promotion_id, false, context)
             }
             FlowRecord::Granted(granted) => Answer::Granted(self.just_granted(granted)),

@@ -11,7 +11,7 @@ use crate::limits::{
 };
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
-use crate::record::{FlowRecord, PromotionChanged};
+use crate::record::{CallOff, FlowRecord, PromotionChanged};
 use crate::shard::state::orders::Line;
 use crate::shard::state::promotions::PromotionStage;
 use crate::shard::{DecisionContext, Shard};
@@ -176,6 +176,30 @@ impl Shard {
             before,
             at: context.now,
         }))
+    }
+
+    /// Ends a promotion for a call-off. If it is closed already, the call-off is still recorded,
+    /// unless there are no units to release.
+    pub(crate) fn decide_call_off(
+        &self,
+        promotion_id: &PromotionId,
+        refund: bool,
+        context: &DecisionContext,
+    ) -> Result<PromotionDecision, Rejection> {
+        let number = self.known_promotion(promotion_id)?;
+        let promotion = self.promotion_at(number);
+        let (ends, counters) = (promotion.closed.is_none(), &promotion.counters);
+        let has_units = counters.held > 0 || refund && counters.confirmed > 0;
+        Ok(if ends || has_units {
+            PromotionDecision::Record(FlowRecord::PromotionCalledOff(CallOff {
+                promotion_id: promotion_id.clone(),
+                refund,
+                ends,
+                at: context.now,
+            }))
+        } else {
+            PromotionDecision::Answer(self.promotion_answer(number, false, context))
+        })
     }
 
     pub(crate) fn list_promotions(

@@ -66,6 +66,7 @@ impl<'a> ShardSet<'a> {
             | Command::StopPromotion { promotion_id, .. }
             | Command::DeletePromotion { promotion_id }
             | Command::EndPromotion { promotion_id }
+            | Command::CallOff { promotion_id, .. }
             | Command::GetPromotion { promotion_id } => {
                 let shard = sent_to.unwrap_or_default();
                 ShardMask::of(shard) | self.shards_of_pools(shard, promotion_id)

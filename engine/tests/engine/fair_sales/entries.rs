@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in};
+use qiang_engine::change::{
+    ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in, request_starts,
+};
 use qiang_engine::{ChangeSet, OrderId, PromotionId, Replica, Shard};
 
 use crate::model::OrderUpdate;
@@ -59,28 +61,32 @@ fn remaining(shards: &[Shard]) -> BTreeMap<PromotionId, i64> {
         .collect()
 }
 
-/// The entry, cut after any event, must leave the stock that the events up to there describe.
+/// The entry, cut after any event, must leave the stock that the requests up to there describe.
 /// Reverting the cut entry must give the state before it. `shards` is that state.
 pub fn check_cuts(entry: &[u8], shards: &mut [Shard]) {
     let digests: Vec<u64> = shards.iter().map(Shard::digest).collect();
     let mut expected = remaining(shards);
-    for (position, event) in (0..).zip(events_in(entry).unwrap()) {
-        match &event {
-            ChangeEvent::Order(order) => {
-                for (id, units) in update_of(order, "").taken {
-                    *expected.get_mut(&id).unwrap() -= units;
+    let (events, starts) = (events_in(entry).unwrap(), request_starts(entry).unwrap());
+    for (position, event) in (0..).zip(&events) {
+        let request = events.iter().zip(&starts);
+        for (event, _) in request.filter(|(_, start)| **start == usize::from(position)) {
+            match event {
+                ChangeEvent::Order(order) => {
+                    for (id, units) in update_of(order, "").taken {
+                        *expected.get_mut(&id).unwrap() -= units;
+                    }
                 }
+                ChangeEvent::PromotionCreated(promotion) => {
+                    expected.insert(
+                        promotion.id.clone(),
+                        promotion.counters.original.cast_signed(),
+                    );
+                }
+                ChangeEvent::PromotionChanged(changed) => {
+                    *expected.get_mut(&changed.promotion_id).unwrap() += changed.add_quantity;
+                }
+                _ => {}
             }
-            ChangeEvent::PromotionCreated(promotion) => {
-                expected.insert(
-                    promotion.id.clone(),
-                    promotion.counters.original.cast_signed(),
-                );
-            }
-            ChangeEvent::PromotionChanged(changed) => {
-                *expected.get_mut(&changed.promotion_id).unwrap() += changed.add_quantity;
-            }
-            _ => {}
         }
         let cut = change_set_until(entry, position).unwrap();
         apply(&cut, shards);

@@ -170,7 +170,7 @@ impl Model {
                 }
                 Ok(self.view_answer(promotion_id, false, context))
             }
-            Command::EndPromotion { promotion_id } => {
+            Command::EndPromotion { promotion_id } | Command::CallOff { promotion_id, .. } => {
                 let sale = self.sale(promotion_id)?;
                 if sale.closed.is_none() {
                     sale.closed = Some((CloseReason::Ended, now));

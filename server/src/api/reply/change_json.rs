@@ -12,7 +12,9 @@ use qiang_engine::promotion::{Channel, CloseReason};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::{Serialize, Serializer};
 
-use super::flow_lines::{ChangedJson, CreatedJson, FlowCursor, changed_json, created};
+use super::flow_lines::{
+    CalledOffJson, ChangedJson, CreatedJson, FlowCursor, changed_json, created,
+};
 use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
 use super::order_view::AdditionJson;
 use super::time::Time;
@@ -49,6 +51,7 @@ enum ChangeBodyJson<'a> {
         promotion_id: &'a PromotionId,
         reason: CloseReason,
     },
+    CalledOff(CalledOffJson<'a>),
     Erased(&'a ErasedOrderIds),
 }
 
@@ -134,6 +137,7 @@ pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, o
         ChangeEvent::BuyerErased(erased) => ChangeBodyJson::Erased(&erased.ids),
         ChangeEvent::PromotionCreated(promotion) => ChangeBodyJson::Created(created(promotion)),
         ChangeEvent::PromotionChanged(changed) => ChangeBodyJson::Changed(changed_json(changed)),
+        ChangeEvent::PromotionCalledOff(call_off) => ChangeBodyJson::CalledOff(call_off.into()),
         ChangeEvent::PromotionClosed {
             promotion_id,
             reason,

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
 use qiang_engine::order::{CartRole, GrantedItem, Item, OrderState, SubOrder, SubOrderLink, Told};
 use qiang_engine::promotion::{CloseReason, Promotion};
-use qiang_engine::record::{GrantRecord, PromotionChanged, ReturnedFrom};
+use qiang_engine::record::{CallOff, GrantRecord, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
@@ -69,6 +69,7 @@ enum FlowBody<'a> {
         promotion_id: &'a PromotionId,
         reason: CloseReason,
     },
+    CalledOff(CalledOffJson<'a>),
     Granted(GrantedJson<'a>),
     Sealed(SealedJson<'a>),
     Confirmed {
@@ -132,6 +133,32 @@ pub(super) struct ChangedJson<'a> {
     /// The new terms. Absent if they did not change.
     #[serde(flatten)]
     terms: Option<TermsJson<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct CalledOffJson<'a> {
+    promotion_id: &'a PromotionId,
+    /// Set if the call-off closes the promotion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<CloseReason>,
+    call_off: CallOffJson,
+}
+
+#[derive(Debug, Serialize)]
+struct CallOffJson {
+    refund: bool,
+}
+
+impl<'a> From<&'a CallOff> for CalledOffJson<'a> {
+    fn from(call_off: &'a CallOff) -> Self {
+        CalledOffJson {
+            promotion_id: &call_off.promotion_id,
+            reason: call_off.ends.then_some(CloseReason::Ended),
+            call_off: CallOffJson {
+                refund: call_off.refund,
+            },
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -241,6 +268,7 @@ fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowB
             promotion_id,
             reason: *reason,
         },
+        FlowRecord::PromotionCalledOff(call_off) => FlowBody::CalledOff(call_off.into()),
         FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
             FlowBody::Granted(granted_json(granted))
         }

@@ -2,9 +2,9 @@
 //! creates a new cluster from that file.
 //!
 //! Invariant: a backup gets its final name only after it is fully verified and synced to disk. A
-//! failure before that leaves no file behind.
+//! failure before that leaves no file behind. A backup never replaces that of another cluster.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{
-    BackupError, Contents, GroupContents, Header, RestoreError, RestoreOptions, Restored, inspect,
-    restore,
+    BackupError, Contents, GroupContents, Header, Reader, RestoreError, RestoreOptions, Restored,
+    inspect, restore,
 };
 use serde_json::{Value, json};
 
@@ -39,7 +39,8 @@ pub(crate) enum SnapshotCommand {
     #[command(
         after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot save backup.qiang --yes --server 127.0.0.1:7402\n\n\
         The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds\n\
-        the state, not the flows. An existing file is replaced only after confirmation or with --yes."
+        the state, not the flows. An existing file is replaced only after confirmation or with --yes. If it is a backup of\n\
+        another cluster, it is kept as FILE.CLUSTER_ID."
     )]
     Save(SaveArgs),
     /// Verify a backup file and show its contents; exit code 6 if it is damaged or truncated
@@ -149,6 +150,7 @@ async fn save(
     let atomic_file = AtomicFile::create(file)?;
     let target = atomic_file.file().try_clone()?;
     let SavedBackup { header, bytes, .. } = receive(target, atomic_file.path(), client).await?;
+    keep_other_cluster(file, &header)?;
     atomic_file.replace(file)?;
     if out.is_json() {
         let mut summary = header_json(&header);
@@ -160,6 +162,29 @@ async fn save(
         "{}: {bytes} bytes in {shown}",
         describe_backup(&header)
     ))
+}
+
+/// Renames `file` if it is a backup of another cluster than `new`. After the loss of all disks, a
+/// scheduled backup of the empty cluster would otherwise replace the only copy of the orders.
+fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
+    let old = file.is_file().then(|| Reader::begin(File::open(file)?));
+    let Some(Ok(old)) = old else {
+        return Ok(());
+    };
+    let id = &old.header().cluster_id;
+    if *id == new.cluster_id {
+        return Ok(());
+    }
+    let mut kept = file.as_os_str().to_owned();
+    kept.push(".");
+    kept.push(id.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+    let (shown, kept_as) = (file.display(), kept.display());
+    fs::rename(file, &kept)
+        .map_err(|error| Failure::Server(format!("cannot rename {shown} to {kept_as}: {error}")))?;
+    print_stderr(format_args!(
+        "{shown} was a backup of another cluster, and is kept as {kept_as}"
+    ));
+    Ok(())
 }
 
 /// Streams a backup to stdout. Only the exit code shows whether it is complete.

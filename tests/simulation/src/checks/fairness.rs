@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use qiang_engine::change::{ChangeEvent, OrderEvent, OrderEventKind};
 use qiang_engine::promotion::Terms;
+use qiang_engine::record::CallOff;
 use qiang_engine::{OrderId, PromotionId, Shard, UnixMs};
 
 use crate::workloads::fair_sales::is_fair_sale;
@@ -106,7 +107,8 @@ impl FairnessChecker {
                     }
                 }
             }
-            ChangeEvent::PromotionClosed { promotion_id, .. } => {
+            ChangeEvent::PromotionClosed { promotion_id, .. }
+            | ChangeEvent::PromotionCalledOff(CallOff { promotion_id, .. }) => {
                 if let Some(promotion) = self.promotions.get_mut(promotion_id) {
                     promotion.is_closed = true;
                 }

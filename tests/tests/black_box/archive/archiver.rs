@@ -98,6 +98,38 @@ fn a_new_history_starts_a_new_series_and_both_stay_restorable() {
 }
 
 #[test]
+fn the_series_before_an_empty_cluster_is_neither_skipped_nor_pruned() {
+    let node = Node::start();
+    node.promotion("A").quantity(100).create();
+    let mut archive = Archive::of(&node, &[]);
+    sell(&node, "old");
+    archive.wait_for(&node);
+    archive.kill();
+    drop(node);
+
+    // The shop's tools may create the promotions again before the archiver connects.
+    let empty = Node::start();
+    empty.promotion("A").quantity(100).create();
+    archive.start(
+        &empty.http_address(),
+        &["--base-interval", "50ms", "--keep", "1ms"],
+    );
+    wait_until(WITHIN, "the archive is pruned", || {
+        let log = archive.log();
+        log.contains("deleted").then_some(()).ok_or(log)
+    });
+    archive.kill();
+    assert!(archive.log().contains("is kept beyond --keep"));
+    let refused = archive.restore("new", &[]);
+    refused.fails_naming(2, &["--series 1", "series 1 (history", "series 2 (history"]);
+    assert!(has_order(
+        &archive.restored("new", &["--series", "1"]),
+        "old"
+    ));
+    archive.restore("empty", &["--series", "2"]).ok();
+}
+
+#[test]
 fn a_node_that_returns_with_an_older_copy_of_its_data_starts_a_new_series() {
     let mut node = Node::start();
     node.promotion("A").quantity(100).create();

@@ -3,6 +3,7 @@
 
 use super::{Archive, text};
 use qiang_tests::{Node, Random, SalesState, Shop, cursor_in};
+use serde_json::Value;
 
 /// Kills of the node, the archiver or both.
 const KILLS: u64 = 5;
@@ -43,7 +44,14 @@ fn after_random_kills_every_restored_state_equals_the_state_at_its_cursor() {
 
     let mut changes = node.changes("");
     changes.retain(|change| text(&change["cursor"]) > first);
-    let by_cursor = random.pick(&changes);
+    // A restore goes beyond a cursor that lies before the withdrawals of an earlier change.
+    let entry = |change: &Value| cursor_in(change, "cursor") >> 16;
+    let withdrawing = changes.iter().filter(|change| change["restocked"] == false);
+    let withdrawing: Vec<u64> = withdrawing.map(entry).collect();
+    let exact = changes
+        .iter()
+        .filter(|change| !withdrawing.contains(&entry(change)));
+    let by_cursor = *random.pick(&exact.collect::<Vec<_>>());
     let time = text(&random.pick(&changes)["at"]);
     let by_time = changes
         .iter()

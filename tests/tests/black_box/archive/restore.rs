@@ -56,6 +56,66 @@ fn a_mistaken_call_off_is_undone_by_time_or_by_cursor() {
 }
 
 #[test]
+fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let promotion = node.promotion("A").quantity(10).create();
+    node.promotion("B").quantity(10).create();
+    for order in ["cart-1", "cart-2"] {
+        node.grab(order, order).of("A", 1).of("B", 1).granted();
+        node.order(order).confirm().expect(200);
+    }
+    archive.wait_for(&node);
+    let undo = ["--before-call-off", "A"];
+    archive
+        .restore("new", &undo)
+        .fails_naming(2, &["no call-off"]);
+    promotion.delete().expect(200);
+    promotion.call_off(true).expect(200);
+    let marker = &node.changes("&type=promotion.called_off")[0];
+    assert_eq!(marker["call_off"], json!({"refund": true}));
+    archive.wait_for(&node);
+    let restored = archive.restored("new", &undo);
+    assert_eq!(restored.promotion_by_id("A").number("confirmed"), 2);
+
+    node.grab("later", "carol").of("B", 1).granted();
+    archive.wait_for(&node);
+    let unconfirmed = archive.restore("other", &undo);
+    unconfirmed.fails_naming(2, &["grants: 1, payments: 0, others: 0", "--yes"]);
+    let confirmed = archive.restore("other", &[&undo[..], &["--yes"]].concat());
+    assert_eq!(confirmed.json()["held_orders"], 0);
+
+    for refund in [false, true] {
+        node.promotion_by_id("B").call_off(refund).expect(200);
+    }
+    archive.wait_for(&node);
+    let closed = node.changes("&type=promotion.closed&promotion_id=B");
+    let twice = archive.restore("third", &["--before-call-off", "B"]);
+    twice.fails_naming(2, &["more than once", &text(&closed[0]["cursor"])]);
+}
+
+#[test]
+fn a_refund_without_restocking_is_restored_completely_or_not_at_all() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    node.promotion("A").quantity(5).create();
+    node.grab("o", "alice").of("A", 5).granted();
+    let kept = json!([{"promotion_id": "A", "quantity": 2}]);
+    let change = json!({"items": kept, "restock": false});
+    node.order("o").change(&change).expect(200);
+    archive.wait_for(&node);
+    for (flag, kind, held) in [
+        ("--until", "order.changed", 2),
+        ("--before", "promotion.changed", 5),
+    ] {
+        let cursor = text(&node.changes(&format!("&type={kind}"))[0]["cursor"]);
+        let restored = archive.restored(kind, &[flag, &cursor]);
+        let promotion = restored.promotion_by_id("A");
+        assert_eq!((promotion.number("held"), promotion.remaining()), (held, 0));
+    }
+}
+
+#[test]
 fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
     let node = Node::start();
     let archive = Archive::of(&node, &[]);

@@ -465,3 +465,16 @@ fn a_restore_with_invalid_node_settings_is_refused() {
         assert!(!data_dir.exists(), "{flag} {value}");
     }
 }
+
+#[test]
+fn a_backup_of_an_empty_new_cluster_does_not_replace_the_last_one_of_the_old() {
+    let (_node, file) = saved();
+    let status = offline(&["raft", "snapshot", "status", path_str(&file), "-o", "json"]).json();
+    let before = fs::read(&file).expect("a backup");
+    let save = ["raft", "snapshot", "save", path_str(&file), "--yes"];
+    Node::start().cli(&save).ok();
+    let id = status["cluster_id"].as_str().expect("an id");
+    let kept = fs::read(format!("{}.{id}", file.display()));
+    assert_eq!(kept.expect("the old backup"), before);
+    assert_ne!(fs::read(&file).expect("the new backup"), before);
+}

@@ -1,0 +1,135 @@
+//! Cuts a change set between two requests, for a restore to a cursor inside a log entry.
+//!
+//! Most requests have one event. A change of an order that does not restock its units also has a
+//! *withdrawal* for each of their promotions, and events of other requests may come in between.
+//!
+//! Invariant: a cut change set has all the records of a request, or none.
+
+use std::collections::BTreeMap;
+
+use super::ChangeEvent;
+use super::decisions::{StoredRecord, decisions_in};
+use crate::change_set::ChangeSet;
+use crate::codec::DecodeError;
+use crate::details::OrderDetails;
+use crate::ids::{PromotionId, ShardIndex};
+use crate::record::FlowRecord;
+
+/// The position of the last event of an entry, in a cursor.
+const LAST: u16 = u16::MAX;
+
+/// For each event of an encoded change set, the position of the first event of its request.
+pub fn request_starts(change_set: &[u8]) -> Result<Vec<usize>, DecodeError> {
+    let (mut requests, mut starts) = (Requests::default(), Vec::new());
+    decisions_in(change_set, |decision| {
+        let start = requests.start_of(decision);
+        starts.resize(requests.events, start);
+    })?;
+    Ok(starts)
+}
+
+/// An encoded change set, with only the requests that have an event at or before `position`.
+pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, DecodeError> {
+    if position == LAST {
+        return ChangeSet::decode(change_set);
+    }
+    // A purge spans shards without being one decision, and a checkpoint covers the whole change
+    // set. Both come after the commands of a batch, so no other record depends on them.
+    let is_kept = |stored: &&&StoredRecord| {
+        !matches!(
+            stored.record,
+            FlowRecord::Forgotten { .. }
+                | FlowRecord::PromotionForgotten { .. }
+                | FlowRecord::Checkpoint { .. }
+        )
+    };
+    let (mut requests, mut records) = (Requests::default(), Vec::new());
+    decisions_in(change_set, |decision| {
+        if requests.start_of(decision) <= usize::from(position) {
+            let kept = decision.iter().filter(is_kept);
+            records.extend(kept.map(|stored| (stored.shard, stored.record.clone())));
+        }
+    })?;
+    let (change_set_id, prev_id) = ChangeSet::peek(change_set)?;
+    Ok(ChangeSet::of(change_set_id, prev_id, &records))
+}
+
+/// Follows the decisions of a change set. On each shard, a request's withdrawals come directly
+/// after its record about the order.
+#[derive(Default)]
+struct Requests {
+    /// The number of events so far.
+    events: usize,
+    /// By shard: the start of its latest request, and the withdrawals that may still follow.
+    latest: BTreeMap<ShardIndex, (usize, Vec<Withdrawal>)>,
+}
+
+struct Withdrawal {
+    promotion_id: PromotionId,
+    /// `None` for an exchange, whose record has only the balance of released and taken units.
+    units: Option<u32>,
+}
+
+impl Requests {
+    /// Takes the next decision, and returns the position of the first event of its request.
+    /// Bookkeeping belongs to the event after it.
+    fn start_of(&mut self, decision: &[&StoredRecord]) -> usize {
+        let position = self.events;
+        self.events += usize::from(ChangeEvent::of(decision).is_some());
+        if let Some(start) = self.take_withdrawal(decision[0]) {
+            return start;
+        }
+        // Entries without details do not say whether the units were restocked.
+        let details = decision.iter().find_map(|stored| stored.details.as_ref());
+        let release = details.and_then(OrderDetails::release);
+        for stored in decision {
+            self.latest.remove(&stored.shard);
+        }
+        if release.is_none_or(|release| !release.restocked) {
+            for stored in decision {
+                let latest = self.latest.entry(stored.shard);
+                let (_, expected) = latest.or_insert((position, Vec::new()));
+                expected.extend(withdrawals_after(&stored.record));
+            }
+        }
+        position
+    }
+
+    /// If the record is a withdrawal of its shard's latest request, returns that request's start.
+    fn take_withdrawal(&mut self, stored: &StoredRecord) -> Option<usize> {
+        let FlowRecord::PromotionChanged(changed) = &stored.record else {
+            return None;
+        };
+        if changed.terms_after.is_some() || changed.add_quantity >= 0 {
+            return None;
+        }
+        let (start, expected) = self.latest.get_mut(&stored.shard)?;
+        let found = expected.iter().position(|withdrawal| {
+            let has_units = |units| changed.add_quantity == -i64::from(units);
+            withdrawal.promotion_id == changed.promotion_id
+                && withdrawal.units.is_none_or(has_units)
+        })?;
+        expected.swap_remove(found);
+        Some(*start)
+    }
+}
+
+/// The withdrawals that may follow a record whose units are not restocked.
+fn withdrawals_after(record: &FlowRecord) -> Vec<Withdrawal> {
+    let of = |promotion_id: &PromotionId, units| Withdrawal {
+        promotion_id: promotion_id.clone(),
+        units,
+    };
+    match record {
+        FlowRecord::OrderChanged(changed) => {
+            let lines = changed.lines.iter();
+            lines
+                .map(|line| of(&line.promotion_id, Some(line.quantity)))
+                .collect()
+        }
+        FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => {
+            replaced.units().map(|(id, ..)| of(id, None)).collect()
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,71 @@
+//! Tells whether a series continues the sales of an earlier one.
+//!
+//! A cluster that was restored, rebuilt or recovered has a new history, but still has promotions
+//! from before. A cluster that was founded again on empty disks has none. The earlier series may
+//! then be the only copy of the orders.
+//!
+//! Invariant: in doubt, a series does not count as continued.
+
+use qiang_engine::{ChangeSetId, UnixMs};
+use qiang_raft::backup::oldest_promotion_at;
+
+use super::catalog::{ArchiveSeries, BaseFile, unusable};
+use super::resume::Tail;
+use crate::program::Failure;
+
+/// The latest series of `all` whose sales the cluster of `series` began without, if there is one.
+pub(super) fn abandoned_before<'a>(
+    all: &'a [ArchiveSeries],
+    series: &ArchiveSeries,
+) -> Result<Option<&'a ArchiveSeries>, Failure> {
+    let is_same_cluster = |other: &ArchiveSeries| other.dir.history == series.dir.history;
+    let Some(first) = all.iter().position(is_same_cluster) else {
+        return Ok(None);
+    };
+    for earlier in all[..first].iter().rev() {
+        if let Some(end) = end_of_sales(earlier) {
+            return Ok((!began_with_sales_until(&all[first], end)?).then_some(earlier));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether `series` has sales that none of the `later` series continues.
+pub(super) fn is_abandoned(series: &ArchiveSeries, later: &[ArchiveSeries]) -> bool {
+    if later.iter().any(|it| it.dir.history == series.dir.history) {
+        return false;
+    }
+    end_of_sales(series).is_some_and(|end| {
+        let continues = |later| began_with_sales_until(later, end).unwrap_or(false);
+        !later.iter().any(continues)
+    })
+}
+
+/// The time up to which a series is known to reach. `None` if it has nothing to restore.
+fn end_of_sales(series: &ArchiveSeries) -> Option<UnixMs> {
+    let newest = series.bases.last()?;
+    let Ok(tail) = Tail::of(series) else {
+        return Some(newest.at);
+    };
+    // A rebuilt cluster has promotions before its first change set.
+    let is_empty = tail.last_change_set == ChangeSetId::default()
+        && matches!(oldest_promotion(newest), Ok(None));
+    (!is_empty).then_some(tail.complete_until)
+}
+
+/// Whether a series began with a promotion that was created at or before `end`. A later base
+/// backup stands in for a damaged one.
+fn began_with_sales_until(series: &ArchiveSeries, end: UnixMs) -> Result<bool, Failure> {
+    let mut problem = series.no_base();
+    for base in &series.bases {
+        match oldest_promotion(base) {
+            Ok(oldest) => return Ok(oldest.is_some_and(|oldest| oldest <= end)),
+            Err(failure) => problem = failure,
+        }
+    }
+    Err(problem)
+}
+
+fn oldest_promotion(base: &BaseFile) -> Result<Option<UnixMs>, Failure> {
+    oldest_promotion_at(&base.path).map_err(|error| unusable(&base.path, &error))
+}
