@@ -35,17 +35,19 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Producer settings that override the user's: messages are delivered in order and once, never time
-/// out, and are acknowledged by all in-sync replicas.
-const REQUIRED_SETTINGS: [(&str, &str); 6] = [
-    ("enable.idempotence", "true"),
-    ("enable.gapless.guarantee", "true"),
-    ("acks", "all"),
-    ("message.timeout.ms", "0"),
+/// out, and are acknowledged by all in-sync replicas. Each is listed under all its names, because
+/// librdkafka gets the settings in no particular order.
+const REQUIRED_SETTINGS: [(&[&str], &str); 5] = [
+    (&["enable.idempotence"], "true"),
+    (&["enable.gapless.guarantee"], "true"),
+    (&["acks", "request.required.acks"], "all"),
+    (&["message.timeout.ms", "delivery.timeout.ms"], "0"),
     // With more requests in flight, a temporarily refused one could be overtaken by the next, and
     // could not be distinguished from one resent after a restart.
-    ("max.in.flight.requests.per.connection", "1"),
-    // An alias of the previous setting, which the user's settings may use.
-    ("max.in.flight", "1"),
+    (
+        &["max.in.flight.requests.per.connection", "max.in.flight"],
+        "1",
+    ),
 ];
 
 /// The delivery results, shared with librdkafka's callbacks.
@@ -151,9 +153,7 @@ fn run() -> Result<(), String> {
     let (mut state, partitions) = recover_position(&config, &topic, known)?;
     respond(&state)?;
 
-    for (name, value) in REQUIRED_SETTINGS {
-        config.set(name, value);
-    }
+    require_settings(&mut config);
     let deliveries = Deliveries::default();
     let producer: ThreadedProducer<Deliveries> = config
         .create_with_context(deliveries.clone())
@@ -187,6 +187,16 @@ fn exit_with_parent() -> Result<(), String> {
     }
 }
 
+fn require_settings(config: &mut ClientConfig) {
+    for (names, value) in REQUIRED_SETTINGS {
+        for name in names {
+            config.set(*name, value);
+            // librdkafka also accepts the settings of a topic with this prefix.
+            config.remove(&format!("topic.{name}"));
+        }
+    }
+}
+
 fn read_settings(path: &str, config: &mut ClientConfig) -> Result<(), String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let settings = text.lines().map(str::trim);
@@ -214,8 +224,9 @@ fn send(
     line: &str,
 ) -> Result<(), String> {
     let message = Outgoing::parse(line)?;
+    let key = message.key();
     let mut record = BaseRecord::to(topic)
-        .key(message.key())
+        .key(&*key)
         .partition(i32::from(message.lane) % partitions)
         .payload(message.payload)
         .headers(message.headers(&state.history, &state.sink));
@@ -227,5 +238,27 @@ fn send(
         };
         producer.context().check()?;
         std::thread::sleep(FULL_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_does_not_override_a_required_setting() {
+        let mut config = ClientConfig::new();
+        config.set("delivery.timeout.ms", "1000");
+        require_settings(&mut config);
+        assert_eq!(config.get("delivery.timeout.ms"), Some("0"));
+    }
+
+    #[test]
+    fn no_two_erasures_share_a_key() {
+        let key = |cursor: u8| {
+            let line = format!(r#"0 {{"cursor":"{cursor}","at":"","type":"buyer.erased"}}"#);
+            Outgoing::parse(&line).unwrap().key().into_owned()
+        };
+        assert_ne!(key(1), key(2));
     }
 }

@@ -60,15 +60,19 @@ impl<'a> Outgoing<'a> {
     }
 
     /// The message key. For a change, it is the order id or else the promotion id. For a flow, it
-    /// is the promotion id, or that of the first item. Otherwise it is an empty string.
-    pub fn key(&self) -> &str {
+    /// is the promotion id, or that of the first item. Each erasure has its own key, so that a
+    /// compacted topic keeps all of them. Otherwise the key is an empty string.
+    pub fn key(&self) -> Cow<'_, str> {
         let fields = &self.fields;
+        if matches!(fields.kind, "buyer.erased" | "orders_erased" | "pin_erased") {
+            return format!("erasure-{}-{}", self.lane, fields.cursor).into();
+        }
         let promotion_id = fields.promotion_id.as_ref();
         let key = match fields.shard {
             Some(_) => promotion_id.or(fields.items.first().map(|item| &item.promotion_id)),
             None => fields.order_id.as_ref().or(promotion_id),
         };
-        key.map_or("", |id| id)
+        Cow::Borrowed(key.map_or("", |id| id))
     }
 
     /// Names the flow or change in an error message.

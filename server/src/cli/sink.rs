@@ -55,9 +55,13 @@ struct DatabaseArgs {
     #[arg(long)]
     print_schema: bool,
     /// Repair tables that followed another history or that lack purged flows, then continue. Flows
-    /// that the cluster does not have are saved to this file
+    /// that the cluster does not have are saved to this file, and the tables to a backup next to it
     #[arg(long, value_name = "FILE")]
     reconcile: Option<PathBuf>,
+    /// Reconcile even if the cluster has none of the tables' promotions, or if the tables cannot be
+    /// backed up
+    #[arg(long, requires = "reconcile")]
+    force: bool,
     /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -172,6 +176,7 @@ async fn run_database(
         address,
         create_tables: args.create_tables,
         reconcile: args.reconcile,
+        force: args.force,
         login: DatabaseLogin::new(args.password_file.as_ref(), args.database_timeout)?,
         flows: args.flows.into_options(Feed::Flows)?,
     };

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use qiang_engine::routing::{SHARDS, murmur_hash_64a};
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::FlowOptions;
 use super::feed::Feed;
-use super::flow::SinkFlow;
+use super::flow::{SinkFlow, number_in_text};
 use super::progress::SinkProgress;
 use super::source::FlowSource;
 use super::state::SinkState;
@@ -113,7 +113,8 @@ pub(super) struct ChangeSource {
 /// The fields of a change that sinks need.
 #[derive(Deserialize)]
 struct ChangeHead {
-    cursor: String,
+    #[serde(deserialize_with = "number_in_text")]
+    cursor: u64,
     #[serde(rename = "type")]
     kind: String,
     at: String,
@@ -143,9 +144,7 @@ impl ChangeSource {
         };
         let mut flows = Vec::with_capacity(page.changes().len());
         for change in page.changes() {
-            let flow = as_flow(change).map_err(|why| {
-                Failure::Server(format!("the node sent a change that cannot be read: {why}"))
-            })?;
+            let flow = as_flow(change)?;
             let known = self.cursors.get(&flow.shard);
             if known.is_some_and(|known| flow.cursor > *known) {
                 flows.push(flow);
@@ -155,6 +154,9 @@ impl ChangeSource {
             *cursor = page.next.max(*cursor);
         }
         self.progress.on_read(&flows);
+        if flows.is_empty() {
+            self.progress.on_advanced();
+        }
         self.has_caught_up = page.is_last();
         let cursors = self.cursors.clone();
         Ok(SinkPage { flows, cursors })
@@ -162,10 +164,11 @@ impl ChangeSource {
 }
 
 /// A change, as a flow of its lane.
-fn as_flow(change: &str) -> Result<SinkFlow, String> {
-    let head: ChangeHead = serde_json::from_str(change).map_err(|error| error.to_string())?;
-    let cursor: Result<u64, _> = head.cursor.parse();
-    let cursor = cursor.map_err(|_| format!("its cursor is {:?}", head.cursor))?;
+pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
+    let head: ChangeHead = serde_json::from_str(change).map_err(|why| {
+        Failure::Server(format!("the node sent a change that cannot be read: {why}"))
+    })?;
+    let cursor = head.cursor;
     let key = head.order_id.or(head.promotion_id).unwrap_or_default();
     let lane = murmur_hash_64a(key.as_bytes(), LANE_SEED) % u64::from(SHARDS);
     Ok(SinkFlow {
@@ -175,6 +178,7 @@ fn as_flow(change: &str) -> Result<SinkFlow, String> {
         at: head.at,
         kind: head.kind,
         line: change.to_owned(),
+        read_at: Some(Instant::now()),
         ..SinkFlow::default()
     })
 }

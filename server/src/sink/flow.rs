@@ -2,6 +2,8 @@
 //!
 //! Invariant: unknown flow types and fields are accepted.
 
+use std::time::Instant;
+
 use serde::{Deserialize, Deserializer, de};
 
 /// One accepted change.
@@ -61,6 +63,9 @@ pub(super) struct SinkFlow {
     /// The original line, without the newline.
     #[serde(skip)]
     pub(super) line: String,
+    /// When the node sent the line. Set only for the webhook and Kafka sinks.
+    #[serde(skip)]
+    pub(super) read_at: Option<Instant>,
 }
 
 /// One shard's part of an order that spans several shards.

@@ -14,6 +14,8 @@ pub(super) async fn serve(address: SocketAddr, progress: Arc<SinkProgress>) -> R
 fn page(progress: &SinkProgress) -> String {
     let (flows, lag) = (progress.flows(), progress.lag());
     let (left, seconds) = (lag.flows, lag.seconds);
+    let stalled = progress.stalled_since().elapsed().as_secs_f64();
+    let dead_letters = progress.dead_letters();
     format!(
         "# HELP qiang_sink_flows Flows delivered since the start.\n\
          # TYPE qiang_sink_flows counter\n\
@@ -24,6 +26,12 @@ fn page(progress: &SinkProgress) -> String {
          # HELP qiang_sink_lag_seconds Age of the oldest flow that is not delivered yet.\n\
          # TYPE qiang_sink_lag_seconds gauge\n\
          qiang_sink_lag_seconds {seconds:.3}\n\
+         # HELP qiang_sink_stalled_seconds Time since the sink last delivered a flow or found none waiting.\n\
+         # TYPE qiang_sink_stalled_seconds gauge\n\
+         qiang_sink_stalled_seconds {stalled:.3}\n\
+         # HELP qiang_sink_dead_letters Flows written to the dead-letter file since the start.\n\
+         # TYPE qiang_sink_dead_letters counter\n\
+         qiang_sink_dead_letters_total {dead_letters}\n\
          # EOF\n"
     )
 }

@@ -21,6 +21,7 @@ mod state;
 mod webhook;
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::BufWriter;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -66,6 +67,7 @@ pub(crate) struct DatabaseOptions {
     pub(crate) address: DatabaseUrl,
     pub(crate) create_tables: bool,
     pub(crate) reconcile: Option<PathBuf>,
+    pub(crate) force: bool,
     pub(crate) login: DatabaseLogin,
     pub(crate) flows: FlowOptions,
 }
@@ -173,6 +175,7 @@ pub(crate) async fn write(options: DatabaseOptions, client: &Client) -> Result<(
         begin: options.flows.from,
         create_tables: options.create_tables,
         reconcile: options.reconcile,
+        force: options.force,
         types: options.flows.types,
         promotion,
     };
@@ -209,26 +212,36 @@ pub(crate) fn backup_of(
     address: &DatabaseUrl,
     login: &DatabaseLogin,
 ) -> Result<NamedTempFile, Failure> {
-    let now = UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default());
-    let mut found = sql::read(address, login, rand::random(), now)?;
-    let file = NamedTempFile::new()?;
-    backup::write_state(
-        &mut found.state,
-        found.config,
-        found.index,
-        now,
-        env!("CARGO_PKG_VERSION"),
-        BufWriter::new(&file),
-    )?;
+    let found = sql::read(address, login, rand::random(), now())?;
     print_stderr(format_args!(
-        "read from the database: promotions: {}, orders: {}",
+        "read from the database: promotions: {}, orders: {}\n\
+         the audit trail is not restored, because the tables do not hold it",
         found.promotions, found.orders
     ));
-    print_stderr("the audit trail is not restored, because the tables do not hold it");
+    let file = NamedTempFile::new()?;
+    write_backup(found, file.as_file())?;
+    Ok(file)
+}
+
+/// Writes a rebuilt state as a backup, and prints what the tables could not give.
+fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure> {
     for warning in found.warnings {
         print_stderr(format_args!("warning: {warning}"));
     }
-    Ok(file)
+    let (version, out) = (env!("CARGO_PKG_VERSION"), BufWriter::new(file));
+    Ok(backup::write_state(
+        &mut found.state,
+        found.config,
+        found.index,
+        now(),
+        version,
+        out,
+    )?)
+}
+
+/// This machine's time.
+fn now() -> UnixMs {
+    UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default())
 }
 
 /// Creates the progress tracker, and starts the metrics server if it is enabled.

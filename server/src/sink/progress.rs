@@ -29,6 +29,8 @@ struct ShardProgress {
     is_behind: bool,
     /// The flows that were read but not delivered.
     queued: WaitingFlows,
+    /// Since when flows are queued without a delivery.
+    stalled_since: Option<Instant>,
 }
 
 /// Flows that are known to be undelivered.
@@ -55,6 +57,9 @@ struct ProgressState {
     backlog: WaitingFlows,
     /// The last known log index.
     log_ends_at: u64,
+    /// When the sink last delivered a flow, or learned from a node that it has read them all.
+    advanced_at: Instant,
+    dead_letters: u64,
     line_at: Instant,
     flows_at_line: u64,
 }
@@ -84,6 +89,8 @@ impl SinkProgress {
                 written: 0,
                 backlog: WaitingFlows::default(),
                 log_ends_at: 0,
+                advanced_at: Instant::now(),
+                dead_letters: 0,
                 line_at: Instant::now(),
                 flows_at_line: 0,
             }),
@@ -98,14 +105,27 @@ impl SinkProgress {
     /// Records that a shard has no more flows to read. Flows already read may still be undelivered.
     pub(super) fn on_all_read(&self, shard: u16) {
         self.state().shards[usize::from(shard)].is_behind = false;
+        self.on_advanced();
         self.show();
+    }
+
+    /// Records that the sink has delivered something, or has nothing left to read.
+    pub(super) fn on_advanced(&self) {
+        self.state().advanced_at = Instant::now();
+    }
+
+    /// Records that a flow was written to the dead-letter file.
+    pub(super) fn on_dead_letter(&self) {
+        self.state().dead_letters += 1;
     }
 
     /// Records that flows were read.
     pub(super) fn on_read(&self, flows: &[SinkFlow]) {
         let mut state = self.state();
         for flow in flows {
-            let queued = &mut state.shards[usize::from(flow.shard)].queued;
+            let shard = &mut state.shards[usize::from(flow.shard)];
+            shard.stalled_since.get_or_insert_with(Instant::now);
+            let queued = &mut shard.queued;
             queued.flows += 1;
             queued.since = queued.since.or_else(|| flow.at.parse().ok());
         }
@@ -122,6 +142,7 @@ impl SinkProgress {
     pub(super) fn on_written(&self, flows: u64, last_at: Option<&str>) {
         let mut state = self.state();
         state.written += flows;
+        state.advanced_at = Instant::now();
         state
             .backlog
             .remove(flows, last_at.and_then(|at| at.parse().ok()));
@@ -138,6 +159,7 @@ impl SinkProgress {
     pub(super) fn on_delivered(&self, first: u64, last: &SinkFlow, flows: u64) {
         let mut state = self.state();
         state.log_ends_at = state.log_ends_at.max(last.index);
+        state.advanced_at = Instant::now();
         let shard = &mut state.shards[usize::from(last.shard)];
         shard.began_at.get_or_insert(first);
         shard.index = last.index;
@@ -145,6 +167,20 @@ impl SinkProgress {
         shard.flows += flows;
         shard.is_behind = true;
         shard.queued.remove(flows, shard.at);
+        shard.stalled_since = (shard.queued.flows > 0).then(Instant::now);
+    }
+
+    /// Since when the sink, or one of its shards, has made no progress. Unlike the lag, this also
+    /// shows a sink that cannot reach the cluster.
+    pub(super) fn stalled_since(&self) -> Instant {
+        let state = self.state();
+        let shards = state.shards.iter().filter_map(|shard| shard.stalled_since);
+        shards.fold(state.advanced_at, Instant::min)
+    }
+
+    /// Flows that this process wrote to the dead-letter file.
+    pub(super) fn dead_letters(&self) -> u64 {
+        self.state().dead_letters
     }
 
     /// Flows that were delivered by this process.
@@ -258,6 +294,22 @@ mod tests {
         progress.on_all_read(3);
         assert_eq!(progress.lag().flows, 0);
         assert!(progress.lag().seconds <= 0.0);
+    }
+
+    #[test]
+    fn a_stalled_shard_shows_although_the_others_advance() {
+        let progress = SinkProgress::new();
+        let started = progress.stalled_since();
+        progress.on_backlog(0, None);
+        assert_eq!(progress.stalled_since(), started);
+        progress.on_read(&[flow(3, 1), flow(4, 1)]);
+        let read = Instant::now();
+        progress.on_delivered(1, &flow(4, 1), 1);
+        progress.on_all_read(3);
+        assert!(progress.stalled_since() <= read);
+        let delivered = Instant::now();
+        progress.on_delivered(1, &flow(3, 1), 1);
+        assert!(progress.stalled_since() >= delivered);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Invariant: a shard's pages arrive in order and without gaps, and all belong to one history.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -131,27 +131,39 @@ impl ShardReader {
     }
 
     async fn next(&mut self) -> Result<ShardPage, Failure> {
-        let parameters = [
-            ("shard", Some(self.shard.to_string())),
-            ("after", Some(self.after.to_string())),
-            ("history", Some(self.wanted.history.clone())),
-            ("limit", Some(PAGE_FLOWS.to_string())),
-            ("wait_ms", Some(LONG_POLL_WAIT.as_millis().to_string())),
-            ("promotion_id", self.wanted.promotion_id.clone()),
-        ];
-        let path = with_query("/v1/flows", &parameters);
-        let response = self.client.get_waiting(&path, LONG_POLL_WAIT).await?;
-        let flows: Result<Vec<SinkFlow>, _> =
-            response.text()?.lines().map(SinkFlow::read).collect();
-        let (server, shard) = (self.client.server(), self.shard);
-        let flows = flows.map_err(|error| {
-            Failure::Server(format!(
-                "{server} sent a flow of shard {shard} that cannot be read: {error}"
-            ))
-        })?;
+        let request = (self.shard, self.after, PAGE_FLOWS);
+        let flows = read_page(&self.client, &self.wanted, request, LONG_POLL_WAIT).await?;
         if let Some(last) = flows.last() {
             self.after = last.cursor;
         }
         Ok(flows)
     }
+}
+
+/// Reads up to `limit` flows of a shard after a cursor, and waits up to `wait` for the first.
+pub(super) async fn read_page(
+    client: &Client,
+    wanted: &FlowFilter,
+    (shard, after, limit): (u16, u64, u64),
+    wait: Duration,
+) -> Result<ShardPage, Failure> {
+    let parameters = [
+        ("shard", Some(shard.to_string())),
+        ("after", Some(after.to_string())),
+        ("history", Some(wanted.history.clone())),
+        ("limit", Some(limit.to_string())),
+        ("wait_ms", Some(wait.as_millis().to_string())),
+        ("promotion_id", wanted.promotion_id.clone()),
+    ];
+    let path = with_query("/v1/flows", &parameters);
+    let response = client.get_waiting(&path, wait).await?;
+    let read_at = Some(Instant::now());
+    let read = |line| SinkFlow::read(line).map(|flow| SinkFlow { read_at, ..flow });
+    let flows: Result<Vec<SinkFlow>, _> = response.text()?.lines().map(read).collect();
+    flows.map_err(|error| {
+        let server = client.server();
+        Failure::Server(format!(
+            "{server} sent a flow of shard {shard} that cannot be read: {error}"
+        ))
+    })
 }

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use super::changes::Changes;
 use super::database::{Database, RowParams};
 use super::dialect::{Statement, Statements};
-use super::erasure::ErasedHashes;
+use super::erasure::BatchBuyers;
 use super::position::TablePosition;
 use super::rows::{CursorMove, KeyRow, OrderRow, params, time};
+use super::schema::SqlSchema;
 use super::stocks::Stocks;
 use super::writer::SessionEnd;
 use crate::sink::flow::SinkFlow;
@@ -21,8 +22,8 @@ pub(super) struct SqlBatch<'a> {
     moves: [(&'a Statement, Vec<RowParams>); 2],
     /// The statements to run afterwards, in order.
     steps: Vec<(&'a Statement, Vec<RowParams>)>,
-    /// The accounts to overwrite after the steps.
-    erased_hashes: ErasedHashes,
+    /// The accounts to index or to overwrite after the steps.
+    buyers: BatchBuyers,
     statements: &'a Statements,
     /// The feed's cursor after the batch.
     pub(super) cursor: u64,
@@ -83,7 +84,7 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_feed_cursor, params([feed_move])),
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
-            erased_hashes: std::mem::take(&mut changes.erased_hashes),
+            buyers: std::mem::take(&mut changes.buyers),
             statements: self.statements,
             steps: steps(changes, self.statements),
             cursor: next,
@@ -147,7 +148,11 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
 
 impl SqlBatch<'_> {
     /// Runs the statements in the open transaction.
-    pub(super) fn write(self, database: &mut dyn Database) -> Result<(), SessionEnd> {
+    pub(super) fn write(
+        self,
+        database: &mut dyn Database,
+        schema: &SqlSchema,
+    ) -> Result<(), SessionEnd> {
         for (statement, rows) in self.moves {
             let expected = rows.len() as u64;
             if database.run(statement, rows)? != expected {
@@ -157,6 +162,6 @@ impl SqlBatch<'_> {
         for (statement, rows) in self.steps {
             database.run(statement, rows)?;
         }
-        Ok(self.erased_hashes.overwrite(database, self.statements)?)
+        Ok(self.buyers.write(database, schema, self.statements)?)
     }
 }

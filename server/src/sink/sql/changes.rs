@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 
 use super::dialect::FORMER_AFTER_S;
-use super::erasure::ErasedHashes;
+use super::erasure::BatchBuyers;
 use super::line_changes::{LineChanges, counts_as_unpaid};
 use super::rows::{ErasureRow, FlowRow, OrderRow, PromotionRow, created_terms, ticket, time};
 use super::stocks::{PromotionStock, Stocks};
@@ -23,7 +23,7 @@ pub(super) struct Changes {
     pub(super) purged: BTreeMap<String, String>,
     /// What to erase from the rows that are already in the tables, by order.
     pub(super) erased: BTreeMap<String, ErasureRow>,
-    pub(super) erased_hashes: ErasedHashes,
+    pub(super) buyers: BatchBuyers,
     /// Orders that were returned without having been paid.
     pub(super) unpaid: BTreeSet<String>,
     /// Promotions that are not in the tables yet.

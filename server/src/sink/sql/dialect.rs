@@ -6,8 +6,8 @@
 use std::fmt::Write as _;
 
 use super::tables::{
-    CURSORS, ColumnType, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE,
-    SqlColumn, SqlTable,
+    BUYER_INDEX, CURSORS, ColumnType, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS,
+    SINK_STATE, SqlColumn, SqlTable,
 };
 
 /// Detects reused order ids. If a stored order line was granted more than this many seconds before
@@ -16,6 +16,10 @@ use super::tables::{
 /// The threshold is safe because all parts of one order are granted together, and an id cannot be
 /// reused until a minute after its order closed.
 pub(super) const FORMER_AFTER_S: u32 = 30;
+
+/// The index of buyers stays complete only if it was complete before the transaction.
+const INDEXED_CURSOR: &str =
+    "CASE WHEN sink_state.indexed_cursor = given.moved_from THEN given.flow_cursor END";
 
 /// An SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +52,6 @@ pub(super) enum StatementText {
 /// All statements that take rows. `put` inserts or replaces whole rows.
 #[derive(Debug)]
 pub(super) struct Statements {
-    pub(super) dialect: Dialect,
     /// Advances the feed's cursor if it still has its expected value (compare-and-set).
     pub(super) move_feed_cursor: Statement,
     /// The same for the cursors of shards.
@@ -67,6 +70,7 @@ pub(super) struct Statements {
     /// Clears `key_hashes` wherever the address is erased.
     pub(super) erase_keys: Statement,
     pub(super) put_flows: Statement,
+    pub(super) put_buyers: Statement,
     pub(super) remove_orders: Statement,
     /// Removes the lines of earlier orders that had the same ids.
     pub(super) remove_former_lines: Statement,
@@ -297,12 +301,14 @@ impl Dialect {
             self.update("orders", &KEYS, is_order, &[(column, value.to_owned())])
         };
         Statements {
-            dialect: self,
             move_feed_cursor: self.update(
                 "sink_state",
                 &MOVES,
                 "sink_state.history = given.history AND sink_state.feed_cursor = given.moved_from",
-                &[("feed_cursor", "given.flow_cursor".to_owned())],
+                &[
+                    ("feed_cursor", "given.flow_cursor".to_owned()),
+                    ("indexed_cursor", INDEXED_CURSOR.to_owned()),
+                ],
             ),
             move_cursors: self.update(
                 "cursors",
@@ -329,6 +335,7 @@ impl Dialect {
                 &[("key_hashes", "NULL".to_owned())],
             ),
             put_flows: self.put(&FLOWS),
+            put_buyers: self.put(&BUYER_INDEX),
             remove_former_lines: self.remove_former_lines(),
             put_lines: self.put(&LINES),
             exchange_lines: self.upsert(&LINES, &line_exchanges(|column| self.of_new(column))),

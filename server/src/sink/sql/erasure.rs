@@ -1,36 +1,42 @@
 //! Overwrites the rows of erased buyers.
 //!
 //! An `orders_erased` flow names the orders that the cluster still has. The tables also keep purged
-//! orders and all flows, so the `pin_erased` flow that follows causes a scan for the account's
-//! hash. The database runs that scan in windows of rows, so that no statement times out.
+//! orders and all flows, which `buyer_index` finds by the hash in the `pin_erased` flow that
+//! follows.
 //!
 //! Invariant: an erasure changes only rows from before its log entry. The account may buy again.
 
 use std::collections::BTreeMap;
 
 use qiang_engine::erasure::PinHash;
-use qiang_engine::routing::SHARDS;
 use serde_json::Value;
 
+use super::buyer_index::{self, key_of};
 use super::changes::Changes;
 use super::database::{Database, DatabaseError};
-use super::dialect::{Dialect, Statements};
-use super::rows::{ErasureRow, FlowRow, params};
+use super::dialect::Statements;
+use super::rows::{BuyerRow, ErasureRow, FlowRow, OrderRow, params};
+use super::schema::{PAGE_ROWS, SqlSchema};
 use crate::sink::flow::SinkFlow;
-
-/// The rows that one statement scans. It takes the database well under a second.
-const WINDOW_ROWS: usize = 20_000;
 
 /// The fields of a flow that an erasure sets to null.
 const BUYER_FIELDS: [&str; 3] = ["pin", "ip", "pin_hash"];
 
-/// The hash of each erased account, with the log index of its latest erasure.
+/// The accounts that one batch names or erases.
 #[derive(Debug, Default)]
-pub(super) struct ErasedHashes(BTreeMap<String, u64>);
+pub(super) struct BatchBuyers {
+    /// The entries for the index, each with the log index of its flow.
+    named: Vec<(BuyerRow, u64)>,
+    /// The hash of each erased account, with the log index of its latest erasure.
+    erased: BTreeMap<String, u64>,
+}
 
 impl Changes {
-    /// Applies a flow of an erasure, or a flow that the node has redacted.
+    /// Applies a flow of an erasure, or a flow that the node has redacted. Of any other flow, it
+    /// notes the account for later erasures.
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
+        let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
+        self.buyers.named.extend(named);
         match (flow.kind.as_str(), &flow.order_id) {
             ("orders_erased", _) => {
                 for id in &flow.order_ids {
@@ -54,9 +60,8 @@ impl Changes {
                 });
             }
             ("pin_erased", _) => {
-                let is_hex = |hash: &String| hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-                if let Some(hash) = flow.pin_hash.take().filter(is_hex) {
-                    self.erased_hashes.0.insert(hash, flow.index);
+                if let Some(hash) = flow.pin_hash.take() {
+                    self.buyers.erased.insert(hash, flow.index);
                 }
                 flow.line = redacted(&flow.line);
             }
@@ -90,142 +95,74 @@ impl Changes {
     }
 }
 
-impl ErasedHashes {
-    /// Overwrites the accounts in `orders` and `flows`, in the open transaction.
-    pub(super) fn overwrite(
-        &self,
+impl BatchBuyers {
+    /// Updates the index and overwrites the erased accounts, in the open transaction.
+    pub(super) fn write(
+        mut self,
         database: &mut dyn Database,
+        schema: &SqlSchema,
         statements: &Statements,
     ) -> Result<(), DatabaseError> {
-        if self.0.is_empty() {
-            return Ok(());
+        let erased = self.erased.iter();
+        let erased: BTreeMap<u64, u64> = erased
+            .filter_map(|(hash, index)| Some((key_of(hash)?, *index)))
+            .collect();
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        for (entry, index) in self.named.drain(..) {
+            match erased.get(&entry.buyer_key) {
+                Some(erased_at) if index < *erased_at => before.push(entry.buyer_order_id),
+                _ => after.push(entry),
+            }
         }
-        self.overwrite_orders(database, statements)?;
-        (0..SHARDS).try_for_each(|shard| self.overwrite_flows(database, statements, shard))
+        if !erased.is_empty() {
+            let keys: Vec<u64> = erased.into_keys().collect();
+            before.extend(buyer_index::take_orders(
+                database, schema, statements, &keys,
+            )?);
+        }
+        for order_ids in before.chunks(PAGE_ROWS) {
+            let ids = || order_ids.iter().map(String::as_str);
+            let orders: Vec<OrderRow> = schema.select_by_key(database, ids())?;
+            let erasures = params(orders.into_iter().filter_map(|row| self.erasure_of(row)));
+            database.run(&statements.erase_keys, erasures.clone())?;
+            database.run(&statements.erase_orders, erasures)?;
+            let flows: Vec<FlowRow> = schema.select_by(database, "order_id", ids())?;
+            let flows = flows.into_iter().filter_map(|row| self.overwritten(row));
+            database.run(&statements.put_flows, params(flows))?;
+        }
+        buyer_index::add(database, statements, after)
     }
 
-    fn overwrite_orders(
-        &self,
-        database: &mut dyn Database,
-        statements: &Statements,
-    ) -> Result<(), DatabaseError> {
-        let dialect = statements.dialect;
-        let [pin, granted_pin] = ["pin", "granted_pin"].map(|of| self.matches(dialect, of));
-        // Most orders never change their owner, so one hash is enough for them.
-        let is_erased = format!("{pin} OR (COALESCE(pin, '') <> granted_pin AND {granted_pin})");
-        let literal = |id: &str| dialect.literal(id);
-        for_each_window(
-            database,
-            "orders",
-            "order_id",
-            "1 = 1",
-            literal,
-            |database, window| {
-                let query = format!(
-                    "SELECT order_id, log_index, pin, granted_pin FROM orders \
-                 WHERE {window} AND ({is_erased})"
-                );
-                let erasures = database.read(&query)?.into_iter().filter_map(|row| {
-                    let [id, index, pin, granted_pin] = <[_; 4]>::try_from(row).ok()?;
-                    let index = index?.parse().ok()?;
-                    let covers =
-                        |pin: Option<String>| pin.is_some_and(|pin| self.covers(index, &pin));
-                    let row = ErasureRow {
-                        id: id?,
-                        erases_pin: covers(pin),
-                        erases_granted_pin: covers(granted_pin),
-                        erases_ip: true,
-                    };
-                    (row.erases_pin || row.erases_granted_pin).then_some(row)
-                });
-                let erasures = params(erasures);
-                database.run(&statements.erase_keys, erasures.clone())?;
-                database.run(&statements.erase_orders, erasures).map(drop)
-            },
-        )
-    }
-
-    fn overwrite_flows(
-        &self,
-        database: &mut dyn Database,
-        statements: &Statements,
-        shard: u16,
-    ) -> Result<(), DatabaseError> {
-        let pin = match statements.dialect {
-            Dialect::MySql => "JSON_UNQUOTE(JSON_EXTRACT(flow, '$.pin'))",
-            Dialect::Postgres => "(flow::json ->> 'pin')",
+    fn erasure_of(&self, order: OrderRow) -> Option<ErasureRow> {
+        let row = ErasureRow {
+            erases_pin: self.covers(order.log_index, order.pin.as_deref()),
+            erases_granted_pin: self.covers(order.log_index, order.granted_pin.as_deref()),
+            erases_ip: true,
+            id: order.order_id,
         };
-        // Only flows about an order are parsed. PostgreSQL rejects some titles of promotions.
-        let pin =
-            format!("CASE WHEN order_id IS NOT NULL AND flow LIKE '%\"pin\":%' THEN {pin} END");
-        let is_erased = self.matches(statements.dialect, &pin);
-        let of_shard = format!("shard = {shard}");
-        for_each_window(
-            database,
-            "flows",
-            "flow_cursor",
-            &of_shard,
-            str::to_owned,
-            |database, window| {
-                let query = format!("SELECT flow FROM flows WHERE {window} AND {is_erased}");
-                let lines = database.read(&query)?.into_iter().flatten().flatten();
-                let rows = lines.filter_map(|line| {
-                    let mut flow = SinkFlow::read(&line).ok()?;
-                    flow.line = redacted(&line);
-                    let is_covered = self.covers(flow.index, flow.pin.as_deref()?);
-                    is_covered.then(|| FlowRow::from(flow))
-                });
-                database.run(&statements.put_flows, params(rows)).map(drop)
-            },
-        )
+        (row.erases_pin || row.erases_granted_pin).then_some(row)
+    }
+
+    /// The row without its buyer, if that buyer was erased.
+    fn overwritten(&self, row: FlowRow) -> Option<FlowRow> {
+        let flow = SinkFlow::read(&row.flow).ok()?;
+        self.covers(flow.index, flow.pin.as_deref())
+            .then(|| FlowRow {
+                flow: redacted(&row.flow),
+                ..row
+            })
     }
 
     /// Whether the account was erased after the log entry at `index`.
-    fn covers(&self, index: u64, pin: &str) -> bool {
-        let erased_at = self.0.get(&PinHash::of(pin).to_string());
+    fn covers(&self, index: u64, pin: Option<&str>) -> bool {
+        let erased_at = pin.and_then(|pin| self.erased.get(&PinHash::of(pin).to_string()));
         erased_at.is_some_and(|erased_at| index < *erased_at)
-    }
-
-    /// An SQL condition: the expression `pin` is one of the accounts.
-    fn matches(&self, dialect: Dialect, pin: &str) -> String {
-        let prefix = PinHash::PREFIX;
-        let hash = match dialect {
-            Dialect::MySql => format!("SHA2(CONCAT('{prefix}', {pin}), 256)"),
-            Dialect::Postgres => {
-                format!("encode(sha256(convert_to('{prefix}' || {pin}, 'UTF8')), 'hex')")
-            }
-        };
-        let hashes: Vec<String> = self.0.keys().map(|hash| format!("'{hash}'")).collect();
-        format!("{hash} IN ({})", hashes.join(", "))
-    }
-}
-
-/// Calls `each` with conditions that divide the rows in `scope` into windows, by their `key`.
-fn for_each_window(
-    database: &mut dyn Database,
-    table: &str,
-    key: &str,
-    scope: &str,
-    literal: impl Fn(&str) -> String,
-    mut each: impl FnMut(&mut dyn Database, &str) -> Result<(), DatabaseError>,
-) -> Result<(), DatabaseError> {
-    let mut rest = scope.to_owned();
-    loop {
-        let next = format!(
-            "SELECT {key} FROM {table} WHERE {rest} ORDER BY {key} LIMIT 1 OFFSET {WINDOW_ROWS}"
-        );
-        let Some(next) = database.read(&next)?.into_iter().flatten().flatten().next() else {
-            return each(database, &rest);
-        };
-        let next = literal(&next);
-        each(database, &format!("{rest} AND {key} < {next}"))?;
-        rest = format!("{scope} AND {key} >= {next}");
     }
 }
 
 /// A flow's line with null in place of its buyer and without keys, exactly as a node sends it
 /// after an erasure.
-pub(super) fn redacted(line: &str) -> String {
+fn redacted(line: &str) -> String {
     let flow: Value = serde_json::from_str(line).unwrap_or_default();
     let keys = format!(",\"key_hashes\":{}", flow["key_hashes"]);
     BUYER_FIELDS

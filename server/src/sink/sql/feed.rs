@@ -123,6 +123,9 @@ pub(super) async fn poll_backlog(
         let entries_until = |cursor: u64| (cursor >> 16).saturating_sub(page.after >> 16);
         let (read, all) = (entries_until(page.next), entries_until(page.end));
         let flows = page.flows().len() as u64 * all.max(read) / read.max(1);
+        if flows == 0 && page.is_last() {
+            progress.on_advanced();
+        }
         let oldest = page
             .flows()
             .next()

@@ -5,7 +5,9 @@
 //! - `writer` runs the sessions. In each, `pipeline` reads the `feed`, converts flows to rows in
 //!   `changes`, and writes them as a `batch` that advances the `position`.
 //! - `start` brings new or older tables to one log entry. For that, `repair` compares them with a
-//!   `snapshot` of the cluster. `reconcile` does the same after a restore or a gap.
+//!   `snapshot` of the cluster. `reconcile` does the same after a restore or a gap, behind
+//!   its `safeguards`.
+//! - `erasure` overwrites an erased buyer in the rows that `buyer_index` finds.
 //! - `rebuild` reconstructs a cluster's state from the tables.
 //!
 //! Invariant: one transaction both advances the cursors, by compare-and-set, and writes the
@@ -13,6 +15,7 @@
 //! crashes or concurrent sinks, and the tables are a state that the cluster had.
 
 mod batch;
+mod buyer_index;
 mod changes;
 mod database;
 mod dialect;
@@ -25,6 +28,7 @@ mod rebuild;
 mod reconcile;
 mod repair;
 mod rows;
+mod safeguards;
 mod schema;
 mod snapshot;
 mod start;
@@ -32,16 +36,21 @@ mod stocks;
 mod tables;
 mod writer;
 
+use std::ffi::OsStr;
+use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
+
+use clap::builder::{TypedValueParser, ValueParserFactory};
+use clap::error::ErrorKind;
 
 use self::database::{Database, DatabaseError, mysql, postgres};
 use self::dialect::Dialect;
 use crate::program::Failure;
 use crate::settings::secret_file;
 
-pub(super) use rebuild::read;
+pub(super) use rebuild::{RebuiltState, read};
 pub(super) use writer::{SqlWriter, WriterOptions};
 
 /// The variable with the database's password.
@@ -51,7 +60,7 @@ const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
 /// may have to wait for another client's lock.
 pub(crate) const DATABASE_TIMEOUT_S: u32 = 120;
 
-/// A validated database URL, without a password.
+/// A validated database URL. It is displayed without the password that its parameters may have.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseUrl {
     url: String,
@@ -91,6 +100,52 @@ impl FromStr for DatabaseUrl {
     }
 }
 
+impl fmt::Display for DatabaseUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (address, parameters) = self.url.split_once('?').unwrap_or((&self.url, ""));
+        f.write_str(address)?;
+        let mut separator = '?';
+        for parameter in parameters.split_terminator('&') {
+            match parameter.split_once('=') {
+                Some((name, _)) if name.to_lowercase().contains("pass") => {
+                    write!(f, "{separator}{name}=***")?;
+                }
+                _ => write!(f, "{separator}{parameter}")?,
+            }
+            separator = '&';
+        }
+        Ok(())
+    }
+}
+
+/// Parses a [`DatabaseUrl`] for clap, whose own errors quote the value with its password.
+#[derive(Debug, Clone)]
+pub(crate) struct DatabaseUrlParser;
+
+impl TypedValueParser for DatabaseUrlParser {
+    type Value = DatabaseUrl;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<DatabaseUrl, clap::Error> {
+        value.to_string_lossy().parse().map_err(|why| {
+            let message = format!("invalid address of the database: {why}");
+            command.clone().error(ErrorKind::ValueValidation, message)
+        })
+    }
+}
+
+impl ValueParserFactory for DatabaseUrl {
+    type Parser = DatabaseUrlParser;
+
+    fn value_parser() -> DatabaseUrlParser {
+        DatabaseUrlParser
+    }
+}
+
 impl DatabaseUrl {
     /// The SQL script that creates the tables.
     pub(crate) fn schema(&self) -> String {
@@ -111,7 +166,7 @@ impl DatabaseUrl {
                 .map(|database| Box::new(database) as _),
         };
         connected.map_err(|mut error| {
-            error.message = format!("cannot connect to {}: {}", self.url, error.message);
+            error.message = format!("cannot connect to {self}: {}", error.message);
             error
         })
     }
@@ -155,8 +210,17 @@ mod tests {
         let address: DatabaseUrl = "mariadb://shop@db:3306/shop".parse().unwrap();
         assert_eq!(address.url, "mysql://shop@db:3306/shop");
         for wrong in ["redis://db", "shop", "mysql://shop:secret@db/shop"] {
-            let why = wrong.parse::<DatabaseUrl>().unwrap_err();
+            let command = clap::Command::new("sink");
+            let why = DatabaseUrlParser.parse_ref(&command, None, OsStr::new(wrong));
+            let why = why.unwrap_err().to_string();
             assert!(!why.contains("secret"), "{why}");
         }
+    }
+
+    #[test]
+    fn a_password_among_the_parameters_is_not_shown() {
+        let url = "postgres://shop@db/shop?port=5&password=secret&sslmode=require";
+        let shown = url.parse::<DatabaseUrl>().unwrap().to_string();
+        assert_eq!(shown, url.replace("secret", "***"));
     }
 }

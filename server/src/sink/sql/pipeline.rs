@@ -16,6 +16,7 @@ use super::database::{Database, DatabaseError};
 use super::feed::{EntryFlows, config_version, read_pages};
 use super::position::TablePosition;
 use super::rows::PromotionRow;
+use super::schema::SqlSchema;
 use super::stocks::{PromotionStock, Stocks};
 use super::writer::{KEEPALIVE_INTERVAL, SessionEnd, SqlSession, SqlWriter};
 use crate::program::Failure;
@@ -56,6 +57,7 @@ impl SqlSession<'_> {
         let mut batch_writer = BatchWriter {
             writer,
             database: &mut *self.database,
+            schema: &self.schema,
             config: position.config.clone(),
             uncommitted: until.map(|_| 0),
         };
@@ -142,6 +144,7 @@ fn gather(
 struct BatchWriter<'a> {
     writer: &'a SqlWriter,
     database: &'a mut dyn Database,
+    schema: &'a SqlSchema,
     /// The configuration in the tables.
     config: Option<String>,
     /// While the tables catch up with a snapshot: the flows in the open transaction.
@@ -175,11 +178,11 @@ impl BatchWriter<'_> {
                 self.database.execute("BEGIN")?;
                 *uncommitted = 0;
             }
-            batch.write(self.database)?;
+            batch.write(self.database, self.schema)?;
             *uncommitted += flows;
         } else {
             self.database.execute("BEGIN")?;
-            batch.write(self.database)?;
+            batch.write(self.database, self.schema)?;
             self.database.execute("COMMIT")?;
         }
         self.writer.written.send_modify(|written| {

@@ -9,6 +9,7 @@ use super::database::{Database, DatabaseError};
 use super::dialect::Statements;
 use super::rows::{CursorRow, StateRow, params};
 use super::schema::SqlSchema;
+use super::tables::SINK_STATE;
 
 /// Which orders to copy from a snapshot of the cluster. Promotions are always copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl TablePosition {
             config: None,
             only_promotion_id: None,
         };
-        if !schema.has_state {
+        if !schema.has(&SINK_STATE) {
             return Ok(Some(position));
         }
         // A sink of commit b78fc2d moves only the cursors of the shards. It may have written here
@@ -111,7 +112,7 @@ impl TablePosition {
         self.shards.values().copied().fold(self.cursor, u64::max)
     }
 
-    /// Overwrites the row of `sink_state`.
+    /// Overwrites the row of `sink_state`. The index of buyers then counts as incomplete.
     pub(super) fn write_state(
         &self,
         database: &mut dyn Database,
@@ -124,6 +125,7 @@ impl TablePosition {
             pending_copy: self.pending.map(|scope| scope.name().to_owned()),
             config: self.config.clone(),
             only_promotion_id: self.only_promotion_id.clone(),
+            indexed_cursor: None,
         };
         database.run(&statements.put_state, params([row])).map(drop)
     }

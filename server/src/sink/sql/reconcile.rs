@@ -7,13 +7,13 @@
 //! up with a snapshot, as in `start`.
 //!
 //! Invariant: a flow is deleted from the tables only after it is durable in that file.
+//! `safeguards` protects the orders.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::erasure::redacted;
 use super::position::{CopyScope, TablePosition};
 use super::repair::LOST_INDEX;
 use super::rows::FlowRow;
@@ -22,6 +22,7 @@ use super::writer::{SessionEnd, SqlSession};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 use crate::sink::end_of_entry;
+use crate::sink::flow::SinkFlow;
 
 impl SqlSession<'_> {
     /// Repairs the tables. Flows that the cluster does not have are saved to `lost`.
@@ -48,6 +49,10 @@ impl SqlSession<'_> {
         }
         let last = common.last_cursor() >> 16;
         let catch_up = self.prepare(common, true)?;
+        let is_unrelated = !is_same_history && self.is_unrelated(&catch_up.snapshot.promotions)?;
+        if is_unrelated || stored.shards.values().any(|cursor| cursor >> 16 > last) {
+            self.back_up_tables(stored, lost)?;
+        }
         let flows = self.save_lost_flows(&catch_up.position, lost)?;
         self.begin_at(&catch_up.position, true)?;
         self.rewind(&catch_up.position, last)?;
@@ -87,8 +92,27 @@ impl SqlSession<'_> {
         let (shard, before) = (flow.shard, flow.flow_cursor - 1);
         let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
         let response = self.request(self.writer.client.get(&path))?;
-        // Only one of the two histories may have erased the buyer.
-        Ok(redacted(response.text()?.trim_end()) == redacted(&flow.flow))
+        // The lines may differ: only one history may have erased the buyer, and a later version may
+        // have added fields.
+        Ok(
+            SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
+                SinkFlow::read(&flow.flow).is_ok_and(|ours| {
+                    (
+                        ours.cursor,
+                        ours.at,
+                        ours.kind,
+                        ours.order_id,
+                        ours.promotion_id,
+                    ) == (
+                        theirs.cursor,
+                        theirs.at,
+                        theirs.kind,
+                        theirs.order_id,
+                        theirs.promotion_id,
+                    )
+                })
+            }),
+        )
     }
 
     fn flows_after(
@@ -134,7 +158,8 @@ impl SqlSession<'_> {
     }
 
     /// Removes the flows and promotions that came after log entry `last`, and marks the orders that
-    /// changed after it. The snapshot restores those that the cluster has.
+    /// changed after it. The snapshot restores those that the cluster has. Purged promotions stay,
+    /// because no backup has them.
     fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");
@@ -143,7 +168,7 @@ impl SqlSession<'_> {
         }
         let end = end_of_entry(last);
         self.database.execute(&format!(
-            "DELETE FROM promotions WHERE counted_from > {end}"
+            "DELETE FROM promotions WHERE counted_from > {end} AND promotion_purged_at IS NULL"
         ))?;
         let mark = format!("UPDATE orders SET log_index = {LOST_INDEX} WHERE log_index > {last}");
         Ok(self.database.execute(&mark)?)

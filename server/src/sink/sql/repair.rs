@@ -82,7 +82,8 @@ impl SqlSession<'_> {
     fn repair_promotions(&mut self, snapshot: &mut DownloadedSnapshot) -> Result<(), SessionEnd> {
         let (statements, only) = (&self.writer.statements, &self.writer.options.promotion);
         let mut live = LiveIds::new();
-        while let Some(mut page) = self.next_page(|| snapshot.next_promotion())? {
+        let mut promotions = std::mem::take(&mut snapshot.promotions).into_iter();
+        while let Some(mut page) = self.next_page(|| Ok(promotions.next()))? {
             live.extend(page.iter().map(|row| row.promotion_id.as_str().into()));
             page.retain(|row| only.as_ref().is_none_or(|(id, _)| *id == row.promotion_id));
             self.database
@@ -140,8 +141,8 @@ impl SqlSession<'_> {
         database.run(&statements.put_lines, params(lines)).map(drop)
     }
 
-    /// Handles the orders that the snapshot lacks. An order of a lost history is removed. Any other
-    /// was purged, and keeps its rows.
+    /// Handles the orders that the snapshot lacks. An order of a lost history is removed, unless
+    /// that history had purged it. Any other was purged, and keeps its rows.
     fn retire_orders(
         &mut self,
         live: &LiveIds,
@@ -151,7 +152,7 @@ impl SqlSession<'_> {
         let statements = &self.writer.statements;
         self.schema.scan(
             &mut *self.database,
-            &format!("order_purged_at IS NULL OR log_index = {LOST_INDEX}"),
+            "order_purged_at IS NULL",
             |row: &OrderRow| &row.order_id,
             |database, rows| {
                 let (mut lost, mut purged) = (Vec::new(), Vec::new());

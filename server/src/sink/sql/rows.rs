@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::database::{DatabaseError, ErrorCause, Param, ResultRow, RowParams};
 use super::tables::{
-    CURSORS, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE, SqlTable,
+    BUYER_INDEX, CURSORS, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE,
+    SqlTable,
 };
 use crate::sink::flow::{SinkFlow, StoredKey, StoredLine};
 
@@ -269,6 +270,16 @@ row! {
         /// The response of `GET /v1/config`.
         config: Option<String>,
         only_promotion_id: Option<String>,
+        /// `buyer_index` is complete if this equals `feed_cursor`.
+        indexed_cursor: Option<u64>,
+    }
+}
+
+row! {
+    /// A row of `buyer_index`.
+    BuyerRow of BUYER_INDEX {
+        buyer_key: u64,
+        buyer_order_id: String,
     }
 }
 

@@ -1,12 +1,12 @@
 //! Creates, checks and migrates the tables, and reads rows from them.
 //!
-//! Invariant: a migration only adds a table and nullable columns. Programs that read the earlier
+//! Invariant: a migration only adds tables and nullable columns. Programs that read the earlier
 //! columns keep working, and so does a sink of commit b78fc2d.
 
 use super::database::{Database, DatabaseError, ErrorCause};
 use super::dialect::Dialect;
 use super::rows::{FlowRow, TableRow};
-use super::tables::{FIRST_TABLES, SINK_STATE, SqlColumn, SqlTable};
+use super::tables::{FIRST_TABLES, LATER_TABLES, SqlColumn, SqlTable};
 use crate::program::terminal::print_stderr;
 
 /// How many rows one query reads when a table is scanned.
@@ -14,7 +14,7 @@ pub(super) const PAGE_ROWS: usize = 2000;
 
 /// The statements that create all missing tables.
 pub(super) fn create_statements(dialect: Dialect) -> Vec<String> {
-    let tables = FIRST_TABLES.into_iter().chain([&SINK_STATE]);
+    let tables = FIRST_TABLES.into_iter().chain(LATER_TABLES);
     tables.flat_map(|table| dialect.create(table)).collect()
 }
 
@@ -24,7 +24,8 @@ pub(super) struct SqlSchema {
     pub(super) dialect: Dialect,
     /// The columns that a migration would add, each with the name of its table.
     missing: Vec<(&'static str, &'static SqlColumn)>,
-    pub(super) has_state: bool,
+    /// The tables that a migration would add.
+    missing_tables: Vec<&'static SqlTable>,
 }
 
 impl SqlSchema {
@@ -34,8 +35,16 @@ impl SqlSchema {
         database: &mut dyn Database,
         dialect: Dialect,
     ) -> Result<Self, DatabaseError> {
-        let mut missing = Vec::new();
-        for table in FIRST_TABLES {
+        let (mut missing, mut missing_tables) = (Vec::new(), Vec::new());
+        let mut tables = FIRST_TABLES.to_vec();
+        for table in LATER_TABLES {
+            if lacks(database, table, "1", ErrorCause::NoTable)? {
+                missing_tables.push(table);
+            } else {
+                tables.push(table);
+            }
+        }
+        for table in tables {
             if !lacks(database, table, &table.names(), ErrorCause::NoColumn)? {
                 continue;
             }
@@ -48,26 +57,32 @@ impl SqlSchema {
                 }
             }
         }
-        let names = SINK_STATE.names();
         Ok(SqlSchema {
             dialect,
             missing,
-            has_state: !lacks(database, &SINK_STATE, &names, ErrorCause::NoTable)?,
+            missing_tables,
         })
     }
 
-    /// Adds the missing columns and the missing table. It may be interrupted and repeated.
+    /// Whether the table exists.
+    pub(super) fn has(&self, table: &SqlTable) -> bool {
+        self.missing_tables
+            .iter()
+            .all(|missing| missing.name != table.name)
+    }
+
+    /// Adds the missing columns and tables. It may be interrupted and repeated.
     pub(super) fn migrate(&mut self, database: &mut dyn Database) -> Result<(), DatabaseError> {
         let mut statements = Vec::new();
-        for table in FIRST_TABLES {
+        for table in FIRST_TABLES.into_iter().chain(LATER_TABLES) {
             let missing = self.missing.iter().filter(|(of, _)| *of == table.name);
             let columns: Vec<&SqlColumn> = missing.map(|(_, column)| *column).collect();
             if !columns.is_empty() {
                 statements.push(self.dialect.add_columns(table, &columns));
             }
         }
-        if !self.has_state {
-            statements.extend(self.dialect.create(&SINK_STATE));
+        for table in &self.missing_tables {
+            statements.extend(self.dialect.create(table));
         }
         for (done, statement) in statements.iter().enumerate() {
             database.execute(statement).map_err(|mut error| {
@@ -85,7 +100,7 @@ impl SqlSchema {
             print_stderr("the tables of an earlier version were migrated");
         }
         self.missing.clear();
-        self.has_state = true;
+        self.missing_tables.clear();
         Ok(())
     }
 
@@ -119,11 +134,20 @@ impl SqlSchema {
         database: &mut dyn Database,
         keys: impl Iterator<Item = &'a str>,
     ) -> Result<Vec<R>, DatabaseError> {
+        self.select_by(database, R::TABLE.columns[0].name, keys)
+    }
+
+    /// Reads the rows that have one of `keys` in `column`.
+    pub(super) fn select_by<'a, R: TableRow>(
+        &self,
+        database: &mut dyn Database,
+        column: &str,
+        keys: impl Iterator<Item = &'a str>,
+    ) -> Result<Vec<R>, DatabaseError> {
         let keys: Vec<String> = keys.map(|key| self.dialect.literal(key)).collect();
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let column = R::TABLE.columns[0].name;
         self.select(
             database,
             &format!("WHERE {column} IN ({})", keys.join(", ")),

@@ -20,15 +20,15 @@ use crate::sink::flow::{StoredKey, StoredLine, number_in_text};
 /// The time that the node may take to catch up with its leader before it responds.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A downloaded snapshot. Its promotions must be read before its orders.
+/// A downloaded snapshot.
 pub(super) struct DownloadedSnapshot {
     /// It includes exactly the flows up to this cursor.
     pub(super) cursor: u64,
     /// When it was taken.
     pub(super) at: String,
+    pub(super) promotions: Vec<PromotionRow>,
+    /// The orders that are left to read.
     lines: Lines<BufReader<File>>,
-    /// The promotions that are left to read.
-    promotions: usize,
 }
 
 #[derive(Deserialize)]
@@ -95,23 +95,17 @@ impl DownloadedSnapshot {
         })?;
         let mut lines = BufReader::new(file).lines();
         let head: HeadLine = next(&mut lines)?.ok_or_else(|| unreadable(&"it is empty"))?;
+        let promotion = |_| {
+            let row = next(&mut lines)?.and_then(|line| promotion_row(&line, head.cursor));
+            row.ok_or_else(|| unreadable(&"a promotion is incomplete"))
+        };
+        let promotions: Result<_, _> = (0..head.promotions).map(promotion).collect();
         Ok(DownloadedSnapshot {
             cursor: head.cursor,
             at: time(&head.at),
+            promotions: promotions?,
             lines,
-            promotions: head.promotions,
         })
-    }
-
-    /// The next promotion.
-    pub(super) fn next_promotion(&mut self) -> Result<Option<PromotionRow>, Failure> {
-        let Some(left) = self.promotions.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.promotions = left;
-        let row = next(&mut self.lines)?.and_then(|line| promotion_row(&line, self.cursor));
-        row.map(Some)
-            .ok_or_else(|| unreadable(&"a promotion is incomplete"))
     }
 
     /// The next order.

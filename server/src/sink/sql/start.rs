@@ -8,6 +8,7 @@
 
 use qiang_engine::routing::SHARDS;
 
+use super::buyer_index;
 use super::dialect::Dialect;
 use super::feed::read_config;
 use super::position::{CopyScope, TablePosition};
@@ -23,7 +24,7 @@ use crate::sink::{StartPosition, end_of_entry};
 
 /// What the tables catch up with.
 pub(super) struct CatchUp {
-    snapshot: DownloadedSnapshot,
+    pub(super) snapshot: DownloadedSnapshot,
     /// The position from which to read the feed.
     pub(super) position: TablePosition,
 }
@@ -51,6 +52,7 @@ impl SqlSession<'_> {
             position.pending = None;
             position.config = Some(self.request(read_config(client))?);
             self.begin_at(&position, true)?;
+            buyer_index::mark_complete(&mut *self.database)?;
             self.database.execute("COMMIT")?;
             return Ok(position);
         }

@@ -30,7 +30,7 @@ pub(super) struct SqlColumn {
     pub(super) name: &'static str,
     pub(super) holds: ColumnType,
     pub(super) is_nullable: bool,
-    /// Whether the tables of commit b78fc2d lack it.
+    /// Whether the table of an earlier version may lack it.
     pub(super) is_later: bool,
 }
 
@@ -201,8 +201,20 @@ pub(super) const SINK_STATE: SqlTable = SqlTable {
         may("pending_copy", ColumnType::Keyword),
         may("config", ColumnType::LongText),
         may("only_promotion_id", ColumnType::Id),
+        later("indexed_cursor", ColumnType::Number),
     ],
     key: "id",
+    indexes: &[],
+};
+
+/// The orders whose rows or flows name an account, by the account's hash: see `buyer_index`.
+pub(super) const BUYER_INDEX: SqlTable = SqlTable {
+    name: "buyer_index",
+    columns: &[
+        is("buyer_key", ColumnType::Number),
+        is("buyer_order_id", ColumnType::Id),
+    ],
+    key: "buyer_key, buyer_order_id",
     indexes: &[],
 };
 
@@ -229,6 +241,9 @@ pub(super) const ERASURES: SqlTable = SqlTable {
 
 /// The tables that commit b78fc2d created.
 pub(super) const FIRST_TABLES: [&SqlTable; 5] = [&FLOWS, &ORDERS, &LINES, &PROMOTIONS, &CURSORS];
+
+/// The tables that a migration adds.
+pub(super) const LATER_TABLES: [&SqlTable; 2] = [&SINK_STATE, &BUYER_INDEX];
 
 impl SqlTable {
     /// The names of all columns, with commas between them.

@@ -20,6 +20,7 @@ use super::database::{Database, DatabaseError, ErrorCause};
 use super::dialect::Statements;
 use super::feed::{FeedStart, poll_backlog, poll_config};
 use super::position::TablePosition;
+use super::safeguards::REBUILD_ADVICE;
 use super::schema::{SqlSchema, create_statements};
 use super::{DatabaseLogin, DatabaseUrl};
 use crate::client::Client;
@@ -47,6 +48,8 @@ pub(in crate::sink) struct WriterOptions {
     /// If set, the tables are first reconciled with the cluster. Flows that only the tables have
     /// are saved to this file.
     pub(in crate::sink) reconcile: Option<PathBuf>,
+    /// Whether to reconcile even if that may lose orders.
+    pub(in crate::sink) force: bool,
     /// Types of flows that have a row in `flows`; empty for all.
     pub(in crate::sink) types: Vec<String>,
     /// If set, the id and the shard of the only promotion whose flows are written.
@@ -56,7 +59,7 @@ pub(in crate::sink) struct WriterOptions {
 /// Writes flows until it is stopped.
 pub(in crate::sink) struct SqlWriter {
     pub(super) address: DatabaseUrl,
-    login: DatabaseLogin,
+    pub(super) login: DatabaseLogin,
     pub(super) statements: Statements,
     pub(super) client: Client,
     pub(super) options: WriterOptions,
@@ -152,10 +155,13 @@ impl SqlWriter {
             match end {
                 Ok(()) | Err(SessionEnd::Stopped) => return Ok(()),
                 Err(SessionEnd::Failed(failure)) => {
-                    if failure.has_code("other_history") || failure.has_code("flows_forgotten") {
-                        print_stderr(
-                            "--reconcile FILE repairs the tables and continues: see docs/guides/sql.md",
-                        );
+                    let repair = "--reconcile FILE repairs the tables and continues";
+                    if failure.has_code("other_history") {
+                        print_stderr(format_args!(
+                            "{REBUILD_ADVICE}. After a restore, a rebuild or a recovery, {repair}"
+                        ));
+                    } else if failure.has_code("flows_forgotten") {
+                        print_stderr(repair);
                     }
                     return Err(failure);
                 }

@@ -5,6 +5,7 @@
 //! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
 //! Delivery is at least once: what follows the last checkpoint is resent with the same id.
 
+mod refresh;
 mod retry;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use ring::hmac;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
+use self::refresh::Refresher;
 use self::retry::{cause_of, retry_after};
 use super::FlowOptions;
 use super::change_source::{Cursors, SinkSource};
@@ -84,6 +86,7 @@ struct Webhook {
     types: Vec<String>,
     give_up_after: Duration,
     dead_letters: PathBuf,
+    refresher: Refresher,
     cursors: Mutex<Cursors>,
     progress: Arc<SinkProgress>,
 }
@@ -106,6 +109,12 @@ pub(super) async fn run(
         types: options.flows.types.clone(),
         give_up_after: options.give_up_after,
         dead_letters: options.dead_letters,
+        refresher: Refresher {
+            client: client.clone(),
+            feed: options.feed,
+            wanted: state.wanted(&options.flows),
+            types: options.flows.types.clone(),
+        },
         cursors: Mutex::new(state.cursors.clone()),
         progress: progress.clone(),
     });
@@ -190,24 +199,29 @@ impl Webhook {
     async fn send_all(self: Arc<Self>, mut source: SinkSource) -> DeliveryResult {
         loop {
             let mut page = source.next(0).await?;
-            for flow in page.flows {
-                if self.types.is_empty() || self.types.contains(&flow.kind) {
-                    self.send(&flow).await?;
+            for next in 0..page.flows.len() {
+                if self.types.is_empty() || self.types.contains(&page.flows[next].kind) {
+                    self.send(&mut page.flows[next..]).await?;
                 }
+                let flow = &page.flows[next];
                 self.cursors().insert(flow.shard, flow.cursor);
-                self.progress.on_delivered(flow.index, &flow, 1);
+                self.progress.on_delivered(flow.index, flow, 1);
             }
             self.cursors().append(&mut page.cursors);
         }
     }
 
-    /// Sends a flow, retrying until it is accepted or is written to the dead-letter file.
-    async fn send(&self, flow: &SinkFlow) -> Result<(), Failure> {
+    /// Sends the first of `flows`, retrying until it is accepted or is written to the dead-letter
+    /// file.
+    async fn send(&self, flows: &mut [SinkFlow]) -> Result<(), Failure> {
+        self.refresher.refresh_if_stale(flows).await;
         let (started_at, url) = (Instant::now(), &self.url);
         let mut backoff = RETRY_AFTER;
-        while let Some((why, requested)) = self.attempt(flow).await? {
+        while let Some((why, requested)) = self.attempt(&flows[0]).await? {
             let time_left = self.give_up_after.saturating_sub(started_at.elapsed());
             if backoff >= time_left {
+                self.refresher.refresh(flows).await;
+                let flow = &flows[0];
                 let (path, shard, cursor) = (self.dead_letters.display(), flow.shard, flow.cursor);
                 let what = match self.feed {
                     Feed::Changes => format!("the change with cursor {cursor}"),
@@ -216,6 +230,7 @@ impl Webhook {
                 print_stderr(format_args!(
                     "{url}: {why}; given up, and written to {path}: {what}"
                 ));
+                self.progress.on_dead_letter();
                 return self.write_dead_letter(flow);
             }
             // A requested delay beyond the deadline ends there, with one last attempt.
@@ -228,6 +243,7 @@ impl Webhook {
             // Add jitter, so that the senders do not retry at the same time.
             sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
             backoff = (backoff * 2).min(RETRY_AFTER_MAX);
+            self.refresher.refresh(flows).await;
         }
         Ok(())
     }

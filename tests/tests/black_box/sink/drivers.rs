@@ -191,3 +191,43 @@ fn each_sslmode_means_what_it_means_to_libpq() {
         wait_for_sessions(&[], &url);
     }
 }
+
+#[test]
+fn the_sink_works_in_any_sql_mode_and_retries_a_statement_that_timed_out() {
+    let flags = ["--sql-mode=ORACLE,EMPTY_STRING_IS_NULL,NO_BACKSLASH_ESCAPES,ANSI"];
+    let Some(database) = Database::start_with(DatabaseKind::MariaDb, &flags) else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    let sink = LoggedSink::start(&database.url(), &node, &[]);
+    wait_for_all(&database, &node);
+    database.query(
+        "CREATE TRIGGER slow BEFORE INSERT ON orders FOR EACH ROW \
+         SIGNAL SQLSTATE '70100' SET MYSQL_ERRNO = 1969",
+    );
+    node.grab("o-1", "alice").of("A", 1).granted();
+    sink.wait_for("(1969); trying again");
+    database.query("DROP TRIGGER slow");
+    wait_for_all(&database, &node);
+    has_everything(&database, &node, &["A".to_owned()]);
+}
+
+#[test]
+fn an_encoding_that_lacks_a_character_is_named() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    database
+        .query("CREATE DATABASE latin OWNER shop ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0");
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    node.grab("o-1", "张三").of("A", 1).granted();
+    let url = format!("postgres://shop@{}/latin", database.address());
+    run(&mut Database::sink_to(
+        &url,
+        &node.http_address(),
+        &["--create-tables"],
+    ))
+    .fails_naming(2, &["has the encoding LATIN1", "ENCODING 'UTF8'"]);
+}

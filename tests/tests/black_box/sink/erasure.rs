@@ -13,7 +13,9 @@ fn tables_have_leaver(database: &Database) -> [bool; 2] {
 }
 
 fn drop_tables(database: &Database) {
-    database.query("DROP TABLE flows, orders, order_lines, promotions, cursors, sink_state");
+    database.query(
+        "DROP TABLE flows, orders, order_lines, promotions, cursors, sink_state, buyer_index",
+    );
 }
 
 fn overwrites_an_erased_buyer(kind: DatabaseKind) {
@@ -65,6 +67,9 @@ fn overwrites_an_erased_buyer(kind: DatabaseKind) {
         database.query("SELECT order_id FROM flows WHERE flow LIKE '%bob%'"),
         [["third"]]
     );
+    let indexed = "SELECT buyer_order_id FROM buyer_index \
+        WHERE buyer_order_id IN ('kept', 'second', 'third', 'paid', 'purged')";
+    assert_eq!(database.query(indexed), [["third"]]);
     assert_rebuilds_exactly(&database, &node);
 }
 
@@ -84,7 +89,7 @@ fn an_erased_buyer_is_overwritten_in_postgresql() {
 }
 
 #[test]
-fn tables_of_one_promotion_are_scanned_beyond_the_first_window() {
+fn an_erasure_scans_the_tables_only_if_an_earlier_version_has_written_rows() {
     let Some(database) = Database::start(DatabaseKind::Postgres) else {
         return;
     };
@@ -101,13 +106,18 @@ fn tables_of_one_promotion_are_scanned_beyond_the_first_window() {
         });
     };
     wait_for_count("orders WHERE state = 'returned'", "1");
-    // Rows of orders that were purged long ago. Each window starts and ends with the account.
+    // Rows of orders that were purged long ago, without entries in the index. They fill two pages.
     database.query(
         "INSERT INTO orders (order_id, state, pin, granted_pin, log_index) \
          SELECT 'old-' || n, 'confirmed', pin, pin, 1 \
-         FROM generate_series(1, 20100) n, orders WHERE order_id = 'paid'",
+         FROM generate_series(1, 2100) n, orders WHERE order_id = 'paid'",
     );
+    erase(&node, LEAVER).expect(200);
+    wait_for_count("orders WHERE pin LIKE 'leaver%'", "2100");
+    // An earlier version advances only `feed_cursor`.
+    database.query("UPDATE sink_state SET indexed_cursor = 1");
     erase(&node, LEAVER).expect(200);
     wait_for_count("orders WHERE pin LIKE 'leaver%'", "0");
     assert_eq!(tables_have_leaver(&database), [false, false]);
+    wait_for_count("sink_state WHERE indexed_cursor = feed_cursor", "1");
 }

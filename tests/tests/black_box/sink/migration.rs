@@ -17,7 +17,7 @@ fn use_released_tables(database: &Database, kind: DatabaseKind) {
     let copy =
         |table| format!("CREATE TABLE copy_{table} AS SELECT * FROM {table}; DROP TABLE {table};");
     database.query(&format!(
-        "{} DROP TABLE sink_state; {schema}",
+        "{} DROP TABLE sink_state, buyer_index; {schema}",
         TABLES.map(copy).concat()
     ));
     let fill = |table| {

@@ -222,6 +222,61 @@ fn tables_in_postgresql_are_reconciled_to_one_state() {
 }
 
 #[test]
+fn tables_follow_an_unrelated_cluster_only_by_force_and_can_be_brought_back() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(10).create();
+    node.grab("paid", "alice").of("A", 3).granted();
+    node.order("paid").confirm().expect(200);
+    let sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    drop(sink);
+    let state = whole_state(&node);
+    let reconcile = |cluster: &Node| {
+        let mut sink = database.sink(&cluster.http_address(), &["--reconcile"]);
+        sink.arg(node.scratch("lost.ndjson"));
+        sink
+    };
+    let orders = || database.query("SELECT order_id FROM orders").concat();
+
+    let unrelated = Node::start();
+    unrelated.promotion("A").quantity(10).create();
+    run(&mut reconcile(&unrelated)).fails_naming(1, &["paid units: 3", "rebuild --from-sql"]);
+    assert_eq!(orders(), ["paid"]);
+
+    let history = database.query("SELECT history, feed_cursor / 65536 FROM sink_state");
+    let backup = node.scratch(&format!("lost.ndjson.{}.backup", history[0].join("-")));
+    let follow = |cluster: &Node, expected: &[&str]| {
+        let mut forced = reconcile(cluster);
+        forced.arg("--force");
+        let _sink = Sink::of(forced);
+        wait_until(WITHIN, "the tables follow the cluster", || {
+            let found = orders();
+            (found == expected)
+                .then_some(())
+                .ok_or(format!("{found:?}"))
+        });
+    };
+    // The new cluster's log is longer than the old one, so its length is no guard.
+    for _ in 0..10 {
+        unrelated.promotion_by_id("A").stop().expect(200);
+        unrelated.promotion_by_id("A").resume().expect(200);
+    }
+    follow(&unrelated, &[]);
+    let restore = [
+        "raft",
+        "snapshot",
+        "restore",
+        backup.to_str().expect("UTF-8"),
+    ];
+    let recovered = node_created_by(&restore, &[], &node.scratch("recovered"));
+    assert_eq!(whole_state(&recovered), state);
+    follow(&recovered, &["paid"]);
+}
+
+#[test]
 fn units_of_orders_from_before_the_sink_are_reported_and_not_held() {
     let Some(database) = Database::start(DatabaseKind::Postgres) else {
         return;

@@ -27,6 +27,8 @@ struct Received {
 struct Service {
     port: u16,
     received: Arc<Mutex<Vec<Received>>>,
+    /// The requests that are still to be rejected. The listener and each connection share it.
+    refusals: Arc<Mutex<usize>>,
 }
 
 impl Service {
@@ -38,14 +40,19 @@ impl Service {
         let port = free_port();
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         let received = Arc::new(Mutex::new(Vec::new()));
-        let (to, left) = (received.clone(), Arc::new(Mutex::new(refusals)));
+        let refusals = Arc::new(Mutex::new(refusals));
+        let (to, left) = (received.clone(), refusals.clone());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (to, left) = (to.clone(), left.clone());
                 std::thread::spawn(move || drop(serve(&stream, &to, &left, refusal)));
             }
         });
-        Self { port, received }
+        Self {
+            port,
+            received,
+            refusals,
+        }
     }
 
     /// The accepted requests, once there are `count` of them.
@@ -209,6 +216,45 @@ fn an_undeliverable_flow_goes_to_the_dead_letter_file_and_delivery_continues() {
     drop(running);
     let kept = std::fs::read_to_string(letters).expect("the first flow");
     assert!(kept.contains("promotion_created"), "{kept}");
+}
+
+#[test]
+fn neither_a_retry_nor_a_dead_letter_names_a_buyer_who_was_erased_meanwhile() {
+    for (feed, kind, minutes) in [("changes", "order.granted", "0"), ("flows", "granted", "9")] {
+        let node = Node::start();
+        node.promotion("A").quantity(10).create();
+        for order in ["o-1", "o-2"] {
+            node.grab(order, LEAVER).of("A", 1).granted();
+            node.order(order).confirm().expect(200);
+        }
+        let service = Service::start(1);
+        // The first request gets its response only once this lock is released.
+        let blocked = service.refusals.lock().expect("the lock is not poisoned");
+        let letters = node.scratch("letters.ndjson");
+        let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
+        hook.args(["--feed", feed, "--types", kind, "--give-up-after", minutes]);
+        let _running = Hook(
+            hook.arg("--dead-letters")
+                .arg(&letters)
+                .spawn()
+                .expect("a webhook"),
+        );
+        wait_until(WITHIN, "the sink has connected", || {
+            let holders = Arc::strong_count(&service.refusals);
+            (holders > 2).then_some(()).ok_or(holders.to_string())
+        });
+        erase(&node, LEAVER).expect(200);
+        drop(blocked);
+        let lines = wait_until(WITHIN, "both grants are delivered or given up", || {
+            let mut lines = service.bodies();
+            let dead = std::fs::read_to_string(&letters).unwrap_or_default();
+            lines.extend(dead.lines().map(str::to_owned));
+            (lines.len() == 2)
+                .then(|| lines.concat())
+                .ok_or(format!("{lines:?}"))
+        });
+        assert!(!has_leaver(&lines), "{lines}");
+    }
 }
 
 #[test]

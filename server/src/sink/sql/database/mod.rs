@@ -19,6 +19,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The approximate maximum bytes per statement. Databases reject messages above a few megabytes.
 const STATEMENT_BYTES: usize = 1 << 20;
 
+/// What to do if the database cannot store every character.
+const ENCODING_ADVICE: &str = "the encoding must hold all of Unicode: use a PostgreSQL database with \
+    ENCODING 'UTF8', or MySQL tables with the character set utf8mb4";
+
 /// A database error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -39,6 +43,8 @@ pub(super) enum ErrorCause {
     NoDatabase,
     NoTable,
     NoColumn,
+    /// The database or a column cannot store every Unicode character.
+    Encoding,
     DiskFull,
     /// The server is a standby, as during a failover.
     ReadOnly,
@@ -59,6 +65,7 @@ impl DatabaseError {
             ErrorCause::NoColumn => {
                 "a table with this name exists with different columns: give the sink its own database"
             }
+            ErrorCause::Encoding => ENCODING_ADVICE,
             ErrorCause::DiskFull => {
                 "free some disk space: nothing is lost, and the sink resumes from its cursors"
             }
@@ -103,6 +110,7 @@ impl From<DatabaseError> for Failure {
             ErrorCause::DatabaseUrl
             | ErrorCause::NoDatabase
             | ErrorCause::NoTable
+            | ErrorCause::Encoding
             | ErrorCause::NoColumn => Failure::Usage(error.message),
             ErrorCause::DiskFull
             | ErrorCause::ReadOnly

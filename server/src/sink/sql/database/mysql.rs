@@ -71,8 +71,22 @@ impl MySql {
             connection,
             timeout,
         };
+        database.set_sql_mode()?;
         database.set_isolation_level()?;
         Ok(database)
+    }
+
+    /// Keeps only the server's modes that check values. Others, such as `ORACLE` and
+    /// `EMPTY_STRING_IS_NULL`, change the syntax or the meaning of the sink's statements.
+    fn set_sql_mode(&mut self) -> Result<(), DatabaseError> {
+        let rows = self.read("SELECT @@SESSION.sql_mode")?;
+        let modes = rows.iter().flatten().flatten();
+        let kept: Vec<&str> = modes
+            .flat_map(|modes| modes.split(','))
+            .filter(|mode| mode.starts_with("STRICT_") || *mode == "NO_ENGINE_SUBSTITUTION")
+            .collect();
+        // The comma keeps the string from being empty, which one of the modes would turn into null.
+        self.execute(&format!("SET SESSION sql_mode = '{},'", kept.join(",")))
     }
 
     /// READ COMMITTED avoids gap locks, which the sink does not need. But a server that logs
@@ -186,21 +200,45 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
         };
         return DatabaseError::new(cause, message);
     };
-    let message = &refused.message;
-    let cause = match refused.code {
-        1044 | 1045 | 1142 | 1143 | 1227 | 1698 => ErrorCause::Access,
+    let (code, message) = (refused.code, &refused.message);
+    DatabaseError::new(cause_of(code, message), format!("{message} ({code})"))
+}
+
+/// The cause of an error of the server. From 1900 on, MySQL and MariaDB number their errors
+/// separately. The sink's statements cannot cause what these numbers mean to the other server.
+#[expect(
+    clippy::match_same_arms,
+    reason = "each group of codes has its own comment"
+)]
+fn cause_of(code: u16, message: &str) -> ErrorCause {
+    match code {
+        // Missing privileges, a wrong or expired password, a refused host, or a locked account.
+        1044 | 1045 | 1130 | 1142 | 1143 | 1227 | 1698 | 1820 | 1862 | 3118 | 4151 => {
+            ErrorCause::Access
+        }
         1049 => ErrorCause::NoDatabase,
         1146 => ErrorCause::NoTable,
+        1253 | 1267 | 1977 | 3988 => ErrorCause::Encoding,
+        1366 if message.contains("string") => ErrorCause::Encoding,
         1054 | 1364 | 1366 => ErrorCause::NoColumn,
         1021 | 1114 => ErrorCause::DiskFull,
         // A file write error with errno 28 (ENOSPC).
-        3 | 1026 | 1030 if message.contains("28") => ErrorCause::DiskFull,
-        1290 | 1792 | 1836 => ErrorCause::ReadOnly,
-        // Too many connections, a shutdown, a lock timeout or a deadlock.
-        1040 | 1053 | 1077 | 1079 | 1205 | 1213 | 1927 | 3024 => ErrorCause::Transient,
+        3 | 1026 | 1030 | 1180 if message.contains("28") => ErrorCause::DiskFull,
+        1290 | 1792 | 1836 | 1874 => ErrorCause::ReadOnly,
+        // A limit on memory, connections, locks, transactions or prepared statements.
+        1037 | 1040 | 1041 | 1129 | 1135 | 1203 | 1206 | 1226 | 1461 | 1637 => {
+            ErrorCause::Transient
+        }
+        // A shutdown, offline mode, or a Galera node that is not ready.
+        1047 | 1053 | 1077..=1080 | 3032 => ErrorCause::Transient,
+        // The server has ended the connection.
+        1152 | 1158..=1161 | 1184 | 1927 | 3169 | 4031 => ErrorCause::Transient,
+        // The statement was killed or has timed out.
+        1205 | 1317 | 1969 | 3024 => ErrorCause::Transient,
+        // A conflict with another transaction or a change of the schema, or a failed commit.
+        1020 | 1180 | 1213 | 1297 | 1412 | 1615 | 3100 | 3101 => ErrorCause::Transient,
         _ => ErrorCause::Other,
-    };
-    DatabaseError::new(cause, format!("{message} ({})", refused.code))
+    }
 }
 
 /// Rows as a JSON array of objects, without the null values.
@@ -230,4 +268,22 @@ fn in_json(columns: &[SqlColumn], rows: &[RowParams]) -> String {
     out.pop_if(|last| *last == b',');
     out.push(b']');
     String::from_utf8(out).expect("JSON is UTF-8")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_that_pass_are_retried_and_mistakes_are_not() {
+        let is_retried = |code| DatabaseError::new(cause_of(code, ""), "").is_transient();
+        for code in [1020, 1047, 1203, 1317, 1615, 1874, 1969, 3101, 4031] {
+            assert!(is_retried(code), "{code}");
+        }
+        for code in [1045, 1062, 1064, 1146, 1366, 1862] {
+            assert!(!is_retried(code), "{code}");
+        }
+        let wrong_text = cause_of(1366, "Incorrect string value: '\\xE6' for column 'title'");
+        assert_eq!(wrong_text, ErrorCause::Encoding);
+    }
 }

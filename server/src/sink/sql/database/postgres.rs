@@ -4,6 +4,7 @@
 //! transaction in another session. Statements are unnamed, and times are sent in binary.
 
 use std::future::Future;
+use std::sync::Once;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
@@ -14,7 +15,10 @@ use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 use super::postgres_arrays::column_arrays;
 use super::postgres_tls::{MakeTls, TlsPolicy};
-use super::{CONNECT_TIMEOUT, Database, DatabaseError, ErrorCause, ResultRow, RowParams};
+use super::{
+    CONNECT_TIMEOUT, Database, DatabaseError, ENCODING_ADVICE, ErrorCause, ResultRow, RowParams,
+};
+use crate::program::terminal::print_stderr;
 use crate::sink::sql::dialect::{Statement, StatementText};
 
 /// A startup option that reaches the server only over a direct connection. A pooler such as
@@ -56,11 +60,28 @@ impl Postgres {
             runtime.map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
         let connect = connect_with_fallback(config, &policy, tls);
         let client = call(&runtime, timeout, connect)?;
-        Ok(Self {
+        let mut database = Self {
             client,
             runtime,
             timeout,
-        })
+        };
+        database.warn_once_about_encoding()?;
+        Ok(database)
+    }
+
+    /// Another encoding works until an id or a title has a character that it lacks.
+    fn warn_once_about_encoding(&mut self) -> Result<(), DatabaseError> {
+        static WARNED: Once = Once::new();
+        let rows = self.read("SHOW server_encoding")?;
+        let encoding = rows.into_iter().flatten().flatten().next();
+        if let Some(encoding) = encoding.filter(|encoding| encoding != "UTF8") {
+            WARNED.call_once(|| {
+                print_stderr(format_args!(
+                    "warning: the database has the encoding {encoding}, but {ENCODING_ADVICE}"
+                ));
+            });
+        }
+        Ok(())
     }
 }
 
@@ -188,20 +209,25 @@ fn classify(error: &tokio_postgres::Error) -> DatabaseError {
         };
         return DatabaseError::new(cause_of, cause.to_string());
     };
-    let code = refused.code();
-    let cause = match code.code().get(..2) {
-        _ if *code == SqlState::INVALID_CATALOG_NAME => ErrorCause::NoDatabase,
-        _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => ErrorCause::Access,
-        _ if *code == SqlState::UNDEFINED_TABLE => ErrorCause::NoTable,
-        _ if *code == SqlState::UNDEFINED_COLUMN || *code == SqlState::DATATYPE_MISMATCH => {
-            ErrorCause::NoColumn
+    let (code, message) = (refused.code().code(), refused.message());
+    DatabaseError::new(cause_of(code), format!("{message} ({code})"))
+}
+
+/// The cause of an error of the server, by its SQLSTATE.
+fn cause_of(code: &str) -> ErrorCause {
+    match (code.get(..2).unwrap_or_default(), code) {
+        ("28", _) | (_, "42501") => ErrorCause::Access,
+        (_, "3D000") => ErrorCause::NoDatabase,
+        (_, "42P01") => ErrorCause::NoTable,
+        (_, "42703" | "42804") => ErrorCause::NoColumn,
+        (_, "22P05") => ErrorCause::Encoding,
+        (_, "53100") => ErrorCause::DiskFull,
+        (_, "25006") => ErrorCause::ReadOnly,
+        // Connection errors, transaction conflicts, resource limits, operator intervention, I/O
+        // errors, and the timeouts of a transaction.
+        ("08" | "40" | "53" | "55" | "57", _) | (_, "58030" | "25P03" | "25P04" | "72000") => {
+            ErrorCause::Transient
         }
-        _ if *code == SqlState::DISK_FULL => ErrorCause::DiskFull,
-        _ if *code == SqlState::READ_ONLY_SQL_TRANSACTION => ErrorCause::ReadOnly,
-        Some("28") => ErrorCause::Access,
-        // Connection errors, transaction conflicts, resource limits, and operator intervention.
-        Some("08" | "40" | "53" | "55" | "57") => ErrorCause::Transient,
         _ => ErrorCause::Other,
-    };
-    DatabaseError::new(cause, format!("{} ({})", refused.message(), code.code()))
+    }
 }

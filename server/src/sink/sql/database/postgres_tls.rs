@@ -38,6 +38,8 @@ pub(super) struct TlsPolicy {
     /// The mode of a second attempt, if the first fails.
     pub(super) fallback: Option<SslMode>,
     pub(super) check: CertificateCheck,
+    /// What `sslmode=require` leaves unchecked. Commit b78fc2d verified everything in that mode.
+    unverified: Option<&'static str>,
 }
 
 impl TlsPolicy {
@@ -54,10 +56,16 @@ impl TlsPolicy {
         }
         let is_named = authority.is_some();
         let file = authority.filter(|file| file != "system").map(PathBuf::from);
+        let unverified = match (mode, &file) {
+            ("require", Some(_)) => Some("the host name in the database's certificate"),
+            ("require", None) if !is_named => Some("the database's certificate"),
+            _ => None,
+        };
         let policy = |mode, fallback, check| TlsPolicy {
             mode,
             fallback,
             check,
+            unverified,
         };
         let required = |check| policy(SslMode::Require, None, check);
         let unchecked = |mode, fallback| policy(mode, fallback, CertificateCheck::Nothing);
@@ -84,14 +92,14 @@ impl TlsPolicy {
         Ok((format!("{address}?{}", rest.join("&")), policy))
     }
 
-    /// Warns about `sslmode=require`, because commit b78fc2d verified the certificate in that mode.
+    /// Warns about what `sslmode=require` does not verify.
     pub(super) fn warn_once(&self) {
         static WARNED: Once = Once::new();
-        if self.mode == SslMode::Require && self.check == CertificateCheck::Nothing {
+        if let Some(what) = self.unverified {
             WARNED.call_once(|| {
-                print_stderr(
-                    "sslmode=require does not verify the database's certificate: use sslmode=verify-full",
-                );
+                print_stderr(format_args!(
+                    "sslmode=require does not verify {what}: use sslmode=verify-full"
+                ));
             });
         }
     }
@@ -228,10 +236,20 @@ mod tests {
                     mode: SslMode::Require,
                     fallback: None,
                     check: CertificateCheck::Full(file),
+                    unverified: None,
                 };
                 assert_eq!(policy(&format!("{mode}sslrootcert={name}")), Ok(expected));
             }
         }
+    }
+
+    #[test]
+    fn require_with_a_ca_warns_that_the_host_name_is_not_checked() {
+        let unverified = |parameters| policy(parameters).unwrap().unverified;
+        let warning = unverified("sslmode=require&sslrootcert=ca.pem");
+        assert!(warning.is_some_and(|what| what.contains("host name")));
+        assert_eq!(unverified("sslmode=require&sslrootcert=system"), None);
+        assert_eq!(unverified("sslmode=verify-ca&sslrootcert=ca.pem"), None);
     }
 
     #[test]

@@ -1,0 +1,98 @@
+//! The checks before `--reconcile` changes the tables, which may be the only copy of the orders.
+//!
+//! Invariant: without `--force`, the tables follow only a cluster that continues their sales, and
+//! lose an order only after a backup has it.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use super::database::DatabaseError;
+use super::position::TablePosition;
+use super::rebuild;
+use super::rows::PromotionRow;
+use super::writer::{SessionEnd, SqlSession};
+use crate::program::terminal::print_stderr;
+use crate::program::{AtomicFile, Failure};
+use crate::sink::{now, write_backup};
+
+/// What to do if the cluster has lost its data.
+pub(super) const REBUILD_ADVICE: &str = "If the cluster has lost its data, these tables may be \
+    the only copy of its orders: stop it, and restore a backup or run \
+    `qiang flows rebuild --from-sql`";
+
+impl SqlSession<'_> {
+    /// Whether the tables have promotions, and the cluster has none of them. A cluster that was
+    /// restored, rebuilt or recovered has at least one. Without `--force`, that is an error.
+    pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
+        // The time tells a promotion from a later one with the same id.
+        let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
+        let known: HashSet<_> = cluster.iter().map(identity).collect();
+        let (mut promotions, mut paid, mut has_common) = (0, 0, false);
+        self.schema.scan(
+            &mut *self.database,
+            "1 = 1",
+            |row: &PromotionRow| &row.promotion_id,
+            |_, rows| {
+                has_common |= rows.iter().any(|row| known.contains(&identity(row)));
+                for row in rows.iter().filter(|row| row.promotion_purged_at.is_none()) {
+                    (promotions, paid) = (promotions + 1, paid + row.confirmed);
+                }
+                Ok::<_, DatabaseError>(())
+            },
+        )?;
+        let is_unrelated = !has_common && promotions > 0;
+        if !is_unrelated || self.writer.options.force {
+            return Ok(is_unrelated);
+        }
+        let server = self.writer.client.server();
+        Err(SessionEnd::Failed(Failure::Refused(format!(
+            "the cluster at {server} has none of the tables' promotions, so --reconcile would \
+             discard all of them (promotions: {promotions}, paid units: {paid}). Nothing was \
+             changed. {REBUILD_ADVICE}. Otherwise give the sink a new database, or add --force"
+        ))))
+    }
+
+    /// Saves the state in the tables as a backup next to the file `lost`.
+    pub(super) fn back_up_tables(
+        &self,
+        stored: &TablePosition,
+        lost: &Path,
+    ) -> Result<(), SessionEnd> {
+        let history = stored
+            .history
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let mut path = lost.as_os_str().to_owned();
+        path.push(format!(".{history}-{}.backup", stored.last_cursor() >> 16));
+        let path = PathBuf::from(path);
+        let shown = path.display();
+        match self.write_backup_once(&path) {
+            Ok(()) => print_stderr(format_args!(
+                "the cluster lacks the latest changes in the tables. They are saved in {shown}: \
+                 `qiang raft snapshot restore` makes a cluster from that file"
+            )),
+            Err(failure @ Failure::Connect(_)) => return Err(SessionEnd::Unreachable(failure)),
+            Err(failure) if self.writer.options.force => {
+                print_stderr(format_args!("cannot back up the tables: {failure}"));
+            }
+            Err(failure) => {
+                return Err(SessionEnd::Failed(Failure::Refused(format!(
+                    "--reconcile would remove changes that the cluster lacks, and cannot back up \
+                     the tables first: {failure}. Nothing was changed. Dump the database, then \
+                     add --force"
+                ))));
+            }
+        }
+        Ok(())
+    }
+
+    /// The name determines the content, so a session that was interrupted need not write it again.
+    fn write_backup_once(&self, path: &Path) -> Result<(), Failure> {
+        if path.exists() {
+            return Ok(());
+        }
+        let (writer, file) = (self.writer, AtomicFile::create(path)?);
+        let found = rebuild::read(&writer.address, &writer.login, rand::random(), now())?;
+        write_backup(found, file.file())?;
+        file.finish(path)
+    }
+}
