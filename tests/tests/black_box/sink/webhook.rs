@@ -382,6 +382,7 @@ fn a_connection_error_is_reported_with_its_cause() {
     let node = Node::start();
     node.promotion("A").create();
     let closed = Service {
+        refusals: Arc::default(),
         port: free_port(),
         received: Arc::default(),
     };
