@@ -115,16 +115,6 @@ pub(crate) fn next_entry(cursor: u64) -> u64 {
     (cursor.saturating_add(1) >> POSITION_BITS).max(FIRST_ENTRY)
 }
 
-/// How many records of entry `index` a reader at `cursor` has already read. `index` is the reader's
-/// next entry or later.
-fn records_read(index: u64, cursor: u64) -> usize {
-    if index == cursor >> POSITION_BITS {
-        usize::try_from((cursor & LAST) + 1).expect("the masked value fits")
-    } else {
-        0
-    }
-}
-
 /// The result of reading one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
@@ -258,7 +248,8 @@ impl FlowReader {
                     let records = ChangeSet::records_of(shard_index, &change_set)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
-                    let later = flows_of(self.shard, next, records).skip(records_read(next, after));
+                    let all = flows_of(self.shard, next, records);
+                    let later = all.skip_while(|flow| flow.cursor <= after);
                     flows.extend(later.filter(|flow| wanted(&flow.record)));
                     bytes += if flows.len() > known {
                         change_set.len()
