@@ -8,7 +8,7 @@ use super::lists::Filter;
 use crate::agreement::report::Report;
 use crate::agreement::sale::Sale;
 use crate::agreement::state::{
-    ById, State, api_time, list, merge, number, purchases, select, text,
+    ById, State, add, api_time, list, merge, number, purchases, select, text,
 };
 
 /// The columns that have the name and the value of a JSON field.
@@ -113,6 +113,11 @@ fn promotion_row(promotion: &Value) -> Value {
         row[column] = json!(amounts.collect::<Vec<_>>().join(" | "));
     }
     merge(&mut row, select(promotion, PROMOTION_FIELDS));
+    // The export shows the correction of an import as part of the quantity.
+    if let Some(imported) = promotion["imported_quantity"].as_i64() {
+        add(&mut row, "added", number(&promotion["quantity"]) - imported);
+        row["quantity"] = json!(imported);
+    }
     merge(
         &mut row,
         select(

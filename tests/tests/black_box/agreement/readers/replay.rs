@@ -26,6 +26,7 @@ const TERMS: &[&str] = &[
     "waiting_list",
     "draw",
     "pools",
+    "imported_quantity",
 ];
 
 /// The key of the totals of all promotions.
@@ -58,6 +59,8 @@ impl Replay {
         let mut replay = Replay::default();
         for change in feed {
             match text(&change["type"]).split_once('.') {
+                // It only announces the changes of orders that follow.
+                Some(("promotion", "called_off")) => {}
                 Some(("promotion", kind)) => replay.promotion_change(kind, change),
                 Some(("order", kind)) => replay.order_change(kind, change),
                 _ => replay.erase(change),

@@ -24,6 +24,7 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("change its terms", 5, promotions::change_terms),
     ("change its price", 6, promotions::change_price),
     ("change its quantity", 6, promotions::change_quantity),
+    ("correct it by an import", 2, promotions::import_correction),
     ("move its draw", 2, promotions::draw_now),
     ("stop or resume it", 3, promotions::stop_or_resume),
     ("call it off", 2, promotions::call_off),

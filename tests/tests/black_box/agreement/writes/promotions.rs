@@ -188,6 +188,19 @@ pub fn change_quantity(step: &mut Step<'_>) -> Option<Response> {
     Some(step.patch(&promotion, &json!({"add_quantity": units})))
 }
 
+pub fn import_correction(step: &mut Step<'_>) -> Option<Response> {
+    let promotion = step.pick_promotion(is_open)?;
+    let line = json!({
+        "promotion_id": promotion["promotion_id"], "quantity": step.between(10, 40),
+        "sku_ids": ["sku-0", "sku-1"],
+    });
+    Some(
+        step.sale
+            .node
+            .post("/v1/promotions/import?update=true", &line),
+    )
+}
+
 pub fn draw_now(step: &mut Step<'_>) -> Option<Response> {
     let promotion = step.pick_promotion(|it| is_open(it) && has_pending_draw(it))?;
     Some(step.patch(
