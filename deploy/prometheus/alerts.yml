@@ -65,6 +65,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down or cannot be scraped"
 
+      # A pod that cannot be scheduled is no scrape target, so only the other nodes can report it.
+      - alert: QiangVoterMissing
+        expr: max by (job) (qiang_voters_missing) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is missing {{ $value }} of its voters, so another failure may stop sales"
+
+      # A change of the membership passes through this state.
+      - alert: QiangMajorityInOneDc
+        expr: max by (job) (qiang_majority_in_one_dc) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "one data centre of {{ $labels.job }} has a majority of the voters, so its loss can lose grabs"
+
+      - alert: QiangCertificateExpires
+        expr: qiang_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left"
+
       - alert: QiangNotScraped
         expr: absent(up{job=~"qiang.*"})
         for: 1m
@@ -122,6 +145,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has less than 5 GiB free, or its disk will be full within an hour"
 
+      # Retention deletes flows only after a snapshot, so such a disk no longer frees itself.
+      - alert: QiangNoSpaceForSnapshot
+        expr: qiang_storage_free_bytes < qiang_storage_needed_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has too little disk space for its next snapshot"
+
       # New grabs are refused from 90 %.
       - alert: QiangMemoryFills
         expr: qiang_memory_needed_bytes / qiang_memory_budget_bytes > 0.75
@@ -136,6 +167,29 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has been in degraded mode (lowered limits) for an hour"
+
+      # The next two rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
+      - alert: QiangSinkStalled
+        expr: qiang_sink_stalled_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "the sink {{ $labels.instance }} has made no progress for five minutes"
+
+      # A sink that keeps exiting never reports a stall.
+      - alert: QiangSinkDown
+        expr: avg_over_time(up{job=~"sink.*"}[5m]) < 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the sink {{ $labels.instance }} is down, keeps exiting or cannot be scraped"
+
+      # A pod that cannot be scheduled has no `up` series.
+      - alert: QiangReaderMissing
+        expr: group by (job) (last_over_time(up{job=~"(sink|archiver).*"}[1d])) unless group by (job) (up)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} had a scrape target within the last day, and now has none"
 
       # The remaining rules apply if you run `qiang archive --metrics`.
       - alert: QiangArchiveBehind

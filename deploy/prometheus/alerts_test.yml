@@ -301,3 +301,96 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: archiver, instance: a1}
             exp_annotations: {summary: "the archiver a1 could not continue its log, and has started a new series"}
+
+  - name: a restart is no alert, a voter without a scrape target is
+    interval: 5s
+    input_series:
+      - {series: 'qiang_voters_missing{job="qiang", instance="n1"}', values: 0 1x6 0x4 1x20}
+      - {series: 'qiang_voters_missing{job="qiang", instance="n2"}', values: 0 1x6 0x4 1x20}
+    alert_rule_test:
+      - {eval_time: 35s, alertname: QiangVoterMissing}
+      - {eval_time: 2m, alertname: QiangVoterMissing}
+      - eval_time: 130s
+        alertname: QiangVoterMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "qiang is missing 1 of its voters, so another failure may stop sales"}
+
+  - name: one data centre keeps a majority
+    interval: 1m
+    input_series:
+      - {series: 'qiang_majority_in_one_dc{job="qiang", instance="n1"}', values: 0 1 1 0 1x6}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: QiangMajorityInOneDc}
+      - {eval_time: 8m, alertname: QiangMajorityInOneDc}
+      - eval_time: 9m
+        alertname: QiangMajorityInOneDc
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "one data centre of qiang has a majority of the voters, so its loss can lose grabs"}
+
+  - name: a certificate has 14 days left, until it is renewed
+    interval: 1m
+    input_series:
+      - {series: 'qiang_certificate_expiry_timestamp_seconds{job="qiang", instance="n1", certificate="peer"}', values: 1209720x10 9000000}
+      - {series: 'qiang_certificate_expiry_timestamp_seconds{job="qiang", instance="n1", certificate="client"}', values: 9000000x11}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QiangCertificateExpires}
+      - {eval_time: 11m, alertname: QiangCertificateExpires}
+      - eval_time: 8m
+        alertname: QiangCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1, certificate: peer}
+            exp_annotations: {summary: "the peer certificate of n1 has less than 14 days left"}
+
+  - name: the next snapshot outgrows the free space
+    interval: 1m
+    input_series:
+      - {series: 'qiang_storage_free_bytes{job="qiang", instance="n1"}', values: 100x5}
+      - {series: 'qiang_storage_needed_bytes{job="qiang", instance="n1"}', values: 90 100 110x3}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: QiangNoSpaceForSnapshot}
+      - eval_time: 3m
+        alertname: QiangNoSpaceForSnapshot
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has too little disk space for its next snapshot"}
+
+  - name: one sink is idle, and another stalls
+    interval: 1m
+    input_series:
+      - {series: 'qiang_sink_stalled_seconds{job="sink", instance="s1"}', values: 0+60x6}
+      - {series: 'qiang_sink_stalled_seconds{job="sink", instance="s2"}', values: 20x6}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QiangSinkStalled}
+      - eval_time: 6m
+        alertname: QiangSinkStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sink, instance: s1}
+            exp_annotations: {summary: "the sink s1 has made no progress for five minutes"}
+
+  - name: a sink restarts once, and later keeps exiting
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sink", instance="s1"}', values: 1 1 1 0 1 1 1 1 0 0 1 0 0 1 0}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QiangSinkDown}
+      - eval_time: 14m
+        alertname: QiangSinkDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sink, instance: s1}
+            exp_annotations: {summary: "the sink s1 is down, keeps exiting or cannot be scraped"}
+
+  - name: a sink gets a new address, and an archiver gets no machine
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sink/shop/qiang", instance="s1"}', values: 1 1 stale}
+      - {series: 'up{job="sink/shop/qiang", instance="s2"}', values: _x3 1x30}
+      - {series: 'up{job="archiver/shop/qiang", instance="a1"}', values: 1 1 stale}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QiangReaderMissing}
+      - eval_time: 30m
+        alertname: QiangReaderMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver/shop/qiang}
+            exp_annotations: {summary: "archiver/shop/qiang had a scrape target within the last day, and now has none"}

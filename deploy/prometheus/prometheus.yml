@@ -20,3 +20,8 @@ scrape_configs:
   # - job_name: archiver
   #   static_configs:
   #     - targets: ["127.0.0.1:7420"]
+
+  # If you run `qiang sink --metrics`. This job's name must start with "sink".
+  # - job_name: sink
+  #   static_configs:
+  #     - targets: ["127.0.0.1:7410"]

@@ -180,8 +180,9 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         dashboard["templating"].to_string(),
     );
     let metrics = names(&rules, "qiang_").chain(names(&variables, "qiang_"));
-    // The archiver's tests check its metrics.
-    for metric in metrics.filter(|metric| !metric.starts_with("qiang_archive_")) {
+    // This node has no archiver, sink or certificate. Their own tests check these metrics.
+    let elsewhere = ["qiang_archive_", "qiang_sink_", "qiang_certificate_"];
+    for metric in metrics.filter(|metric| !elsewhere.iter().any(|it| metric.starts_with(it))) {
         prometheus.wait_for_series(metric, f64::is_finite);
     }
     // A scrape times out after one interval, which is only 200 ms here. `QiangNotSelling` is then

@@ -85,6 +85,8 @@ fn waits_for_a_failover(kind: DatabaseKind) {
     wait_until(WITHIN, "the sink has counted the first flow", || {
         let page = Client::new(&metrics).try_get("/metrics");
         let page = page.map_err(|error| error.to_string())?.text;
+        // The alert `QiangSinkStalled` reads this metric.
+        assert!(page.contains("\nqiang_sink_stalled_seconds "), "{page}");
         let is_counted = page.contains("qiang_sink_flows_total 1\n");
         is_counted.then_some(()).ok_or(page)
     });
