@@ -5,18 +5,33 @@ set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 echo token >"$work/token"
-sed "s|^account=.*|account=$work|" "$(dirname "${BASH_SOURCE[0]}")/qiang/files/rollout.sh" >"$work/rollout.sh"
+files=$(dirname "${BASH_SOURCE[0]}")/qiang/files
+sed "s|^account=.*|account=$work|" "$files/api.sh" "$files/rollout.sh" >"$work/rollout.sh"
 
-# The first line of $work/states describes the pods p0 to p3: "old" or "new", followed by "!" if the pod is unready.
+# The first line of $work/states describes the pods p0 and p1 of data centre a, and p2 and p3 of b. A pod is "old" or
+# "new". An unready pod has a suffix:
+#   !  it does not start    ~  it runs without a quorum    ?  it cannot be scheduled
+#   -  its machine is silent    x  its deletion is overdue
 curl() {
     cat >/dev/null
     local url=${*: -1}
     case $url in
-        */statefulsets\?*) echo '{"items": [{"spec": {"replicas": 4}, "status": {"updateRevision": "new"}}]}' ;;
+        */statefulsets\?*)
+            jq --null-input '{items: [("a", "b") | {
+                spec: {replicas: 2, template: {metadata: {labels: {"qiang/dc": .}}}}, status: {updateRevision: "new"}}]}'
+            ;;
         */pods\?*)
-            head -n 1 "$work/states" | jq --raw-input '{items: split(" ") | to_entries | map({
-                metadata: {name: "p\(.key)", uid: "u\(.key)", labels: {"controller-revision-hash": .value[:3]}},
-                status: {conditions: [{type: "Ready", status: (if .value[3:] == "" then "True" else "False" end)}]}})}'
+            head -n 1 "$work/states" | jq --raw-input '
+                def condition($type; $holds): {type: $type, status: (if $holds then "True" else "False" end)};
+                {items: split(" ") | to_entries | map(.value[3:] as $state | {
+                    metadata: {
+                        name: "p\(.key)", uid: "u\(.key)",
+                        deletionTimestamp: (if $state == "x" then "2020-01-01T00:00:00Z" else null end),
+                        labels: {"controller-revision-hash": .value[:3], "qiang/dc": "aabb"[.key:.key + 1]}},
+                    status: {
+                        containerStatuses: [{started: ($state | IN("", "~", "-"))}],
+                        conditions: [condition("Ready"; $state == ""), condition("PodScheduled"; $state != "?"),
+                            condition("ContainersReady"; $state | IN("", "-"))]}})}'
             ;;
         *) echo "${url#*/pods/}" >>"$work/requests" ;;
     esac
@@ -54,3 +69,19 @@ expect 'a rollback deletes the broken pod' 'p3 exit 0' \
     'new new new old!' 'new new new new!' 'new new new new'
 expect 'an upgrade repairs a cluster in which no pod starts' 'p0 p1 p2 p3 exit 0' \
     'old! old! old! old!' 'new! new! new! new!' 'new new new new'
+expect 'no ready pod is evicted while a zone is lost' 'p0 p1 exit 0' \
+    'old- old- old old' 'oldx oldx old old'
+expect 'pods that never stop do not block the upgrade' 'exit 0' \
+    'oldx oldx old old'
+expect 'an upgrade finishes without a quorum once the survivors have started' 'p0 p1 p2 p3 exit 0' \
+    'old? old? old~ old~' 'new? new? new! new!' 'new? new? new~ new~'
+expect 'an upgrade fails if it breaks the survivors' 'p0 p1 p2 p3 exit 124' \
+    'old? old? old~ old~' 'new? new? new! new!'
+expect 'the rollout continues if the new values give the lost pods a machine' 'p0 p1 p3/eviction exit 124' \
+    'old? old? old old' 'new! new! old old' 'new new old old'
+expect 'a zone that the upgrade made unschedulable is not lost' 'p2 p3 exit 124' \
+    'old old old! old!' 'old old new? new?'
+expect 'one pod without a machine is no lost zone' 'exit 124' \
+    'new? new new new'
+expect 'an upgrade fails if no pod has a machine' 'exit 124' \
+    'new? new? new? new?'

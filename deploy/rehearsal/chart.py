@@ -6,16 +6,18 @@ import time
 import urllib.error
 
 from container import Database
-from control_plane import ControlPlane, create_certificate
+from control_plane import NAMESPACE, ControlPlane, create_certificate
+from disasters import lose_all_volumes, refuse_to_restore_beside_a_cluster, upgrade_without_a_zone
 from kubelet import DOMAIN, Kubelet, claim_folder, secret_value
-from network import publish
+from network import add_local_name, publish
 from sale import Sale
 from support import ROOT, Failure, background, check, run, say, wait_until
 
 NODES = ["qiang-a-0", "qiang-a-1", "qiang-b-0", "qiang-b-1", "qiang-witness-0"]
-# ServiceMonitors need the Prometheus Operator.
+SERVICE = f"qiang.{NAMESPACE}.svc"
+# ServiceMonitors and PrometheusRules need the Prometheus Operator.
 RELEASE = ["qiang", ROOT / "deploy/helm/qiang", "--values", ROOT / "deploy/helm/all-options.yaml"]
-RELEASE += ["--set=serviceMonitor.enabled=false"]
+RELEASE += ["--set=serviceMonitor.enabled=false,prometheusRule.enabled=false"]
 
 
 class Release:
@@ -38,7 +40,7 @@ class Release:
 
     def install(self):
         """Returns the database and the CA certificate."""
-        tls = create_certificate(self.machine.work / "tls", f"DNS:*.qiang-peers.{DOMAIN},IP:127.0.0.1")
+        tls = create_certificate(self.machine.work / "tls", f"DNS:*.qiang-peers.{DOMAIN},DNS:{SERVICE}")
         files = {name: (tls / name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}
         password = secrets.token_hex()
         for name, content in {"tls": files, "database": {"password": password}}.items():
@@ -54,6 +56,13 @@ class Release:
         self.wait_for_new_pods()
         check(all(pod.starts == 1 for pod in self.pods()), "a node exited while it waited for DNS")
         return database, tls / "ca.crt"
+
+    def helm_upgrade(self, *values: str) -> None:
+        self.api.helm("upgrade", *RELEASE, *(f"--set={value}" for value in values), "--timeout=10m")
+
+    def log(self, prefix: str) -> str:
+        """The log of the newest pod whose name starts with `prefix`."""
+        return max(self.machine.work.glob(f"{prefix}*.log"), key=lambda path: path.stat().st_mtime).read_text()
 
     def restart_all(self):
         pods = self.pods()
@@ -85,7 +94,7 @@ class Release:
             check(len(worst) <= 1, f"these nodes were unready together: {worst}")
 
     def upgrade(self):
-        self.one_at_a_time("upgrade", *RELEASE, "--set=image.tag=next,foundCluster=false", "--timeout=10m")
+        self.one_at_a_time("upgrade", *RELEASE, "--set=image.tag=next", "--timeout=10m")
         check([pod.definition["image"] for pod in self.pods()] == ["qiang:next"] * len(NODES), "a pod is outdated")
 
     def fail_an_upgrade_and_roll_back(self):
@@ -112,7 +121,10 @@ class Release:
 def rehearse(machine, load_seconds):
     release = Release(machine)
     database, ca = release.install()
-    targets = [f"https://{publish(lambda name=name: release.kubelet.address(name))}" for name in NODES]
+    # As in the manual: a forwarded port, and the Service's name in /etc/hosts.
+    add_local_name(machine.work, SERVICE)
+    forwarded = [publish(lambda name=name: release.kubelet.address(name)) for name in NODES]
+    targets = [f"https://{address.replace('127.0.0.1', SERVICE)}" for address in forwarded]
     token = secret_value(release.api, "qiang", "admin-token")
     sale = Sale(machine, targets, token, load_seconds, ca)
     print(release.pods()[0].container.execute("qiang", "raft", "status", "--token", token))
@@ -126,6 +138,9 @@ def rehearse(machine, load_seconds):
     sale.keeps_selling(release.fail_an_upgrade_and_roll_back)
     sale.survived("a bad upgrade stopped at the first node, and was rolled back")
     sale.audit(database)
+    refuse_to_restore_beside_a_cluster(release, sale)
+    upgrade_without_a_zone(release, sale)
+    lose_all_volumes(release, sale)
     archive = machine.volume(claim_folder(release.api, "qiang-archive")) / "archive"
     print(run(machine.qiang, "archive", "verify", archive))
     say("ok: the archive is intact")

@@ -15,6 +15,8 @@ from network import GATEWAY
 from support import background, check
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
+ZONE_LABEL = "topology.kubernetes.io/zone"
+ZONES = ["zone-a", "zone-b", "zone-c"]
 
 # Like the kubelet's, the probes do not verify certificates.
 PROBE_TLS = ssl.create_default_context()
@@ -37,12 +39,28 @@ class Pod:
         (self.definition,) = self.spec["containers"]
         self.is_ready = self.is_deleted = False
         self.starts, self.container = 0, None
+        self.lost_zones, self.zone = kubelet.lost_zones, None
+
+    def _choose_zone(self) -> str | None:
+        """The first zone that the pod allows and that is not lost."""
+        allowed = [zone for zone in ZONES if self.spec.get("nodeSelector", {}).get(ZONE_LABEL, zone) == zone]
+        if affinity := self.spec.get("affinity", {}).get("nodeAffinity"):
+            terms = affinity["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"]
+            expressions = [expression for term in terms for expression in term["matchExpressions"]]
+            check(len(expressions) == len(terms) and all(it["key"] == ZONE_LABEL for it in expressions), terms)
+            allowed = [zone for zone in allowed if any(zone in it["values"] for it in expressions)]
+        return next((zone for zone in allowed if zone not in self.lost_zones), None)
 
     def live(self):
+        while not (zone := self._choose_zone()):
+            if self.is_deleted:
+                return
+            time.sleep(0.5)
+        self.zone = zone
         self.api.call("POST", f"pods/{self.name}/binding", {"metadata": {"name": self.name}, "target": {"name": "m"}})
         container = self.container = self._create()
         self._supervise()
-        while not self.is_deleted:
+        while not self.is_deleted or self.zone in self.lost_zones:
             time.sleep(0.2)
         self.is_ready = False
         if container.process.poll() is None:
@@ -60,6 +78,9 @@ class Pod:
         environment = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": PORT}
         # The chart turns these off. They are set anyway, as in a pod from another manifest.
         environment |= {"QIANG_SERVICE_HOST": "10.96.0.9", "QIANG_PORT": "tcp://10.96.0.9:7400"}
+
+        for source in self.definition.get("envFrom", []):
+            environment |= self.api.call("GET", f"configmaps/{source['configMapRef']['name']}").get("data", {})
 
         def expand(text):
             return re.sub(r"\$\((\w+)\)", lambda it: environment.get(it[1], it[0]), text).replace("$$", "$")
@@ -105,8 +126,12 @@ class Pod:
         self.container.start()
         self.starts, failures, reported = 1, 0, None
         while not self.is_deleted:
-            code = self.container.process.poll()
-            if code is not None and self.spec["restartPolicy"] == "Never":
+            if self.zone in self.lost_zones:
+                self._lose_machine()
+                reported = None
+                continue
+            code, policy = self.container.process.poll(), self.spec["restartPolicy"]
+            if (code is not None and policy == "Never") or (code == 0 and policy == "OnFailure"):
                 self.is_ready = False
                 return self._report("Failed" if code else "Succeeded")
             if code is not None:
@@ -122,6 +147,14 @@ class Pod:
                 self._report("Running")
             time.sleep(probe["periodSeconds"] if probe else 1)
 
+    def _lose_machine(self) -> None:
+        """Kills the container, and returns when its zone is back."""
+        self.container.process.kill()
+        self.is_ready = False
+        self._report("Running", is_machine_silent=True)
+        while self.zone in self.lost_zones:
+            time.sleep(0.2)
+
     def _passes(self, probe):
         get = probe["httpGet"]
         port = next(port["containerPort"] for port in self.definition["ports"] if port["name"] == get["port"])
@@ -135,16 +168,21 @@ class Pod:
     def is_live(self):
         return self.container and all(self._passes(self.definition[key]) for key in ["startupProbe", "livenessProbe"])
 
-    def _report(self, phase):
+    def _report(self, phase, is_machine_silent=False):
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        ready = {"type": "Ready", "status": str(self.is_ready), "lastTransitionTime": now}
-        self.api.call("PATCH", f"pods/{self.name}/status", {"status": {"phase": phase, "conditions": [ready]}})
+        # For a silent machine, Kubernetes changes only the condition Ready.
+        states = {"Ready": self.is_ready, "ContainersReady": self.is_ready or is_machine_silent}
+        conditions = [{"type": kind, "status": str(holds), "lastTransitionTime": now} for kind, holds in states.items()]
+        container = {key: self.definition[key] for key in ["name", "image"]} | {"started": phase == "Running"}
+        status = {"phase": phase, "conditions": conditions, "containerStatuses": [container]}
+        self.api.call("PATCH", f"pods/{self.name}/status", {"status": status})
 
 
 class Kubelet:
     def __init__(self, machine, api):
         self.machine, self.api = machine, api
         self.pods, self.services = {}, []
+        self.lost_zones: set[str] = set()
         background(self._watch)
 
     def _watch(self):

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import socket
 import struct
+from pathlib import Path
 
 from support import background, run
 
@@ -53,6 +54,12 @@ class Network:
             records = records if is_for_ipv4 else []
             header = query[:2] + struct.pack("!5H", flags, 1, len(records), 0, 0)
             server.sendto(header + query[12 : end + 5] + b"".join(records), client)
+
+
+def add_local_name(work: Path, name: str) -> None:
+    """Makes `name` resolve to 127.0.0.1. The mount is private to the rehearsal."""
+    (work / "hosts").write_text(f"127.0.0.1 localhost {name}\n")
+    run("mount", "--bind", work / "hosts", "/etc/hosts")
 
 
 def publish(current_address):

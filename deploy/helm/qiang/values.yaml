@@ -8,7 +8,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# One StatefulSet for each data centre. Set an entry to null to remove it.
+# One StatefulSet for each of at most two data centres. Set an entry to null to remove it.
 # Pin each one to its zone with nodeSelector. Otherwise all nodes may run in one zone.
 # An entry may also have its own tolerations, resources and storage.
 dataCentres:
@@ -26,8 +26,8 @@ witness:
   enabled: false
   nodeSelector: {}
 
-# Whether the nodes found a new cluster when all their volumes are empty. Set it to false once the
-# cluster exists. After the loss of all volumes, the nodes then wait for a restore instead.
+# Whether the nodes may found a cluster. A release founds only one: after the loss of all volumes,
+# its nodes wait for a restore. Set it to false if a new installation must not found one either.
 foundCluster: true
 
 # "required" never puts two nodes on one machine. "preferred" allows it, for test clusters.
@@ -75,7 +75,8 @@ networkPolicy:
 
 # After an upgrade or a rollback, a Job restarts the outdated nodes one at a time.
 rollout:
-  # If false, a node keeps its old version and settings until you delete its pod.
+  # If false, a node keeps its old version and settings until you delete its pod. The chart then
+  # has no access to the Kubernetes API, so set foundCluster to false once the cluster exists.
   enabled: true
   # How long all nodes must have been ready before the next one is restarted.
   settleSeconds: 10
@@ -108,11 +109,33 @@ archive:
   nodeSelector: {}
   tolerations: []
 
+# Restore to the first node of a data centre, with a Job. It refuses unless all nodes are waiting with
+# empty volumes. The archiver is stopped meanwhile, so enable this for one upgrade only.
+restore:
+  enabled: false
+  # The PersistentVolumeClaim to read. Default: the archive's.
+  claim: ""
+  # An archive's directory or a backup file on that volume.
+  path: archive
+  # Its zone must be able to mount that volume. Default: the first data centre.
+  dataCentre: ""
+  # More arguments for `qiang restore`, such as [--series=1].
+  args: []
+  # The Job runs on the node's machine, and needs as much memory as a node with all orders.
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
 # Needs the Prometheus Operator.
 serviceMonitor:
   enabled: false
   # The dashboard needs 5 s or less.
   interval: 5s
+  labels: {}
+
+# The alert rules. Needs the Prometheus Operator. They cover all clusters that Prometheus scrapes,
+# so enable them in one release only.
+prometheusRule:
+  enabled: false
   labels: {}
 
 # These apply to all pods. A platform that assigns user ids needs the three ids set to null.

@@ -6,39 +6,48 @@
 #
 # Unready outdated pods are deleted only as the first step of a run. Later, a short loss of the quorum would
 # otherwise replace all working pods with a version that may not start. deploy/helm/rollout_test.sh tests this.
-set -euo pipefail
-trap 'exit 143' TERM
+#
+# While a zone is lost, one more stopped node could cost the quorum. The rollout then evicts no pod, and finishes with
+# the names of the outdated ones. A zone counts as lost only if it was so before the first replacement, because
+# otherwise the new values may be the cause.
+# shellcheck disable=SC2154 # api.sh sets the variables.
 
-account=/var/run/secrets/kubernetes.io/serviceaccount
-host=${KUBERNETES_SERVICE_HOST:?}
-[[ $host != *:* ]] || host="[$host]"
-pods=api/v1/namespaces/${NAMESPACE:?}/pods
 sets=apis/apps/v1/namespaces/$NAMESPACE/statefulsets
-nodes=labelSelector=app.kubernetes.io/name=qiang,app.kubernetes.io/component=node
-nodes+=,app.kubernetes.io/instance=${RELEASE:?}
 
-# api PATH [CURL ARGUMENTS]
-api() {
-    printf 'Authorization: Bearer %s\n' "$(<"$account/token")" |
-        curl --silent --show-error --fail --max-time 10 --cacert "$account/ca.crt" --header @- \
-            --header 'Content-Type: application/json' "${@:2}" "https://$host:${KUBERNETES_SERVICE_PORT:?}/$1"
-}
-
-# Prints "wait REASON", "delete POD UID [POD UID]...", "evict POD UID" or "finish".
+# Prints the data centres that are lost, as JSON. A second line has the step: "wait REASON",
+# "delete POD UID [POD UID]...", "evict POD UID", "stop REASON" or "finish".
 next_step() {
-    { api "$sets?$nodes" && api "$pods?$nodes"; } | jq --raw-output --slurp --argjson has_replaced "$has_replaced" '
-        def ready: any(.status.conditions[]?; .type == "Ready" and .status == "True");
+    { api "$sets?$nodes" && api "$pods?$nodes"; } | jq --raw-output --slurp \
+        --argjson has_replaced "$has_replaced" --argjson lost_before "$lost" "$conditions"'
         def target: "\(.metadata.name) \(.metadata.uid)";
+        def dc: .metadata.labels["qiang/dc"];
+        # Kubernetes marks the pods of a silent machine as unready, but not their containers. Later it deletes these
+        # pods, which never finishes. Their successors cannot be scheduled.
+        def has_no_machine: ((ready | not) and has_condition("ContainersReady"; "True"))
+            or (.metadata.deletionTimestamp // false | . and fromdate < now)
+            or has_condition("PodScheduled"; "False");
         .[0].items as $sets
+        | (.[1].items | group_by(dc) | map(select(all(has_no_machine))[0] | dc)) as $without_machines
+        | (if $has_replaced then $lost_before
+           elif ($without_machines | length) < ($sets | length) then $without_machines
+           else [] end) as $candidates
+        | [$candidates[] | select(IN($without_machines[]))] as $lost
+        | [.[1].items[] | select(dc | IN($lost[]) | not)] as $survivors
         | [.[1].items[] | select(.metadata.deletionTimestamp | not)] as $pods
         | [$pods[] | select(.metadata.labels["controller-revision-hash"] | IN($sets[].status.updateRevision) | not)]
             as $outdated
         | [$outdated[] | select(ready | not)] as $broken
-        | ([$sets[].spec.replicas] | add) as $wanted
+        | ([$sets[].spec | select(.template | dc | IN($lost[]) | not).replicas] | add) as $wanted
         | ([$pods[] | select(ready)] | length) as $ready
-        | if any($sets[]; .status.observedGeneration != .metadata.generation) then "wait for the StatefulSet controller"
-          elif ($pods | length) != (.[1].items | length) then "wait for a pod to stop"
+        # Without a quorum, no pod can be ready.
+        | ([$survivors[] | select(.status.containerStatuses[0].started)] | length) as $started
+        | ($candidates | tojson),
+          if any($sets[]; .status.observedGeneration != .metadata.generation) then "wait for the StatefulSet controller"
+          elif any($survivors[]; .metadata.deletionTimestamp) then "wait for a pod to stop"
           elif $broken != [] and ($has_replaced | not) then "delete \($broken | map(target) | join(" "))"
+          elif $lost != [] and $started != $wanted then "wait for the surviving pods to start: \($started) of \($wanted)"
+          elif $lost != [] then "stop because \($lost | join(", ")) has no machines; upgrade again when it is back."
+              + " Outdated pods: \($outdated | map(.metadata.name) | if . == [] then "none" else join(" ") end)"
           elif $ready != $wanted then "wait for all pods to be ready: \($ready) of \($wanted)"
           elif $outdated != [] then "evict \($outdated[-1] | target)"
           else "finish" end'
@@ -65,9 +74,14 @@ delete() {
 }
 
 has_replaced=false
+lost='[]'
 previous=
 while true; do
-    step=$(next_step) || step='wait for the Kubernetes API'
+    if output=$(next_step); then
+        { read -r lost && read -r step; } <<<"$output"
+    else
+        step='wait for the Kubernetes API'
+    fi
     if [[ $step != "$previous" ]]; then
         printf 'next step: %s\n' "$step"
         previous=$step
@@ -78,6 +92,7 @@ while true; do
         exit 0
     elif [[ $step != wait* ]] && ((SECONDS - since >= ${SETTLE_SECONDS:?})); then
         case ${words[0]} in
+            stop) exit 0 ;;
             evict) evict "${words[@]:1}" ;;
             delete) delete "${words[@]:1}" ;;
         esac

@@ -107,3 +107,79 @@ resources:
 {{- if .Values.archive.enabled }}{{ $_ := set $readers "archiver" .Values.archive }}{{ end -}}
 {{- toYaml $readers -}}
 {{- end }}
+
+{{- define "qiang.archiveClaim" -}}
+{{ .Values.archive.existingClaim | default (printf "%s-archive" (include "qiang.name" .)) }}
+{{- end }}
+
+{{/* The names of all nodes' pods, as JSON. */}}
+{{- define "qiang.podNames" -}}
+{{- $pods := list -}}
+{{- range $dc, $site := include "qiang.sites" . | fromYaml -}}
+{{- range until (int $site.replicas) }}{{ $pods = append $pods (printf "%s-%s-%d" (include "qiang.name" $) $dc .) }}{{ end -}}
+{{- end -}}
+{{- toJson $pods -}}
+{{- end }}
+
+{{/* Refuses the layouts with which the nodes would never form a cluster. */}}
+{{- define "qiang.checkLayout" -}}
+{{- $names := keys .Values.dataCentres | sortAlpha -}}
+{{- if gt (len $names) 2 -}}
+{{- fail (printf "a cluster has at most two data centres, but dataCentres has %s; set an entry to null to remove it, and use witness for a third zone" (join ", " $names)) -}}
+{{- end -}}
+{{- $count := include "qiang.nodeCount" . | int -}}
+{{- if gt $count 64 }}{{ fail (printf "a cluster has at most 64 nodes, but the replicas add up to %d" $count) }}{{ end -}}
+{{- if and (gt $count 1) ((.Values.settings).node).id -}}
+{{- fail "settings.node.id would give all nodes the same id; remove it, and the nodes choose their own" -}}
+{{- end -}}
+{{- end }}
+
+{{/*
+The spec of a pod that runs files/NAME.sh with access to the Kubernetes API. Takes a list of the root context, NAME
+and further environment variables. It runs wherever any node can, so the loss of a zone does not stop it.
+*/}}
+{{- define "qiang.apiPod" -}}
+{{- $root := first . -}}
+{{- $sites := include "qiang.sites" $root | fromYaml -}}
+{{- $terms := list -}}
+{{- $tolerations := list -}}
+{{- range $site := $sites -}}
+{{- $expressions := list -}}
+{{- range $key, $value := $site.nodeSelector -}}
+{{- $expressions = append $expressions (dict "key" $key "operator" "In" "values" (list $value)) -}}
+{{- end -}}
+{{- if $expressions }}{{ $terms = append $terms (dict "matchExpressions" $expressions) }}{{ end -}}
+{{- range $site.tolerations }}{{ $tolerations = append $tolerations . }}{{ end -}}
+{{- end -}}
+{{ include "qiang.pod" (list $root (dict "tolerations" (uniq $tolerations))) }}
+{{- /* A site without a nodeSelector allows every machine. */}}
+{{- if eq (len $terms) (len $sites) }}
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: {{- toYaml $terms | nindent 8 }}
+{{- end }}
+serviceAccountName: {{ include "qiang.name" $root }}-rollout
+containers:
+  - name: {{ index . 1 }}
+    {{- include "qiang.container" $root | nindent 4 }}
+    command:
+      - bash
+      - -c
+      - |
+        {{- $root.Files.Get "files/api.sh" | nindent 8 }}
+        {{- $root.Files.Get (printf "files/%s.sh" (index . 1)) | nindent 8 }}
+    env:
+      - {name: NAMESPACE, value: {{ $root.Release.Namespace | quote }}}
+      - {name: RELEASE, value: {{ $root.Release.Name | quote }}}
+      {{- range $name, $value := last . }}
+      - {name: {{ $name }}, value: {{ $value | quote }}}
+      {{- end }}
+    resources:
+      requests: {cpu: 50m, memory: 64Mi}
+      limits: {memory: 128Mi}
+    volumeMounts:
+      - {name: tmp, mountPath: /tmp}
+volumes:
+  - {name: tmp, emptyDir: {}}
+{{- end }}

@@ -1,3 +1,4 @@
+{{- include "qiang.checkLayout" . }}
 {{- $name := include "qiang.name" . }}
 {{- $domain := include "qiang.domain" . }}
 {{- $scheme := include "qiang.scheme" . | upper }}
@@ -33,6 +34,10 @@ spec:
       annotations:
         # A node does not watch its token file, so changed tokens need a restart.
         checksum/tokens: {{ toJson $.Values.auth.tokens | sha256sum | quote }}
+        {{- if $.Values.foundCluster }}
+        # A waiting node needs a restart to expect another number of nodes.
+        qiang/expect: {{ include "qiang.nodeCount" $ | quote }}
+        {{- end }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -63,7 +68,7 @@ spec:
             - --dc={{ $dc }}
             - --peers={{ $domain }}:7500
             {{- if $.Values.foundCluster }}
-            - --expect={{ include "qiang.nodeCount" $ }}
+            - --expect=$(EXPECT)
             {{- end }}
             - --data-dir=/var/lib/qiang/data
             - --listen=0.0.0.0:7400
@@ -72,6 +77,12 @@ spec:
             {{- if $.Values.redis.enabled }}
             - --redis-listen=0.0.0.0:6379
             {{- end }}
+          {{- if $.Values.foundCluster }}
+          # See founding.yaml.
+          envFrom:
+            - configMapRef: {name: {{ $name }}-founding}
+            - configMapRef: {name: {{ $name }}-founded}
+          {{- end }}
           env:
             # A node that has lost its volume replaces the member with the same name.
             - name: QIANG_NODE__NAME

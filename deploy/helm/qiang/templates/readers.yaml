@@ -8,7 +8,8 @@ metadata:
   labels: {{- include "qiang.labels" (list $ $component) | nindent 4 }}
 spec:
   # Only one process may write to a database or an archive.
-  replicas: 1
+  {{- /* A restore needs the archive's volume, which only one machine can mount. */}}
+  replicas: {{ if and (eq $component "archiver") ($.Values.restore).enabled }}0{{ else }}1{{ end }}
   strategy:
     type: Recreate
   selector:
@@ -61,7 +62,7 @@ spec:
         {{- else }}
         - name: data
           persistentVolumeClaim:
-            claimName: {{ $reader.existingClaim | default (printf "%s-archive" $name) | quote }}
+            claimName: {{ include "qiang.archiveClaim" $ | quote }}
         {{- end }}
         - {name: tmp, emptyDir: {}}
         - name: auth

@@ -1,8 +1,5 @@
 {{- if .Values.rollout.enabled }}
-{{- $pods := list }}
-{{- range $dc, $site := include "qiang.sites" . | fromYaml }}
-{{- range until (int $site.replicas) }}{{ $pods = append $pods (printf "%s-%s-%d" (include "qiang.name" $) $dc .) }}{{ end }}
-{{- end }}
+{{- $pods := include "qiang.podNames" . }}
 {{- $name := printf "%s-rollout" (include "qiang.name" .) -}}
 apiVersion: v1
 kind: ServiceAccount
@@ -18,8 +15,9 @@ metadata:
 rules:
   - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ toJson $pods }}}
-  - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }}}
+  - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ $pods }}}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ $pods }}}
+  - {apiGroups: [""], resources: [configmaps], verbs: [patch], resourceNames: [{{ include "qiang.name" . }}-founded]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -29,6 +27,8 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+{{- /* During a restore, no node can become ready. */}}
+{{- if not (.Values.restore).enabled }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -47,26 +47,7 @@ spec:
     metadata:
       labels: {{- include "qiang.selector" (list . "rollout") | nindent 8 }}
     spec:
-      {{- /* It runs wherever the first data centre's nodes can, because it uses their image. */}}
-      {{- include "qiang.pod" (list . (get .Values.dataCentres (keys .Values.dataCentres | sortAlpha | first))) | nindent 6 }}
-      serviceAccountName: {{ $name }}
       restartPolicy: Never
-      containers:
-        - name: rollout
-          {{- include "qiang.container" . | nindent 10 }}
-          command:
-            - bash
-            - -c
-            - {{ .Files.Get "files/rollout.sh" | toYaml | indent 12 | trim }}
-          env:
-            - {name: NAMESPACE, value: {{ .Release.Namespace | quote }}}
-            - {name: RELEASE, value: {{ .Release.Name | quote }}}
-            - {name: SETTLE_SECONDS, value: {{ int .Values.rollout.settleSeconds | quote }}}
-          resources:
-            requests: {cpu: 50m, memory: 64Mi}
-            limits: {memory: 128Mi}
-          volumeMounts:
-            - {name: tmp, mountPath: /tmp}
-      volumes:
-        - {name: tmp, emptyDir: {}}
+      {{- include "qiang.apiPod" (list . "rollout" (dict "SETTLE_SECONDS" (int .Values.rollout.settleSeconds))) | nindent 6 }}
+{{- end }}
 {{- end }}

@@ -1,0 +1,41 @@
+{{- /*
+Empty nodes cannot tell a first installation from the loss of all volumes, so Kubernetes has to remember it. A node
+reads EXPECT from the ConfigMap "founding", and then from "founded", which wins. A Job sets it to 0 there once a node
+is ready. Upgrades and rollbacks keep that key, because no manifest mentions it.
+*/}}
+{{- define "qiang.foundedJob" -}}
+backoffLimit: 1000
+template:
+  metadata:
+    labels: {{- include "qiang.selector" (list . "founded") | nindent 6 }}
+  spec:
+    restartPolicy: OnFailure
+    {{- include "qiang.apiPod" (list . "founded" (dict "CONFIG_MAP" (printf "%s-founded" (include "qiang.name" .)))) | nindent 4 }}
+{{- end }}
+
+{{- $name := include "qiang.name" . }}
+{{- $mayFound := and .Values.foundCluster (not (.Values.restore).enabled) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founding
+  labels: {{- include "qiang.labels" (list . "node") | nindent 4 }}
+data:
+  EXPECT: {{ ternary "0" (include "qiang.nodeCount" .) (not $mayFound) | quote }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founded
+  labels: {{- include "qiang.labels" (list . "node") | nindent 4 }}
+{{- if .Values.rollout.enabled }}
+{{- $spec := include "qiang.foundedJob" . }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A hook would make `helm install` wait. A Job cannot be changed, so its name changes with its spec.
+  name: {{ $name }}-founded-{{ sha256sum $spec | trunc 8 }}
+  labels: {{- include "qiang.labels" (list . "founded") | nindent 4 }}
+spec: {{- $spec | nindent 2 }}
+{{- end }}

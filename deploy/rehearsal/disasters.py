@@ -1,0 +1,99 @@
+"""The chart's disaster procedures, step by step as in docs/operations/kubernetes.md."""
+
+from __future__ import annotations
+
+import re
+import secrets
+import time
+import urllib.request
+from typing import TYPE_CHECKING
+
+from control_plane import NAMESPACE
+from kubelet import ZONES
+from sale import Sale
+from support import Failure, check, say, wait_until
+
+if TYPE_CHECKING:
+    from chart import Release
+
+# The release has this value by now. Repeating it keeps the pods up to date.
+IMAGE = "image.tag=next"
+
+
+def grab(sale: Sale) -> None:
+    name = secrets.token_hex(4)
+    wait_until("a promotion is created", lambda: sale.qiang("promo", "create", name, "--quantity=1"))
+    order = ["--order", name, "--pin", name, "--ip=203.0.113.9", f"{name}:1"]
+    wait_until("a grab is granted", lambda: sale.qiang("grab", *order))
+
+
+def delete_restore_job(release: Release) -> None:
+    release.api.call("DELETE", f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs/qiang-restore?propagationPolicy=Background")
+
+
+def refuse_to_restore_beside_a_cluster(release: Release, sale: Sale) -> None:
+    before = {pod.uid for pod in release.pods()}
+    try:
+        release.helm_upgrade(IMAGE, "restore.enabled=true")
+    except Failure:
+        check("belongs to a cluster" in release.log("qiang-restore"), release.log("qiang-restore"))
+    else:
+        raise Failure("a restore ran beside a live cluster")
+    delete_restore_job(release)
+    check({pod.uid for pod in release.pods()} == before, "the refused restore restarted a node")
+    grab(sale)
+    say("ok: a restore beside the live cluster was refused")
+
+
+def upgrade_without_a_zone(release: Release, sale: Sale) -> None:
+    survivors = {pod.uid for pod in release.pods() if pod.zone != "zone-a"}
+    release.kubelet.lost_zones.add("zone-a")
+    wait_until("the pods of zone a are unready", lambda: release.unready() == {"qiang-a-0", "qiang-a-1"})
+    release.helm_upgrade(IMAGE, "podAnnotations.restarted=yes")
+    check(survivors <= {pod.uid for pod in release.pods()}, "the upgrade restarted a surviving node")
+    log = release.log("qiang-rollout")
+    check("Outdated pods: qiang-b-0 qiang-b-1 qiang-witness-0" in log, log)
+    grab(sale)
+    release.kubelet.lost_zones.clear()
+    wait_until("zone a is back", lambda: not release.unready())
+    sale.wait_for_all_nodes()
+    say("ok: an upgrade succeeded while a zone was lost, and restarted no surviving node")
+
+
+def lose_all_volumes(release: Release, sale: Sale) -> None:
+    sold, old = sale.sold(), release.pods()
+    started = time.monotonic()
+
+    def is_archived() -> bool:
+        (archiver,) = (name for name in release.kubelet.pods if name.startswith("qiang-archiver"))
+        elapsed = time.monotonic() - started
+        with urllib.request.urlopen(f"http://{release.kubelet.address(archiver)}:7410/metrics", timeout=5) as response:
+            lag = re.search(r"^qiang_archive_lag_seconds (\S+)", response.read().decode(), re.MULTILINE)
+        return bool(lag) and float(lag[1]) < elapsed
+
+    wait_until("the archive has every order", is_archived)
+    # A node that has met the old cluster founds no other anyway, so all of them are killed first.
+    release.kubelet.lost_zones.update(ZONES)
+    wait_until("all nodes are dead", lambda: all(pod.container.process.poll() is not None for pod in old))
+    release.api.call("DELETE", "persistentvolumeclaims?labelSelector=app.kubernetes.io/component=node")
+    release.api.call("DELETE", "pods?labelSelector=app.kubernetes.io/component=node")
+    logged = {pod.name: len(release.log(pod.name)) for pod in old}
+    wait_until("the pods are deleted", lambda: all(pod.is_deleted for pod in old))
+    release.kubelet.lost_zones.clear()
+
+    def are_waiting() -> bool:
+        return all("founds none without --expect" in release.log(name)[start:] for name, start in logged.items())
+
+    wait_until("all nodes wait for a cluster", are_waiting)
+    say("ok: after the loss of all volumes, the nodes founded no cluster, although foundCluster is true")
+
+    release.helm_upgrade(IMAGE, "restore.enabled=true")
+    print(release.log("qiang-restore"))
+    delete_restore_job(release)
+    release.restart_all()
+    release.helm_upgrade(IMAGE)
+    sale.wait_for_all_nodes()
+    check(sale.status()["cluster_id"] != sale.cluster_id, "the restored cluster has the old id")
+    check(sale.sold() == sold, f"{sold} units were sold, but the restored cluster has {sale.sold()}")
+    grab(sale)
+    say(f"ok: the restore Job brought back all {sold} sold units, and five voters sell again")
