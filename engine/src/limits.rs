@@ -116,6 +116,12 @@ pub const PROMOTION_END_BUDGET: usize = 256;
 /// longest ids, the records take about 4 MB, which delays the grabs in the same log entry.
 pub const PURGE_BUDGET: usize = 1024;
 
+/// Promotions of one shard whose earlier revenue is counted in one pass over its orders.
+pub const REVENUE_COUNT_BUDGET: usize = 4096;
+
+/// A batch starts no further count of earlier revenue once it has visited this many orders.
+pub const REVENUE_SCAN_BUDGET: usize = 65_536;
+
 /// The minimum retention of a returned order while one of its promotions can sell, in milliseconds.
 /// A shop's queue may redeliver the grab, and that retry must not reserve units again.
 pub const GRAB_RETRY_WINDOW_MS: u64 = 24 * 3_600_000;
@@ -152,13 +158,13 @@ pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 pub const CHUNK_COMMANDS_MAX: usize = 16;
 
 /// The most records that one command can add. The worst case is a change of an order. It may empty
-/// and return the order on every shard, write a record of the former two-phase commit, and withdraw
-/// each item's units from sale.
-pub const COMMAND_RECORDS_MAX: usize = 2 * SHARDS as usize + 1 + ITEMS_MAX;
+/// and return the order and book its refund on every shard, write a record of the former two-phase
+/// commit, and withdraw each item's units from sale.
+pub const COMMAND_RECORDS_MAX: usize = 3 * SHARDS as usize + 1 + ITEMS_MAX;
 
 /// The most items in the records of one command. The worst case is an exchange, whose records hold
-/// the whole order twice.
-pub const COMMAND_ITEMS_MAX: usize = 14 * ORDER_LINES_MAX;
+/// the whole order twice, and its refunds three times.
+pub const COMMAND_ITEMS_MAX: usize = 18 * ORDER_LINES_MAX;
 
 /// A chunk ends before the items that its commands can add would exceed this number.
 pub const CHUNK_ITEMS_MAX: usize = 8_192;

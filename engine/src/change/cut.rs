@@ -33,21 +33,25 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
     if position == LAST {
         return ChangeSet::decode(change_set);
     }
-    // A purge spans shards without being one decision, and a checkpoint covers the whole change
-    // set. Both come after the commands of a batch, so no other record depends on them.
+    // A purge spans shards without being one decision. A checkpoint and a count of revenue cover
+    // the whole change set. They follow the commands of a batch, so no other record needs them.
     let is_kept = |stored: &&&StoredRecord| {
         !matches!(
             stored.record,
             FlowRecord::Forgotten { .. }
                 | FlowRecord::PromotionForgotten { .. }
+                | FlowRecord::RevenueCounted(_)
                 | FlowRecord::Checkpoint { .. }
         )
     };
     let (mut requests, mut records) = (Requests::default(), Vec::new());
     decisions_in(change_set, |decision| {
         if requests.start_of(decision) <= usize::from(position) {
-            let kept = decision.iter().filter(is_kept);
-            records.extend(kept.map(|stored| (stored.shard, stored.record.clone())));
+            for stored in decision.iter().filter(is_kept) {
+                let booking = stored.booking.clone().map(FlowRecord::Booked);
+                let both = std::iter::once(stored.record.clone()).chain(booking);
+                records.extend(both.map(|record| (stored.shard, record)));
+            }
         }
     })?;
     let (change_set_id, prev_id) = ChangeSet::peek(change_set)?;

@@ -19,18 +19,22 @@ use crate::change_set::{ChangeSet, decode_records, details_of, sections_in};
 use crate::codec::DecodeError;
 use crate::details::OrderDetails;
 use crate::ids::{OrderId, ShardIndex};
-use crate::record::{FlowRecord, ReturnedFrom};
+use crate::money::Booking;
+use crate::record::{FlowRecord, ReturnedFrom, with_bookings};
 
-/// A record of a change set, with its shard and its details.
+/// A record of a change set, with its shard, its booking and its details.
 #[derive(Debug)]
 pub(super) struct StoredRecord {
     pub(super) shard: ShardIndex,
     pub(super) record: FlowRecord,
+    pub(super) booking: Option<Box<Booking>>,
     pub(super) details: Option<OrderDetails>,
     /// The name of the token that requested it, if its command was audited.
     pub(super) by: Option<Box<str>>,
     /// The position of its shard's section in the change set.
     section: usize,
+    /// Its position in that section, in which bookings count too.
+    position: usize,
 }
 
 /// The records of one decision, as positions in the list of all records.
@@ -77,22 +81,31 @@ fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), D
     for section in sections_in(change_set) {
         let (shard, bytes) = section?;
         let start = records.len();
-        let stored = |record| StoredRecord {
-            shard,
-            record,
-            details: None,
-            by: None,
-            section: sections.len(),
+        let mut position = 0;
+        for (record, booking) in with_bookings(decode_records(bytes)?) {
+            let next = position + 1 + usize::from(booking.is_some());
+            records.push(StoredRecord {
+                shard,
+                record,
+                booking,
+                details: None,
+                by: None,
+                section: sections.len(),
+                position: std::mem::replace(&mut position, next),
+            });
+        }
+        let own = &mut records[start..];
+        let first_from = |own: &[StoredRecord], position: usize| {
+            own.partition_point(|stored| stored.position < position)
         };
-        records.extend(decode_records(bytes)?.into_iter().map(stored));
         for (position, details) in details_of(shard, change_set)? {
-            if let Some(stored) = records[start..].get_mut(position) {
+            if let Some(stored) = own.get_mut(first_from(own, position)) {
                 stored.details = Some(details);
             }
         }
         for (_, mark) in marks.iter().filter(|(marked, _)| *marked == shard) {
-            let marked = records[start..].get_mut(mark.records.clone());
-            for stored in marked.unwrap_or_default() {
+            let marked = first_from(own, mark.records.start)..first_from(own, mark.records.end);
+            for stored in own.get_mut(marked).unwrap_or_default() {
                 stored.by = mark.by.as_deref().map(Box::from);
             }
         }

@@ -21,6 +21,7 @@ use self::decisions::{StoredRecord, decisions_in};
 use crate::codec::DecodeError;
 pub use crate::details::Release;
 use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::money::Amount;
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
 
@@ -141,9 +142,19 @@ impl ChangeEvent {
             FlowRecord::OrdersErased(erased) => {
                 Self::BuyerErased(Box::new(ErasureEvent::of(decision, erased.at)))
             }
-            _ => Self::Order(OrderEvent::of(decision)?),
+            _ => Self::Order(OrderEvent {
+                amounts: amounts_of(decision),
+                ..OrderEvent::of(decision)?
+            }),
         })
     }
+}
+
+/// What a decision pays and refunds, on all its shards.
+fn amounts_of(decision: &[&StoredRecord]) -> Vec<Amount> {
+    let bookings = decision.iter().filter_map(|stored| stored.booking.as_ref());
+    let amounts = bookings.flat_map(|booking| &booking.amounts);
+    amounts.cloned().collect()
 }
 
 /// The events of an encoded change set, in order.

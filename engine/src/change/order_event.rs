@@ -10,6 +10,7 @@ use super::decisions::StoredRecord;
 use super::whole_order_event;
 use crate::details::{OrderDetails, Release};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::money::Amount;
 use crate::order::{CartRole, GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice};
 use crate::pool::units_from;
 use crate::promotion::Channel;
@@ -30,6 +31,8 @@ pub struct OrderEvent {
     /// The order's optional parts after the decision. They include the keys only if the order was
     /// placed or served. An exchange includes the keys that it added.
     pub extras: Option<Box<OrderExtras>>,
+    /// What the decision pays and refunds.
+    pub amounts: Vec<Amount>,
     /// What was decided.
     pub kind: OrderEventKind,
     /// The time of the decision.
@@ -268,6 +271,7 @@ impl<'a> DecisionRecords<'a> {
             pools: pools_of(&items, self.extras()),
             extras: self.extras().cloned().map(Box::new),
             items,
+            amounts: Vec::new(),
             kind,
             at: self.main.at(),
         }

@@ -134,10 +134,11 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
-        // One record for each shard, plus one if the former two-phase commit created the order.
-        // The order's pools and additions count as further items.
+        // A record and a booking for each shard, plus a record if the former two-phase commit
+        // created the order. Its pools, additions and amounts count as further items.
         Command::Confirm { .. } | Command::Cancel { .. } => {
-            (usize::from(SHARDS) + 1, ORDER_LINES_MAX + ITEMS_MAX + 1, 0)
+            let items = 2 * ORDER_LINES_MAX + 3 * ITEMS_MAX + 1;
+            (2 * usize::from(SHARDS) + 1, items, 0)
         }
         Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         Command::ErasePin { .. } => {

@@ -143,7 +143,8 @@ impl OrdersErased {
 impl ErasedOrder {
     /// The sub-order's size, as a number of items. Its id and its buyer count as one item.
     pub(crate) fn item_count(&self) -> usize {
-        1 + self.before.items.len() + self.before.extras().item_count()
+        let order = &self.before;
+        1 + order.items.len() + order.extras().item_count() + order.refund_item_count()
     }
 }
 

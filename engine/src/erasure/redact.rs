@@ -40,6 +40,8 @@ impl ErasedPins {
             | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionReopened { .. }
             | FlowRecord::PromotionForgotten { .. }
+            | FlowRecord::RevenueCounted(_)
+            | FlowRecord::Booked(_)
             | FlowRecord::Sealed { .. }
             | FlowRecord::Confirmed { .. }
             | FlowRecord::Returned { .. }

@@ -8,6 +8,7 @@ use super::{
     AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder, SubOrderLink,
 };
 use crate::ids::{OrderId, UnixMs};
+use crate::money::Refund;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedOrder {
@@ -38,6 +39,13 @@ enum MoreFields {
         prices: Prices,
         extras: Box<OrderExtras>,
     },
+    Refunded {
+        cart: Option<Box<SubOrderLink>>,
+        as_granted: Option<Box<AsGranted>>,
+        prices: Prices,
+        extras: Option<Box<OrderExtras>>,
+        refund: Box<Refund>,
+    },
 }
 
 impl From<SubOrder> for EncodedOrder {
@@ -49,21 +57,28 @@ impl From<SubOrder> for EncodedOrder {
             granted_at: order.granted_at,
             pay_by: order.pay_by,
             state: order.state,
-            more: match (order.cart, order.as_granted, order.extras) {
-                (cart, as_granted, Some(extras)) => MoreFields::WithExtras {
+            more: match (order.cart, order.as_granted, order.extras, order.refund) {
+                (cart, as_granted, extras, Some(refund)) => MoreFields::Refunded {
+                    cart,
+                    as_granted,
+                    prices: order.prices,
+                    extras,
+                    refund,
+                },
+                (cart, as_granted, Some(extras), None) => MoreFields::WithExtras {
                     cart,
                     as_granted,
                     prices: order.prices,
                     extras,
                 },
-                (cart, as_granted, None) if !order.prices.is_empty() => MoreFields::Priced {
+                (cart, as_granted, None, None) if !order.prices.is_empty() => MoreFields::Priced {
                     cart,
                     as_granted,
                     prices: order.prices,
                 },
-                (None, None, None) => MoreFields::Nothing,
-                (Some(cart), None, None) => MoreFields::Cart(cart),
-                (cart, Some(as_granted), None) => MoreFields::Changed(cart, as_granted),
+                (None, None, None, None) => MoreFields::Nothing,
+                (Some(cart), None, None, None) => MoreFields::Cart(cart),
+                (cart, Some(as_granted), None, None) => MoreFields::Changed(cart, as_granted),
             },
         }
     }
@@ -71,6 +86,7 @@ impl From<SubOrder> for EncodedOrder {
 
 impl From<EncodedOrder> for SubOrder {
     fn from(stored: EncodedOrder) -> Self {
+        let mut refund = None;
         let (cart, as_granted, prices, extras) = match stored.more {
             MoreFields::Nothing => (None, None, Prices::new(), None),
             MoreFields::Cart(cart) => (Some(cart), None, Prices::new(), None),
@@ -86,6 +102,16 @@ impl From<EncodedOrder> for SubOrder {
                 prices,
                 extras,
             } => (cart, as_granted, prices, Some(extras)),
+            MoreFields::Refunded {
+                cart,
+                as_granted,
+                prices,
+                extras,
+                refund: stored,
+            } => {
+                refund = Some(stored);
+                (cart, as_granted, prices, extras)
+            }
         };
         SubOrder {
             order_id: stored.order_id,
@@ -98,6 +124,7 @@ impl From<EncodedOrder> for SubOrder {
             as_granted,
             prices,
             extras,
+            refund,
         }
     }
 }

@@ -80,12 +80,19 @@ impl SubOrder {
 
     /// The number of order items that take as many bytes, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
-        2 + self.all_items().len() + self.extras().item_count()
+        2 + self.all_items().len() + self.extras().item_count() + self.refund_item_count()
     }
 
     /// How many sub-orders this one counts as in the budget of a purge.
     pub(crate) fn purge_weight(&self) -> usize {
         let lines = self.all_items().len().div_ceil(ITEMS_MAX);
-        lines + self.extras().item_count() / (ITEMS_MAX / 2)
+        lines + (self.extras().item_count() + self.refund_item_count()) / (ITEMS_MAX / 2)
+    }
+
+    /// The number of order items that take as many bytes as its refund.
+    pub(crate) fn refund_item_count(&self) -> usize {
+        self.refund
+            .as_ref()
+            .map_or(0, |refund| refund.amounts.len())
     }
 }

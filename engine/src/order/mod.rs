@@ -19,6 +19,7 @@ pub use self::extras::{Addition, OrderExtras};
 pub(crate) use self::whole::line_of;
 pub use self::whole::{Order, OrderLine, OrderLines};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
+use crate::money::{Currency, Refund};
 use crate::promotion::{Channel, Price};
 use crate::waiting_list::Ticket;
 
@@ -80,6 +81,11 @@ impl UnitPrice {
             cents: price.promotion_cents,
             currency: price.currency.as_bytes().try_into().ok()?,
         })
+    }
+
+    /// The currency, as a value.
+    pub fn currency_code(self) -> Currency {
+        Currency(self.currency)
     }
 
     /// ISO 4217 code.
@@ -296,10 +302,13 @@ pub struct SubOrder {
     /// The original grant, if the pin or the quantities have changed since. Only the first shard
     /// keeps it.
     pub as_granted: Option<Box<AsGranted>>,
-    /// The unit prices of [all items](SubOrder::all_items). A shard knows only those of its own items.
+    /// The unit prices of [all items](SubOrder::all_items). A shard knows only those of its own
+    /// items.
     pub prices: Prices,
     /// The optional parts.
     pub extras: Option<Box<OrderExtras>>,
+    /// The refunds of the lines on this shard. Only the first shard keeps the time of payment.
+    pub refund: Option<Box<Refund>>,
 }
 
 /// The buyer of an order.

@@ -3,6 +3,7 @@
 //! | the first sub-order has | every sub-order has, for the lines on its shard |
 //! |---|---|
 //! | all lines, the original grant, the links to pools, all additions | prices, keys, additions |
+//! | the time of payment of a refunded order | refunded amounts |
 //!
 //! Invariant: joining the result of a split gives the same order.
 
@@ -39,13 +40,16 @@ impl Order {
     /// The order that consists of these sub-orders.
     pub fn join(first: SubOrder, others: impl IntoIterator<Item = SubOrder>) -> Self {
         let mut lines = first.lines();
-        let mut extras = first.extras;
+        let (mut extras, mut refund) = (first.extras, first.refund);
         for other in others {
             for (item, price) in other.items.iter().zip(&other.prices) {
                 let is_same = |line: &&mut OrderLine| line.promotion_id == item.promotion_id;
                 if let Some(line) = lines.iter_mut().find(is_same) {
                     line.price = *price;
                 }
+            }
+            if let Some(own) = other.refund {
+                refund.get_or_insert_default().extend(own.amounts);
             }
             if let Some(own) = other.extras {
                 let extras = extras.get_or_insert_default();
@@ -58,7 +62,7 @@ impl Order {
         let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
         let is_former = |pin: &_| first.buyer.as_ref().is_some_and(|buyer| buyer.pin != *pin);
         order.granted_pin = (first.as_granted.map(|granted| granted.pin)).filter(is_former);
-        (order.buyer, order.pay_by) = (first.buyer, first.pay_by);
+        (order.buyer, order.pay_by, order.refund) = (first.buyer, first.pay_by, refund);
         order
     }
 
@@ -97,6 +101,13 @@ impl Order {
                 (extras.additions).retain(|added| is_here(&added.promotion_id));
             }
             sub_order.extras = extras.boxed();
+            sub_order.refund = sub_order.refund.and_then(|mut refund| {
+                refund
+                    .amounts
+                    .retain(|amount| is_here(&amount.promotion_id));
+                refund.confirmed_at.take_if(|_| !is_first);
+                refund.boxed()
+            });
             (*shard, sub_order)
         };
         shards.iter().map(sub_order).collect()
@@ -134,6 +145,7 @@ impl Order {
             as_granted,
             prices: listed_prices(self.lines().iter().map(|line| line.price)),
             extras: self.extras.clone(),
+            refund: self.refund.clone(),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::encoding::OrderResponse;
 use super::extras::NO_EXTRAS;
 use super::{Addition, Buyer, Item, OrderExtras, OrderState, UnitPrice};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::money::{Cents, Refund, RefundedAmount};
 use crate::pool::{PoolLink, units_from};
 
 /// An order with the items of all its shards.
@@ -34,6 +35,8 @@ pub struct Order {
     pub state: OrderState,
     /// The optional parts.
     pub extras: Option<Box<OrderExtras>>,
+    /// What was refunded, if anything was.
+    pub refund: Option<Box<Refund>>,
     /// See [`Order::lines`]. Empty if they equal `items`.
     lines_with_pools: Vec<OrderLine>,
 }
@@ -84,6 +87,7 @@ impl Order {
             pay_by: at,
             state,
             extras,
+            refund: None,
             lines_with_pools: Vec::new(),
         };
         order.set_lines(lines);
@@ -125,6 +129,26 @@ impl Order {
     /// Whether the order was ever granted units. A tombstone and an unserved entry were not.
     pub fn was_granted(&self) -> bool {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
+    }
+
+    /// The time of payment. It stays after a refund.
+    pub fn confirmed_at(&self) -> Option<UnixMs> {
+        match self.state {
+            OrderState::Confirmed { at } => Some(at),
+            _ => self.refund.as_ref()?.confirmed_at,
+        }
+    }
+
+    /// The sum of all refunds for each promotion and currency.
+    pub fn refunded(&self) -> &[RefundedAmount] {
+        self.refund.as_ref().map_or(&[], |refund| &refund.amounts)
+    }
+
+    /// What was refunded for an item, in the currency of its price. `None` if it has no price.
+    pub fn refunded_for(&self, item: &OrderLine) -> Option<Cents> {
+        let key = (&item.promotion_id, item.price?.currency_code());
+        let found = self.refunded().iter().find(|amount| amount.key() == key);
+        Some(found.map_or(Cents(0), |amount| amount.cents))
     }
 
     /// The pools that an item takes its units from.

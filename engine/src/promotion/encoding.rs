@@ -1,15 +1,18 @@
-//! The stored form of a promotion's terms and limits.
+//! The stored form of a promotion, its terms and its limits.
 //!
 //! Records have no version byte, so a field cannot simply be added. Instead, an enum has replaced
 //! the last `Option` of each struct. Its first two variants are encoded like `None` and `Some`.
 //!
 //! Invariant: a value is written with the oldest variant that can hold it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use super::{CallerRate, Channels, Limits, Price, Rate, Terms};
+use super::{CallerRate, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms};
 use crate::ids::{PromotionId, UnixMs};
 use crate::keys::KeyLimit;
+use crate::money::Revenue;
 use crate::waiting_list::{Draw, WaitingList};
 
 #[derive(Serialize, Deserialize)]
@@ -206,6 +209,66 @@ impl From<EncodedTerms> for Terms {
             caller_rate: extras.caller_rate,
             imported_quantity,
             ..terms
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedPromotion {
+    id: PromotionId,
+    terms: Arc<Terms>,
+    created_terms: Arc<Terms>,
+    counters: Counters,
+    stopped: bool,
+    more: MoreState,
+    version: u64,
+    created_at: UnixMs,
+}
+
+/// The closure of a promotion, and the state that was added later.
+#[derive(Serialize, Deserialize)]
+enum MoreState {
+    Open,
+    Closed((CloseReason, UnixMs)),
+    WithRevenue(Option<(CloseReason, UnixMs)>, Revenue),
+}
+
+impl From<Promotion> for EncodedPromotion {
+    fn from(promotion: Promotion) -> Self {
+        EncodedPromotion {
+            id: promotion.id,
+            terms: promotion.terms,
+            created_terms: promotion.created_terms,
+            counters: promotion.counters,
+            stopped: promotion.stopped,
+            more: if promotion.revenue == Revenue::default() {
+                promotion.closed.map_or(MoreState::Open, MoreState::Closed)
+            } else {
+                MoreState::WithRevenue(promotion.closed, promotion.revenue)
+            },
+            version: promotion.version,
+            created_at: promotion.created_at,
+        }
+    }
+}
+
+impl From<EncodedPromotion> for Promotion {
+    fn from(stored: EncodedPromotion) -> Self {
+        let (closed, revenue) = match stored.more {
+            MoreState::Open => (None, Revenue::default()),
+            MoreState::Closed(closed) => (Some(closed), Revenue::default()),
+            MoreState::WithRevenue(closed, revenue) => (closed, revenue),
+        };
+        Promotion {
+            id: stored.id,
+            terms: stored.terms,
+            created_terms: stored.created_terms,
+            counters: stored.counters,
+            stopped: stored.stopped,
+            closed,
+            version: stored.version,
+            created_at: stored.created_at,
+            revenue,
         }
     }
 }

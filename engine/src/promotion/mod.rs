@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::channel::{Channel, ChannelNameError, Channels, DeclaredName};
-use self::encoding::{EncodedLimits, EncodedTerms};
+use self::encoding::{EncodedLimits, EncodedPromotion, EncodedTerms};
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
 use crate::keys::KeyLimit;
@@ -17,6 +17,7 @@ use crate::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX, TERMS_OVERHEAD_BYTES,
     WINDOW_MS_DEFAULT,
 };
+use crate::money::Revenue;
 use crate::protocol;
 use crate::waiting_list::{Draw, WaitingList};
 
@@ -278,6 +279,7 @@ impl PromotionState {
 
 /// One promotion as a shard keeps it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedPromotion", into = "EncodedPromotion")]
 pub struct Promotion {
     /// Its id.
     pub id: PromotionId,
@@ -295,6 +297,8 @@ pub struct Promotion {
     pub version: u64,
     /// When it was created.
     pub created_at: UnixMs,
+    /// What its buyers have paid and got back.
+    pub revenue: Revenue,
 }
 
 impl Promotion {

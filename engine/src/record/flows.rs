@@ -7,8 +7,24 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{FlowRecord, GrantRecord, OrderReplaced};
 use crate::ids::TryId;
+use crate::money::Booking;
 use crate::order::{CartRole, GrantedItems, items_of};
 use crate::routing::murmur_hash_64a;
+
+/// Pairs each of a shard's records with the booking that follows it. A booking is no flow or event
+/// of its own.
+pub fn with_bookings(
+    records: Vec<FlowRecord>,
+) -> impl Iterator<Item = (FlowRecord, Option<Box<Booking>>)> {
+    let mut records = records.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let record = records.next()?;
+        match records.next_if(|next| matches!(next, FlowRecord::Booked(_))) {
+            Some(FlowRecord::Booked(booking)) => Some((record, Some(booking))),
+            _ => Some((record, None)),
+        }
+    })
+}
 
 impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.

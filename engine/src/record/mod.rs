@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::flows::with_bookings;
 use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
+use crate::money::{Booking, RevenueCounted};
 use crate::order::{GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, Told};
 use crate::pool::PoolLink;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
@@ -151,6 +153,10 @@ pub enum FlowRecord {
     PinErased(Box<PinErased>),
     /// A promotion was called off. The releases of its orders follow in later log entries.
     PromotionCalledOff(CallOff),
+    /// The money that the previous record moved. Consumers see it as a part of that record's flow.
+    Booked(Box<Booking>),
+    /// The revenue of a promotion that is older than the bookings was counted from its orders.
+    RevenueCounted(Box<RevenueCounted>),
 }
 
 /// The start of a call-off, or its continuation by a repeated request.

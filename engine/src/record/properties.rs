@@ -13,6 +13,10 @@ impl FlowRecord {
         match self {
             FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => erasure::PROTOCOL,
             FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
+            FlowRecord::Booked(_) | FlowRecord::RevenueCounted(_) => protocol::EXACT_MONEY,
+            FlowRecord::PromotionCreated { promotion } if promotion.revenue.is_counted() => {
+                protocol::EXACT_MONEY.max(promotion.terms.min_protocol_version())
+            }
             FlowRecord::PromotionCreated { promotion } => promotion.terms.min_protocol_version(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
@@ -50,6 +54,8 @@ impl FlowRecord {
             FlowRecord::PromotionCalledOff(call_off) => call_off.at,
             FlowRecord::OrdersErased(erased) => erased.at,
             FlowRecord::PinErased(erased) => erased.at,
+            FlowRecord::Booked(booking) => booking.at,
+            FlowRecord::RevenueCounted(counted) => counted.at,
             FlowRecord::PromotionClosed { at, .. }
             | FlowRecord::Sealed { at, .. }
             | FlowRecord::Confirmed { at, .. }
@@ -74,6 +80,7 @@ impl FlowRecord {
             | FlowRecord::Returned { lines, .. } => lines.len(),
             FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
             FlowRecord::OrdersErased(erased) => erased.item_count(),
+            FlowRecord::Booked(booking) => booking.item_count(),
             FlowRecord::Undone {
                 order: Some(order), ..
             } => order.items.len(),
@@ -95,8 +102,11 @@ impl FlowRecord {
         match self {
             FlowRecord::PromotionCreated { promotion }
             | FlowRecord::PromotionForgotten { promotion, .. } => {
-                promotion.terms.bytes() + promotion.created_terms.bytes()
+                promotion.terms.bytes()
+                    + promotion.created_terms.bytes()
+                    + promotion.revenue.bytes()
             }
+            FlowRecord::RevenueCounted(counted) => counted.before.bytes() + counted.after.bytes(),
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
                 let terms = [&changed.terms_before, &changed.terms_after];
@@ -133,7 +143,20 @@ impl FlowRecord {
             }
             FlowRecord::OrdersErased(_) => "orders_erased",
             FlowRecord::PinErased(_) => "pin_erased",
+            FlowRecord::Booked(_) => "booked",
+            FlowRecord::RevenueCounted(_) => "revenue_counted",
         }
+    }
+
+    /// Whether it pays, returns or changes a sub-order, so that a booking may follow it.
+    pub(crate) fn may_have_booking(&self) -> bool {
+        matches!(
+            self,
+            FlowRecord::Confirmed { .. }
+                | FlowRecord::Returned { .. }
+                | FlowRecord::OrderChanged(_)
+                | FlowRecord::OrderReplaced(_)
+        )
     }
 
     /// Whether it concerns this promotion.
@@ -146,6 +169,11 @@ impl FlowRecord {
             | FlowRecord::PromotionReopened { changed, .. } => changed.promotion_id == *id,
             FlowRecord::PromotionClosed { promotion_id, .. } => promotion_id == id,
             FlowRecord::PromotionCalledOff(call_off) => call_off.promotion_id == *id,
+            FlowRecord::RevenueCounted(counted) => counted.promotion_id == *id,
+            FlowRecord::Booked(booking) => {
+                let mut amounts = booking.amounts.iter();
+                amounts.any(|amount| amount.promotion_id == *id)
+            }
             FlowRecord::Granted(GrantRecord { items: lines, .. })
             | FlowRecord::GrantedTogether(GrantRecord { items: lines, .. })
             | FlowRecord::Sealed { lines, .. }
@@ -190,8 +218,10 @@ impl FlowRecord {
                 orders.iter().any(|order| order.order_id == *id)
             }
             FlowRecord::OrdersErased(erased) => erased.has_order(id),
+            FlowRecord::Booked(booking) => booking.order_id == *id,
             FlowRecord::PinErased(_)
             | FlowRecord::PromotionCalledOff(_)
+            | FlowRecord::RevenueCounted(_)
             | FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)
             | FlowRecord::PromotionReopened { .. }

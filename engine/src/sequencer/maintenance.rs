@@ -1,15 +1,21 @@
-//! Changes that the leader makes without a command: expiring unpaid orders, ending promotions and
-//! purging what is past its retention. The sequencer's thread decides them.
+//! Changes that the leader makes without a command: expiring unpaid orders, ending promotions,
+//! counting earlier revenue and purging what is past its retention. The sequencer's thread decides
+//! them.
 //!
 //! Invariant: each batch does a bounded amount of this work, because the grabs in the same log
-//! entry wait for it.
+//! entry wait for it. The exception is the count, which visits all orders of a shard once, after
+//! an upgrade.
 
 use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
 use crate::ids::{ShardIndex, UnixMs};
-use crate::limits::{EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET};
+use crate::limits::{
+    EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET, REVENUE_COUNT_BUDGET,
+    REVENUE_SCAN_BUDGET,
+};
 use crate::order::SubOrder;
+use crate::protocol;
 use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ShardSet};
 
@@ -68,6 +74,10 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(false);
         }
+        // A purge would remove orders that the count needs.
+        if !self.count_earlier_revenue()? {
+            return Ok(true);
+        }
         let now = self.batch.context.now;
         let (mut orders, mut promotions) = (0, 0);
         for shard in self.shards_round_robin() {
@@ -102,6 +112,30 @@ impl<R> Sequencer<R> {
             }
         }
         Ok(())
+    }
+
+    /// Counts the revenue of promotions that are older than the bookings, once the cluster's
+    /// protocol allows it. Returns false if the next batch has to continue.
+    fn count_earlier_revenue(&mut self) -> Result<bool, Fatal> {
+        if self.batch.context.protocol_version < protocol::EXACT_MONEY {
+            return Ok(true);
+        }
+        let (now, mut visited) = (self.batch.context.now, 0);
+        for shard in self.shards_round_robin() {
+            while self.replica.shard(shard).has_uncounted_revenue() {
+                if visited >= REVENUE_SCAN_BUDGET || self.batch_full() {
+                    return Ok(false);
+                }
+                visited += self.replica.shard(shard).order_count();
+                let shards = self.shard_set();
+                for record in shards.revenue_records(shard, REVENUE_COUNT_BUDGET, now) {
+                    if !self.batch_full() {
+                        self.accept(&smallvec![(shard, record)])?;
+                    }
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Purges up to about `orders_max` orders of a shard. Returns how many it purged.

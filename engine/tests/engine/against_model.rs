@@ -222,7 +222,7 @@ fn scenarios_cover_every_rule() {
         record_promotion_created record_promotion_changed record_promotion_reopened \
         record_promotion_closed record_granted record_confirmed record_returned record_forgotten \
         record_checkpoint record_order_changed record_promotion_forgotten \
-        ErasePin OpenOrders record_orders_erased record_pin_erased";
+        ErasePin OpenOrders record_orders_erased record_pin_erased record_booked";
     for name in all.split_whitespace() {
         let times = reached.0.get(name).copied().unwrap_or_default();
         assert!(

@@ -11,6 +11,9 @@ use std::sync::Arc;
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
+use qiang_engine::money::{
+    Amount, Booking, Coverage, Currency, Refund, RefundedAmount, Revenue, RevenueCounted, Total,
+};
 use qiang_engine::order::{
     ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderState, Prices,
     ReturnReason, SubOrder, SubOrderLink, Told, UnitPrice,
@@ -115,6 +118,7 @@ fn order(state: OrderState) -> SubOrder {
         as_granted: None,
         prices: Prices::new(),
         extras: None,
+        refund: None,
     }
 }
 
@@ -146,6 +150,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         closed: None,
         version: 1,
         created_at: AT,
+        revenue: Revenue::default(),
     };
     let changed = PromotionChanged {
         promotion_id: promotion_id("A"),
@@ -382,6 +387,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
                     closed: Some((CloseReason::Deleted, UnixMs(AT.0 - 60_000))),
                     version: 2,
                     created_at: UnixMs(AT.0 - 90_000),
+                    revenue: Revenue::default(),
                 }),
                 at: AT,
             },
@@ -433,6 +439,65 @@ fn erasure_examples() -> Vec<(&'static str, FlowRecord)> {
     ]
 }
 
+/// The records of money, and the values that hold it.
+fn money_examples() -> Vec<(&'static str, FlowRecord)> {
+    let total = Total {
+        currency: Currency::new("CNY").unwrap(),
+        paid: 70_000.into(),
+        refunded: 500.into(),
+    };
+    let refund = Some(Box::new(Refund {
+        confirmed_at: Some(AT),
+        amounts: [RefundedAmount {
+            promotion_id: promotion_id("A"),
+            currency: total.currency,
+            cents: 1_500.into(),
+        }]
+        .into(),
+    }));
+    let booking = Booking {
+        order_id: order_id("o-1"),
+        amounts: [Amount {
+            promotion_id: promotion_id("A"),
+            total,
+        }]
+        .into(),
+        refund: refund.clone(),
+        at: AT,
+    };
+    let counted = RevenueCounted {
+        promotion_id: promotion_id("A"),
+        before: Revenue::default(),
+        after: Revenue::of([total], Coverage::Incomplete),
+        at: AT,
+    };
+    let Some((_, FlowRecord::PromotionCreated { mut promotion })) = examples().into_iter().next()
+    else {
+        panic!("the first example creates a promotion");
+    };
+    promotion.revenue = Revenue::of([total], Coverage::Complete);
+    let refunded = FlowRecord::Forgotten {
+        orders: vec![SubOrder {
+            refund,
+            ..changed_order(None)
+        }],
+        tries: Vec::new(),
+        at: AT,
+    };
+    vec![
+        ("booked", FlowRecord::Booked(Box::new(booking))),
+        (
+            "revenue_counted",
+            FlowRecord::RevenueCounted(Box::new(counted)),
+        ),
+        (
+            "promotion_forgotten_with_revenue",
+            FlowRecord::PromotionForgotten { promotion, at: AT },
+        ),
+        ("forgotten_refunded", refunded),
+    ]
+}
+
 fn hex(bytes: &[u8]) -> String {
     let lines = bytes.chunks(32).map(|line| {
         let digits = line.iter().map(|byte| format!("{byte:02x}"));
@@ -459,7 +524,14 @@ pub fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn records_of_version_1_decode_and_encode_as_they_were_written() {
-    for (name, record) in [examples(), later_examples(), erasure_examples()].concat() {
+    for (name, record) in [
+        examples(),
+        later_examples(),
+        erasure_examples(),
+        money_examples(),
+    ]
+    .concat()
+    {
         let bytes = golden(name, &codec::encode(&record));
         assert_eq!(
             codec::decode::<FlowRecord>(&bytes).unwrap(),
@@ -472,12 +544,18 @@ fn records_of_version_1_decode_and_encode_as_they_were_written() {
 
 #[test]
 fn every_kind_of_record_has_a_golden_file() {
-    let examples = [examples(), later_examples(), erasure_examples()].concat();
+    let examples = [
+        examples(),
+        later_examples(),
+        erasure_examples(),
+        money_examples(),
+    ]
+    .concat();
     let kinds = examples.iter().map(|(_, record)| record.type_name());
     let kinds: BTreeSet<&str> = kinds.collect();
     let all = "promotion_created promotion_changed promotion_closed granted granted_together sealed \
         confirmed returned undone told forgotten checkpoint order_changed promotion_reopened \
-        promotion_forgotten orders_erased pin_erased promotion_called_off";
+        promotion_forgotten orders_erased pin_erased promotion_called_off booked revenue_counted";
     assert_eq!(kinds, all.split_whitespace().collect());
 }
 

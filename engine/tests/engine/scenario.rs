@@ -496,10 +496,11 @@ fn payment_timeout_ms() -> impl Strategy<Value = u64> {
 }
 
 pub fn price() -> impl Strategy<Value = Option<Price>> {
-    let price = (1..=9u64).prop_map(|cents| Price {
+    let currency = prop_oneof![3 => Just("CNY"), 1 => Just("USD")];
+    let price = (1..=9u64, currency).prop_map(|(cents, currency)| Price {
         original_cents: 10,
         promotion_cents: cents,
-        currency: "CNY".into(),
+        currency: currency.into(),
     });
     prop::option::of(price)
 }

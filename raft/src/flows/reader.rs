@@ -15,7 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use qiang_engine::codec::Since;
 use qiang_engine::erasure::ErasedPins;
+use qiang_engine::money::Booking;
+use qiang_engine::record::with_bookings;
 use qiang_engine::{ChangeSet, FlowRecord, OrderId, PromotionId, ShardId, UnixMs};
 use qiang_storage::{GroupLog, node_number};
 use serde::{Deserialize, Serialize};
@@ -94,6 +97,8 @@ pub struct Flow {
     pub index: u64,
     /// What changed.
     pub record: FlowRecord,
+    /// The money that it moved.
+    pub booking: Since<15, Box<Booking>>,
 }
 
 /// The last cursor before entry `index`, which must not be 0.
@@ -460,20 +465,25 @@ pub fn flows_of(
     index: u64,
     records: Vec<FlowRecord>,
 ) -> impl Iterator<Item = Flow> {
-    let records: Vec<FlowRecord> = records
-        .into_iter()
-        .flat_map(FlowRecord::into_flows)
-        .collect();
+    let flows = |(record, mut booking): (FlowRecord, Option<Box<Booking>>)| {
+        let flows = record.into_flows().into_iter();
+        flows.map(move |record| (record, booking.take()))
+    };
+    let records: Vec<_> = with_bookings(records).flat_map(flows).collect();
     let last = records.len().saturating_sub(1) as u64;
-    records.into_iter().zip(0..).map(move |(record, position)| {
-        let position = if position == last { LAST } else { position };
-        Flow {
-            cursor: index << POSITION_BITS | position,
-            shard,
-            index,
-            record,
-        }
-    })
+    records
+        .into_iter()
+        .zip(0..)
+        .map(move |((record, booking), position)| {
+            let position = if position == last { LAST } else { position };
+            Flow {
+                cursor: index << POSITION_BITS | position,
+                shard,
+                index,
+                record,
+                booking: Since(booking),
+            }
+        })
 }
 
 #[cfg(test)]

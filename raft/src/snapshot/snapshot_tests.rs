@@ -7,6 +7,7 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use qiang_engine::executor::SingleThread;
+use qiang_engine::money::Revenue;
 use qiang_engine::promotion::{Counters, Promotion, Terms};
 use qiang_engine::{ChangeSet, ChangeSetId, FlowRecord, PromotionId, ShardIndex, UnixMs};
 use qiang_storage::{GroupId, Store};
@@ -94,6 +95,7 @@ fn entry(index: u64) -> Bytes {
         closed: None,
         version: 1,
         created_at: UnixMs(index),
+        revenue: Revenue::default(),
     };
     let record = FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),

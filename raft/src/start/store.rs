@@ -9,7 +9,7 @@ use super::second_cluster::check_not_marked;
 use crate::cluster::state::MetaState;
 use crate::discovery::{Founding, take_founding};
 use crate::group::groups::group_error;
-use crate::legacy::old_logs;
+use crate::legacy::{old_logs, old_prices};
 use crate::log::group_id::{META_GROUP, name};
 use crate::options::{Environment, NodeOptions, StartError, StartMode};
 use crate::peer::protocol_of;
@@ -97,10 +97,11 @@ pub(super) async fn known_founding(store: &Store) -> Result<Option<Founding>, St
     Ok(founding.map_err(|source| StartError::System { doing, source })??)
 }
 
-/// Merges the legacy logs, or prepares to backfill them from other nodes.
+/// Restores old prices. Merges the legacy logs, or prepares to backfill them from other nodes.
 pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     let store = store.clone();
     let joined = blocking(move || {
+        old_prices::restore(&store);
         old_logs::join(&store)?;
         old_logs::expect_old_flows(&store).map_err(io::Error::other)
     });

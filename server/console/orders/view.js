@@ -24,6 +24,7 @@ import {
   table,
 } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
+import { auditTrail, loadAudit } from "../promotions/audit.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
 
@@ -54,7 +55,11 @@ const filterOf = ({ promotion, pin, state }) => ({ promotion_id: promotion, pin,
 export async function load(place, signal) {
   const { order: asked, after } = place;
   try {
-    if (asked) return { asked, order: await api.order(asked, among(place), signal) };
+    if (asked) {
+      const order = await api.order(asked, among(place), signal);
+      const audit = may("read_order_audit") && (await loadAudit({ order_id: asked }, order, place, signal));
+      return { asked, order, audit };
+    }
     if (!may("find_orders")) return { asked };
     return {
       asked,
@@ -68,10 +73,15 @@ export async function load(place, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ asked, list, order, problem }, place) => [
+export const show = ({ asked, list, order, audit, problem }, place) => [
   heading(t("orders.title"), list && [downloadButton("orders", filterOf(place)), eraseButton(place.pin)]),
   search(place),
-  asked === place.order && [list && listed(list), order && found(order, place), problem && explain(problem)],
+  asked === place.order && [
+    list && listed(list),
+    order && found(order, place),
+    audit && audit.entries.length > 0 && auditTrail(audit, place),
+    problem && explain(problem),
+  ],
   pages(place, list?.next),
 ];
 
@@ -85,6 +95,7 @@ function listed({ orders, next }) {
       [
         badge(order.state),
         order.reason && small(t(`reason.${order.reason}`)),
+        order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
       order.pin ?? "–",
@@ -109,6 +120,13 @@ function listed({ orders, next }) {
  * @param {Order} order
  */
 const positionOf = ({ position }) => (position ? t("order.position", { position }) : t("order.in_draw"));
+
+/**
+ * What an order got back for each promotion, including those that it no longer lists.
+ * @param {Order} order
+ */
+const refunded = ({ refunds = [] }) =>
+  refunds.map((refund) => `${money(refund.refunded_cents, refund.currency)} (${refund.promotion_id})`).join(", ");
 
 /**
  * The units of an item by price: those of the grab, then those of each exchange.
@@ -157,6 +175,8 @@ function found(order, place) {
       [t("order.waiting_list"), state === "waiting" && positionOf(order)],
       [t("order.granted"), moment(order.granted_at)],
       [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
+      [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
+      [t("order.refunded"), order.refunds && refunded(order)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
     ]),

@@ -1,4 +1,4 @@
-// The audit trail of one promotion: which token changed it or its orders, newest first.
+// The audit trail of one promotion or order: which token changed it, newest first.
 
 import { api, Problem } from "../base/api.js";
 import { element } from "../base/dom.js";
@@ -9,7 +9,7 @@ import { t, textIfKnown } from "../texts/language.js";
 
 const PAGE_ENTRIES = 20;
 
-/** A search can read the whole trail, so an unchanged promotion's page is kept this long. */
+/** A search can read the whole trail, so the page of an unchanged promotion or order is kept this long. */
 const KEPT_MS = 5000;
 
 /** @type {Partial<Record<string, string>>} The text that names each field. */
@@ -53,14 +53,18 @@ const IMPLIED = ["stopped", "closed"];
 let kept;
 
 /**
- * One page of the trail. Null if the node is too old to have one.
- * @type {(promotion: Promotion, place: Place, signal: AbortSignal) => Promise<Schemas["AuditEntries"] | null>}
+ * One page of the entries that match `filter`. It is read again at once when `version` changes. Null if the node
+ * is too old to have a trail.
+ * @param {{ promotion_id: string } | { order_id: string }} filter
+ * @param {unknown} version
+ * @param {Place} place
+ * @param {AbortSignal} signal
  */
-export async function loadAudit({ promotion_id, version }, { after }, signal) {
-  const key = JSON.stringify([promotion_id, version, after]);
+export async function loadAudit(filter, version, { after }, signal) {
+  const key = JSON.stringify([filter, version, after]);
   if (kept?.key === key && performance.now() - kept.at < KEPT_MS) return kept.page;
   try {
-    const page = await api.audit({ promotion_id, after, order: "desc", limit: PAGE_ENTRIES }, signal);
+    const page = await api.audit({ ...filter, after, order: "desc", limit: PAGE_ENTRIES }, signal);
     kept = { key, at: performance.now(), page };
     return page;
   } catch (thrown) {
@@ -69,8 +73,8 @@ export async function loadAudit({ promotion_id, version }, { after }, signal) {
   }
 }
 
-/** @type {(page: Schemas["AuditEntries"], promotion: Promotion, place: Place) => Child} */
-export function auditTrail({ entries, next, stale }, promotion, place) {
+/** @type {(page: Schemas["AuditEntries"], place: Place, currency?: string) => Child} */
+export function auditTrail({ entries, next, stale }, place, currency = "") {
   const rows = entries.map((entry) => ({
     key: entry.cursor,
     cells: [
@@ -80,7 +84,7 @@ export function auditTrail({ entries, next, stale }, promotion, place) {
         textIfKnown(`audited.${entry.action.replace(".", "_")}`) ?? entry.action,
         entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
       ],
-      details(entry, promotion).map((text) => text && element("div", {}, text)),
+      details(entry, currency).map((text) => text && element("div", {}, text)),
     ],
   }));
   return [
@@ -93,10 +97,9 @@ export function auditTrail({ entries, next, stale }, promotion, place) {
   ];
 }
 
-/** @type {(entry: Schemas["AuditEntry"], promotion: Promotion) => Maybe<string | false>[]} */
-function details({ action, changes, released, handed_over, restocked }, promotion) {
+/** @type {(entry: Schemas["AuditEntry"], currency: string) => Maybe<string | false>[]} */
+function details({ action, changes, released, handed_over, restocked }, currency) {
   // An entry names the currency only if it changed, so amounts are shown without one.
-  const currency = promotion.price?.currency ?? "";
   /** @param {Schemas["AuditChange"]} change */
   const line = (change) => changeText(change, currency, action === "promotion.created");
   return [

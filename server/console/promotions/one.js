@@ -31,7 +31,7 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
-  const audit = may("read_audit") && (await loadAudit(promotion, place, signal));
+  const audit = may("read_audit") && (await loadAudit({ promotion_id: id }, promotion.version, place, signal));
   return { promotion, timeline, audit };
 }
 
@@ -50,7 +50,7 @@ export const show = ({ promotion, timeline, audit }, place) => [
   timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
   subheading(t("terms.terms")),
   terms(promotion),
-  audit && auditTrail(audit, promotion, place),
+  audit && auditTrail(audit, place, promotion.price?.currency),
 ];
 
 /** @param {Promotion} promotion */

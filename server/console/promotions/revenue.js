@@ -1,4 +1,4 @@
-// Revenue and payment rate, from the counters of promotions.
+// Revenue and payment rate of promotions.
 //
 // Invariant: amounts in different currencies are never added.
 
@@ -8,19 +8,44 @@ import { small } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 
 /**
- * Paid units times the current sale price, for each currency. An order keeps the price of its grant,
- * so the amount is marked as an estimate if a promotion has been changed.
- * @type {(promotions: Promotion[]) => string}
+ * One figure of the revenue, summed for each currency. A promotion that has sold nothing shows 0 in
+ * the currency of its price. An older node reports no revenue.
+ * @type {(promotions: Promotion[], figure: (total: Schemas["Revenue"]) => number) => string}
  */
-function revenue(promotions) {
+function amounts(promotions, figure) {
   /** @type {Map<string, number>} */
   const cents = new Map();
-  for (const { price, confirmed } of promotions) {
-    if (price) cents.set(price.currency, (cents.get(price.currency) ?? 0) + confirmed * price.promotion_cents);
+  for (const { price, revenue, revenue_incomplete } of promotions) {
+    if (price && revenue?.length === 0 && !revenue_incomplete)
+      cents.set(price.currency, cents.get(price.currency) ?? 0);
+    for (const total of revenue ?? []) cents.set(total.currency, (cents.get(total.currency) ?? 0) + figure(total));
   }
-  if (cents.size === 0) return "–";
-  const isEstimate = promotions.some(({ version, confirmed }) => version > 1 && confirmed > 0);
-  return (isEstimate ? "≈ " : "") + [...cents].map(([currency, amount]) => money(amount, currency)).join(" + ");
+  return [...cents].map(([currency, amount]) => money(amount, currency)).join(" + ") || "–";
+}
+
+/** @param {Promotion[]} promotions */
+const net = (promotions) => amounts(promotions, (total) => total.paid_cents - total.refunded_cents);
+
+/** @param {Promotion[]} promotions */
+const isIncomplete = (promotions) => promotions.some((promotion) => promotion.revenue_incomplete);
+
+/** @param {Promotion[]} promotions */
+function paidAndRefunded(promotions) {
+  const paid = amounts(promotions, (total) => total.paid_cents);
+  const refunded = amounts(promotions, (total) => total.refunded_cents);
+  const text = isIncomplete(promotions) ? "counter.revenue_means_incomplete" : "counter.revenue_means";
+  return t(text, { paid, refunded });
+}
+
+/**
+ * The sum of a counter. A unit that a member takes from a pool is counted once.
+ * @type {(promotions: Promotion[], counter: "granted" | "confirmed") => number}
+ */
+function units(promotions, counter) {
+  const ids = new Set(promotions.map(({ promotion_id }) => promotion_id));
+  /** @param {Promotion} promotion */
+  const listedPools = ({ pools = [] }) => pools.filter((id) => ids.has(id)).length;
+  return sum(promotions.map((promotion) => promotion[counter] * (1 - listedPools(promotion))));
 }
 
 /**
@@ -28,8 +53,8 @@ function revenue(promotions) {
  * @type {(promotions: Promotion[]) => string}
  */
 function paymentRate(promotions) {
-  const granted = sum(promotions.map((promotion) => promotion.granted));
-  return granted ? `${Math.floor((100 * sum(promotions.map(({ confirmed }) => confirmed))) / granted)}%` : "–";
+  const granted = units(promotions, "granted");
+  return granted ? `${Math.floor((100 * units(promotions, "confirmed")) / granted)}%` : "–";
 }
 
 /**
@@ -38,11 +63,11 @@ function paymentRate(promotions) {
  */
 export const revenueCells = (promotion) => [
   [count(promotion.confirmed), promotion.granted > 0 && small(paymentRate([promotion]))],
-  element("span", { class: "amount" }, revenue([promotion])),
+  [element("span", { class: "amount" }, net([promotion])), isIncomplete([promotion]) && small(t("counter.incomplete"))],
 ];
 
 /** @type {(promotions: Promotion[]) => [name: string, value: string, note: string][]} */
 export const revenueTiles = (promotions) => [
-  [t("counter.revenue"), revenue(promotions), t("counter.revenue_means")],
+  [t("counter.revenue"), net(promotions), paidAndRefunded(promotions)],
   [t("counter.payment_rate"), paymentRate(promotions), t("counter.payment_rate_means")],
 ];

@@ -120,12 +120,14 @@ pub(crate) enum Permission {
     ReadToken,
     Backup,
     ReadAudit,
+    /// Read the audit entries of one order.
+    ReadOrderAudit,
     /// Everything else.
     Administer,
 }
 
 impl Permission {
-    pub(crate) const ALL: [Permission; 18] = [
+    pub(crate) const ALL: [Permission; 19] = [
         Permission::Grab,
         Permission::ConfirmOrders,
         Permission::CancelOrders,
@@ -143,6 +145,7 @@ impl Permission {
         Permission::ReadToken,
         Permission::Backup,
         Permission::ReadAudit,
+        Permission::ReadOrderAudit,
         Permission::Administer,
     ];
 
@@ -166,6 +169,7 @@ impl Permission {
             Self::ReadMetrics => &[Monitor, Client],
             // A backup contains the audit trail.
             Self::Backup | Self::ReadAudit => &[Feed],
+            Self::ReadOrderAudit => &[Support, Feed],
             Self::Administer => &[],
         }
     }

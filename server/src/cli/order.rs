@@ -7,6 +7,7 @@ use qiang_engine::{OrderId, Pin, PromotionId};
 use serde_json::{Map, Value, json};
 
 use super::output::Output;
+use super::promo::shown::money;
 use super::values::{KeptArg, KeyArg, TimeArg};
 use crate::client::url::{url_encode, with_query};
 use crate::client::{Client, ClientResponse};
@@ -234,9 +235,13 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
         let items = items.collect::<Vec<_>>().join(",");
         let [order_id, state, pin, pay_by] =
             ["order_id", "state", "pin", "pay_by"].map(|field| cell(&order[field]));
-        vec![order_id, state, pin, items, pay_by]
+        let refunded = cell(&json!(refunds(order)));
+        let confirmed_at = cell(&order["confirmed_at"]);
+        vec![order_id, state, pin, items, pay_by, confirmed_at, refunded]
     };
-    let columns = ["ORDER", "STATE", "PIN", "ITEMS", "PAY BY"];
+    let columns = [
+        "ORDER", "STATE", "PIN", "ITEMS", "PAY BY", "PAID AT", "REFUNDED",
+    ];
     out.table(&columns, &orders.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -288,6 +293,15 @@ impl OrderArgs {
     }
 }
 
+/// What the order got back for each promotion, such as `A:5.00 CNY`. `None` if it got nothing.
+fn refunds(order: &Value) -> Option<Vec<String>> {
+    let shown = |refund: &Value| {
+        let amount = money(&refund["refunded_cents"], refund);
+        format!("{}:{amount}", cell(&refund["promotion_id"]))
+    };
+    Some(order["refunds"].as_array()?.iter().map(shown).collect())
+}
+
 fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         return out.json(response.text()?);
@@ -308,6 +322,9 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if let Some(prices) = super::grab::prices(&order) {
         shown["prices"] = json!(prices);
     }
+    if let Some(refunds) = refunds(&order) {
+        shown["refunds"] = json!(refunds);
+    }
     let first = [
         "order_id",
         "state",
@@ -318,8 +335,10 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
         "channel",
         "items",
         "prices",
+        "refunds",
         "granted_at",
         "pay_by",
+        "confirmed_at",
         "closed_at",
     ];
     out.members(&shown, &first)

@@ -72,7 +72,7 @@ pub(super) async fn dispatch(
         Route::Config => config::get(context, query),
         Route::ConfigHistory => config::history(context, query),
         Route::ConfigRollback => config::rollback(context, query, body, by).await,
-        Route::Audit => audit::list(context, query).await,
+        Route::Audit => audit::list(context, request).await,
         Route::Token => token::get(request),
         Route::Cluster(route) => cluster::dispatch(context, route, request).await,
         Route::Console(route) => Ok(console::dispatch(route)),

@@ -10,8 +10,11 @@ use qiang_engine::audit::{
     AuditEntry, AuditedChange, AuditedOrder, Direction, EntryResult, PromotionAction, merge,
 };
 use qiang_engine::codec::DecodeError;
-use qiang_engine::{OrderId, PromotionId};
+use qiang_engine::order::{OrderState, ReturnReason};
+use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, UnixMs};
 use qiang_raft::{AuditTrails, ClusterChange, MetaChange};
+
+use super::Service;
 
 /// The names of all actions.
 pub(crate) const ACTIONS: [&str; 22] = [
@@ -134,11 +137,54 @@ impl FromStr for AuditCursor {
 pub(crate) struct AuditQuery {
     pub(crate) promotion_id: Option<PromotionId>,
     pub(crate) order_id: Option<OrderId>,
+    /// How that order was returned, if a call-off may have done it.
+    pub(crate) returned: Option<OrderReturn>,
     pub(crate) by: Option<String>,
     /// Any of these actions, or all if there is none.
     pub(crate) actions: Vec<&'static str>,
     pub(crate) after: Option<AuditCursor>,
     pub(crate) direction: Direction,
+}
+
+/// When an order was returned, and whose units it released.
+///
+/// The entry of a call-off names no orders. It has the time of the batch in which they were
+/// returned, which identifies it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct OrderReturn {
+    at: UnixMs,
+    promotion_ids: Vec<PromotionId>,
+}
+
+impl Service {
+    /// The return of an order. `None` unless the cluster knows the order as cancelled.
+    pub(crate) async fn order_return(&self, id: &OrderId) -> Result<Option<OrderReturn>, Refusal> {
+        let read = self.execute_one(Command::GetOrder {
+            order_id: id.clone(),
+            promotion_hint: None,
+        });
+        let order = match read.await {
+            Ok(Answer::Order(order)) => order,
+            Ok(_) | Err(Refusal::Rejected(_)) => return Ok(None),
+            Err(refusal) => return Err(refusal),
+        };
+        let OrderState::Returned { at, reason } = order.state else {
+            return Ok(None);
+        };
+        let items = order.items.iter().filter(|item| item.quantity > 0);
+        let ids = items.flat_map(|item| order.pools_of(item).chain([&item.promotion_id]));
+        let promotion_ids = ids.cloned().collect();
+        Ok((reason != ReturnReason::Expired).then_some(OrderReturn { at, promotion_ids }))
+    }
+}
+
+impl OrderReturn {
+    fn is_done_by(&self, change: &AuditedChange, at: UnixMs) -> bool {
+        let AuditedChange::CallOff(progress) = change else {
+            return false;
+        };
+        at == self.at && self.promotion_ids.contains(&progress.promotion_id)
+    }
 }
 
 /// A matching entry, with the cursor from which the same query continues after it.
@@ -184,8 +230,10 @@ impl AuditQuery {
         let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
         let is_about = match &entry.change {
             TrailChange::Sales(change) => {
+                let returned = self.returned.as_ref();
+                let returns_it = returned.is_some_and(|one| one.is_done_by(change, entry.at));
                 promotion.is_none_or(|id| change.concerns_promotion(id))
-                    && order.is_none_or(|id| change.concerns_order(id))
+                    && order.is_none_or(|id| returns_it || change.concerns_order(id))
             }
             TrailChange::Meta(_) => promotion.is_none() && order.is_none(),
         };

@@ -302,6 +302,7 @@ fn check_pool(id: &PromotionId, found: &Found, pending: Option<&Offer>) -> Resul
 mod tests {
     use super::*;
     use qiang_engine::UnixMs;
+    use qiang_engine::money::Revenue;
     use qiang_engine::promotion::Counters;
     use std::sync::Arc;
 
@@ -328,6 +329,7 @@ mod tests {
             closed: closed.map(|reason| (reason, UnixMs(5))),
             version: 2,
             created_at: UnixMs(1),
+            revenue: Revenue::default(),
         }
     }
 

@@ -4,13 +4,13 @@
 
 use csv::{Terminator, WriterBuilder};
 use jiff::tz::TimeZone;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::cell::time::{time_of, written};
 use super::cell::{guarded, money, sku_ids};
 use super::file::BYTE_ORDER_MARK;
 
-use Form::{List, Money, Pairs, Plain, Time};
+use Form::{List, Money, Pairs, Plain, Time, Totals};
 
 /// How a value is written.
 #[derive(Debug, Clone, Copy)]
@@ -22,6 +22,8 @@ enum Form {
     Pairs,
     /// An amount, with the JSON pointer to its currency.
     Money(&'static str),
+    /// This field of each of a list of totals. Several currencies are separated by ` | `.
+    Totals(&'static str),
 }
 
 /// The English heading, the Chinese heading, the JSON pointer to the value, and its form.
@@ -64,6 +66,10 @@ const PROMOTIONS: &[ExportColumn] = &[
     ("rate_per_ip", "每IP限流次数", "/rate/per_ip", Plain),
     ("available", "当前可抢数", "/available", Plain),
     ("waiting", "候补中", "/waiting", Plain),
+    ("revenue_currency", "销售额币种", "/revenue", Totals("currency")),
+    ("revenue_paid", "实收金额", "/revenue", Totals("paid_cents")),
+    ("revenue_refunded", "已退金额", "/revenue", Totals("refunded_cents")),
+    ("revenue_incomplete", "销售额不完整", "/revenue_incomplete", Plain),
 ];
 
 const ORDERS: &[ExportColumn] = &[
@@ -85,6 +91,13 @@ const ORDERS: &[ExportColumn] = &[
     ("pay_by", "支付截止时间", "/pay_by", Time),
     ("closed_at", "完成时间", "/closed_at", Time),
     ("reason", "退回原因", "/reason", Plain),
+    ("confirmed_at", "支付时间", "/confirmed_at", Time),
+    (
+        "refunded",
+        "已退金额",
+        "/item/refunded_cents",
+        Money("/item/currency"),
+    ),
 ];
 
 /// Whether the export of promotions has a column with this heading.
@@ -173,11 +186,33 @@ fn by_item(order: &Value, only: Option<&str>) -> Vec<Value> {
         order["item"] = item;
         order
     };
-    let rows: Vec<Value> = items.flat_map(by_purchase).map(with).collect();
+    let mut purchases: Vec<Value> = items.flat_map(by_purchase).collect();
+    add_refunds(&mut purchases, order, only);
+    let rows: Vec<Value> = purchases.into_iter().map(with).collect();
     if rows.is_empty() {
         vec![order.clone()]
     } else {
         rows
+    }
+}
+
+/// Shows each refund once: on the first purchase with its promotion and currency, or else on a row
+/// without units. So the column can be summed.
+fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
+    for purchase in purchases.iter_mut() {
+        purchase["refunded_cents"] = json!(0);
+    }
+    for refund in order["refunds"].as_array().into_iter().flatten() {
+        let is_of_item = |purchase: &Value| purchase["promotion_id"] == refund["promotion_id"];
+        let is_same = |row: &Value| is_of_item(row) && row["currency"] == refund["currency"];
+        let is_wanted = only.is_none_or(|id| refund["promotion_id"] == id);
+        if let Some(position) = purchases.iter().position(is_same) {
+            purchases[position]["refunded_cents"] = refund["refunded_cents"].clone();
+        } else if is_wanted || purchases.iter().any(is_of_item) {
+            let mut row = refund.clone();
+            row["quantity"] = json!(0);
+            purchases.push(row);
+        }
     }
 }
 
@@ -210,6 +245,17 @@ fn cell(of: &Value, (_, _, pointer, form): &ExportColumn, zone: &TimeZone) -> St
                 .zip(currency)
                 .map(|(cents, currency)| money::amount(cents, currency))
         }
+        Totals(field) => value.as_array().map(|totals| {
+            let one = |total: &Value| {
+                let currency = total["currency"].as_str().unwrap_or_default();
+                let cents = total[field].as_u64();
+                cents.map_or_else(
+                    || currency.to_owned(),
+                    |cents| money::amount(cents, currency),
+                )
+            };
+            totals.iter().map(one).collect::<Vec<_>>().join(" | ")
+        }),
         Pairs => value.as_object().map(|pairs| {
             let pairs = pairs
                 .iter()

@@ -9,7 +9,7 @@ use crate::api::request::change_types::change_types_named;
 use crate::program::Failure;
 
 /// The types of `GET /v1/flows`.
-const FLOW_TYPES: [&str; 18] = [
+const FLOW_TYPES: [&str; 19] = [
     "promotion_created",
     "promotion_changed",
     "promotion_closed",
@@ -28,6 +28,7 @@ const FLOW_TYPES: [&str; 18] = [
     "orders_erased",
     "pin_erased",
     "promotion_called_off",
+    "revenue_counted",
 ];
 
 /// What a sink delivers.

@@ -60,6 +60,15 @@ pub(super) struct SinkFlow {
     pub(super) order_lines: Vec<StoredLine>,
     #[serde(default)]
     pub(super) key_hashes: Vec<StoredKey>,
+    /// What the flow pays and refunds.
+    #[serde(default)]
+    pub(super) amounts: Vec<FlowAmount>,
+    /// The refunds of the lines on this shard afterwards, if the flow changes or replaces them.
+    #[serde(default)]
+    pub(super) refunds: Vec<StoredRefund>,
+    /// The revenue from which later flows continue.
+    pub(super) revenue: Option<Vec<StoredTotal>>,
+    pub(super) revenue_incomplete: Option<bool>,
     /// The original line, without the newline.
     #[serde(skip)]
     pub(super) line: String,
@@ -102,6 +111,30 @@ pub(super) struct StoredKey {
     pub(super) promotion_id: String,
     pub(super) name: String,
     pub(super) hash: String,
+}
+
+/// Payments and refunds in one currency.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct StoredTotal {
+    pub(super) currency: String,
+    pub(super) paid_cents: u64,
+    pub(super) refunded_cents: u64,
+}
+
+/// What a flow pays and refunds for one promotion.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct FlowAmount {
+    pub(super) promotion_id: String,
+    #[serde(flatten)]
+    pub(super) total: StoredTotal,
+}
+
+/// All that an order got back for one promotion, in one currency.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct StoredRefund {
+    pub(super) promotion_id: String,
+    pub(super) currency: String,
+    pub(super) refunded_cents: u64,
 }
 
 impl SinkFlow {

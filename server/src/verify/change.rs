@@ -10,6 +10,8 @@ use qiang_engine::order::OrderState;
 use qiang_engine::record::OrderReplaced;
 use serde::Deserialize;
 
+use super::revenue::{CurrencyAmounts, FlowAmount, TalliedRevenue};
+
 /// What a flow does to the counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CounterChange {
@@ -46,6 +48,17 @@ pub(crate) enum CounterChange {
     Forgotten { orders: Vec<String> },
     /// A closed promotion was purged, so its id may be reused.
     PromotionForgotten { promotion: String },
+    /// Money was paid or refunded. A flow has this together `with` its effect on the units. In the
+    /// log, that effect is a record of its own.
+    Booked {
+        amounts: Vec<FlowAmount>,
+        with: Option<Box<CounterChange>>,
+    },
+    /// The revenue of an older promotion was counted from its orders.
+    RevenueCounted {
+        promotion: String,
+        revenue: TalliedRevenue,
+    },
     /// No units moved.
     Nothing,
 }
@@ -102,6 +115,8 @@ struct FlowFields<'a> {
     taken: Option<Vec<LineItem>>,
     from: Option<String>,
     state: Option<String>,
+    amounts: Option<Vec<FlowAmount>>,
+    revenue: Option<Vec<CurrencyAmounts>>,
 }
 
 #[derive(Deserialize)]
@@ -113,8 +128,20 @@ struct LineItem {
 impl CounterChange {
     /// The effect of a flow in the API's JSON format.
     pub(crate) fn from_line(line: &str) -> Result<Self, Contradiction> {
-        let flow: FlowFields<'_> = serde_json::from_str(line)
+        let mut flow: FlowFields<'_> = serde_json::from_str(line)
             .map_err(|error| Contradiction::Unreadable(error.to_string()))?;
+        let amounts = flow.amounts.take();
+        let change = Self::from_fields(flow)?;
+        Ok(match amounts {
+            Some(amounts) => CounterChange::Booked {
+                amounts,
+                with: Some(Box::new(change)),
+            },
+            None => change,
+        })
+    }
+
+    fn from_fields(flow: FlowFields<'_>) -> Result<Self, Contradiction> {
         let kind = flow.kind;
         let missing = |field| Contradiction::Incomplete {
             kind: kind.to_string(),
@@ -169,6 +196,12 @@ impl CounterChange {
             "promotion_forgotten" => CounterChange::PromotionForgotten {
                 promotion: promotion()?,
             },
+            "revenue_counted" => CounterChange::RevenueCounted {
+                promotion: promotion()?,
+                revenue: (flow.revenue.ok_or_else(|| missing("revenue"))?)
+                    .into_iter()
+                    .collect(),
+            },
             _ => CounterChange::Nothing,
         })
     }
@@ -220,6 +253,14 @@ impl CounterChange {
             },
             FlowRecord::PromotionForgotten { promotion, .. } => CounterChange::PromotionForgotten {
                 promotion: promotion.id.to_string(),
+            },
+            FlowRecord::Booked(booking) => CounterChange::Booked {
+                amounts: booking.amounts.iter().map(FlowAmount::from).collect(),
+                with: None,
+            },
+            FlowRecord::RevenueCounted(counted) => CounterChange::RevenueCounted {
+                promotion: counted.promotion_id.to_string(),
+                revenue: TalliedRevenue::from_engine(&counted.after),
             },
             FlowRecord::Undone { order: None, .. }
             | FlowRecord::OrdersErased(_)

@@ -3,6 +3,8 @@
 //! Invariant: drift always causes exit code 6. Its report names the promotion, the counter and both
 //! values.
 
+use std::collections::BTreeSet;
+
 use super::tally::{NAMES, TalliedCounters};
 use crate::program::Failure;
 
@@ -13,8 +15,8 @@ pub(crate) struct Drift {
     pub promotion: String,
     /// Its shard.
     pub shard: u16,
-    /// The counter's name.
-    pub counter: &'static str,
+    /// The counter's name. That of an amount includes its currency.
+    pub counter: String,
     /// The stored counter; `None` if the promotion does not exist.
     pub counted: Option<i64>,
     /// The value computed from the flows; `None` if the flows do not include the promotion.
@@ -25,23 +27,26 @@ pub(crate) struct Drift {
 pub(crate) fn drift(
     shard: u16,
     promotion: &str,
-    counted: Option<TalliedCounters>,
-    flows: Option<TalliedCounters>,
+    counted: Option<&TalliedCounters>,
+    flows: Option<&TalliedCounters>,
 ) -> Vec<Drift> {
-    let one = |(position, counter)| {
-        let value = |counters: Option<TalliedCounters>| {
-            counters.map(|counters| counters.values()[position])
-        };
-        let (counted, flows) = (value(counted), value(flows));
+    let one = |counter: &str, value: &dyn Fn(&TalliedCounters) -> i64| {
+        let (counted, flows) = (counted.map(value), flows.map(value));
         (counted != flows).then(|| Drift {
             promotion: promotion.to_owned(),
             shard,
-            counter,
+            counter: counter.to_owned(),
             counted,
             flows,
         })
     };
-    NAMES.into_iter().enumerate().filter_map(one).collect()
+    let units = (NAMES.into_iter().enumerate())
+        .filter_map(|(position, name)| one(name, &|counters| counters.values()[position]));
+    let both = counted.into_iter().chain(flows);
+    let sums: BTreeSet<&str> = both.flat_map(|counters| counters.revenue.names()).collect();
+    let money =
+        (sums.into_iter()).filter_map(|name| one(name, &|counters| counters.revenue.get(name)));
+    units.chain(money).collect()
 }
 
 /// What was found in one shard.
@@ -91,13 +96,13 @@ mod tests {
         let flows = TalliedCounters {
             remaining: 4,
             granted: 1,
-            ..counted
+            ..counted.clone()
         };
-        assert_eq!(drift(3, "A", Some(counted), Some(counted)), []);
-        let found = drift(3, "A", Some(counted), Some(flows));
+        assert_eq!(drift(3, "A", Some(&counted), Some(&counted)), []);
+        let found = drift(3, "A", Some(&counted), Some(&flows));
         let display: Vec<_> = found
             .iter()
-            .map(|drift| (drift.counter, drift.counted, drift.flows))
+            .map(|drift| (drift.counter.as_str(), drift.counted, drift.flows))
             .collect();
         assert_eq!(
             display,
@@ -115,7 +120,7 @@ mod tests {
             "{failure}"
         );
         assert_eq!(
-            drift(3, "A", None, Some(flows)).len(),
+            drift(3, "A", None, Some(&flows)).len(),
             NAMES.len(),
             "a promotion that is not there differs in all"
         );

@@ -5,5 +5,6 @@ mod change;
 pub(crate) mod drift;
 pub(crate) mod offline;
 pub(crate) mod online;
+mod revenue;
 pub(crate) mod states;
 mod tally;

@@ -123,12 +123,14 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     };
     for promotion in counted.promotions() {
         let id = promotion.id.as_str();
-        let counters = Some(TalliedCounters::from_engine(&promotion.counters));
+        let counters = TalliedCounters::from_engine(promotion);
         match tally.promotion(id) {
             None if !tally.is_whole() => found.too_old.push(id.to_owned()),
             flows => {
                 found.compared += 1;
-                found.drift.extend(drift(number, id, counters, flows));
+                found
+                    .drift
+                    .extend(drift(number, id, Some(&counters), flows));
             }
         }
     }
@@ -148,10 +150,8 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     let Some(counted) = &shard.counted else {
         return Vec::new();
     };
-    let of = |state: &Shard, id: &PromotionId| {
-        let promotion = state.promotion(id);
-        promotion.map(|promotion| TalliedCounters::from_engine(&promotion.counters))
-    };
+    let of =
+        |state: &Shard, id: &PromotionId| state.promotion(id).map(TalliedCounters::from_engine);
     let all = counted.promotions().chain(shard.state.promotions());
     let mut ids: Vec<_> = all.map(|promotion| &promotion.id).collect();
     ids.sort_unstable();
@@ -160,8 +160,8 @@ pub(crate) fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
         drift(
             shard.id.0,
             id.as_str(),
-            of(counted, id),
-            of(&shard.state, id),
+            of(counted, id).as_ref(),
+            of(&shard.state, id).as_ref(),
         )
     };
     ids.into_iter().flat_map(drift_of).collect()

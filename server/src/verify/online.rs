@@ -99,7 +99,7 @@ async fn verify_shard(
         drift(
             number,
             promotion,
-            *counted,
+            counted.as_ref(),
             shard.tally.promotion(promotion),
         )
     });
@@ -149,7 +149,7 @@ impl ShardCheck {
     fn remove_matching(&mut self) {
         let tally = &self.tally;
         self.open.retain(|promotion, counted| {
-            counted.is_none() || tally.promotion(promotion) != *counted
+            counted.is_none() || tally.promotion(promotion) != counted.as_ref()
         });
     }
 

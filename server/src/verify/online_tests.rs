@@ -157,7 +157,7 @@ fn a_counter_that_no_flow_explains_is_drift() {
     let found: Vec<_> = report
         .drift
         .iter()
-        .map(|drift| (drift.counter, drift.counted, drift.flows))
+        .map(|drift| (drift.counter.as_str(), drift.counted, drift.flows))
         .collect();
     assert_eq!(
         found,

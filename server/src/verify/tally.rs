@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, HashMap};
 use serde_json::Value;
 
 use super::change::{Contradiction, CounterChange};
+use super::revenue::{FlowAmount, TalliedRevenue};
 
-/// A promotion's counters, in units.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// A promotion's counters, in units, and its revenue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TalliedCounters {
     /// Offered at creation.
     pub original: i64,
@@ -23,6 +24,8 @@ pub(crate) struct TalliedCounters {
     pub returned: i64,
     /// In orders that were paid.
     pub confirmed: i64,
+    /// What was paid and refunded.
+    pub revenue: TalliedRevenue,
 }
 
 /// The counters' names in the API.
@@ -50,11 +53,13 @@ impl TalliedCounters {
             granted: granted?,
             returned: returned?,
             confirmed: confirmed?,
+            revenue: TalliedRevenue::from_json(&view["revenue"])?,
         })
     }
 
     /// The counters that the engine keeps.
-    pub(crate) fn from_engine(counters: &qiang_engine::promotion::Counters) -> Self {
+    pub(crate) fn from_engine(promotion: &qiang_engine::promotion::Promotion) -> Self {
+        let counters = &promotion.counters;
         let [original, remaining, granted, returned, confirmed] = [
             counters.original,
             counters.remaining,
@@ -69,6 +74,7 @@ impl TalliedCounters {
             granted,
             returned,
             confirmed,
+            revenue: TalliedRevenue::from_engine(&promotion.revenue),
         }
     }
 }
@@ -126,8 +132,19 @@ impl FlowTally {
 
     /// Applies the next flow.
     pub(crate) fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
-        self.flows += 1;
+        // The amounts belong to another change, which is counted.
+        self.flows += u64::from(!matches!(change, CounterChange::Booked { .. }));
         match change {
+            CounterChange::Booked { amounts, with } => {
+                with.map_or(Ok(()), |change| self.apply(*change))?;
+                amounts.iter().try_for_each(|amount| self.book(amount))
+            }
+            CounterChange::RevenueCounted { promotion, revenue } => {
+                if let Some(number) = self.number(&promotion)? {
+                    self.counters[number as usize].revenue = revenue;
+                }
+                Ok(())
+            }
             CounterChange::Created {
                 promotion,
                 quantity,
@@ -179,17 +196,17 @@ impl FlowTally {
     }
 
     /// Every promotion with its counters, by id.
-    pub(crate) fn promotions(&self) -> impl Iterator<Item = (&str, TalliedCounters)> {
+    pub(crate) fn promotions(&self) -> impl Iterator<Item = (&str, &TalliedCounters)> {
         self.names
             .iter()
-            .map(|(name, number)| (name.as_str(), self.counters[*number as usize]))
+            .map(|(name, number)| (name.as_str(), &self.counters[*number as usize]))
     }
 
     /// The counters of a promotion.
-    pub(crate) fn promotion(&self, id: &str) -> Option<TalliedCounters> {
+    pub(crate) fn promotion(&self, id: &str) -> Option<&TalliedCounters> {
         self.names
             .get(id)
-            .map(|number| self.counters[*number as usize])
+            .map(|number| &self.counters[*number as usize])
     }
 
     /// The promotion's index in `counters`; `None` if its first flows have been purged.
@@ -208,6 +225,13 @@ impl FlowTally {
         } else {
             Err(Contradiction::NoOrder(order))
         }
+    }
+
+    fn book(&mut self, amount: &FlowAmount) -> Result<(), Contradiction> {
+        if let Some(number) = self.number(&amount.promotion_id)? {
+            self.counters[number as usize].revenue.add(&amount.amounts);
+        }
+        Ok(())
     }
 
     fn create(&mut self, promotion: String, quantity: i64) -> Result<(), Contradiction> {

@@ -166,3 +166,31 @@ fn a_purged_promotion_id_may_be_reused() {
     assert_eq!(apply(&flows[..5]).unwrap().promotion("A"), None);
     assert_eq!(counters(&apply(&flows).unwrap(), "A"), [3, 3, 0, 0, 0]);
 }
+
+#[test]
+fn a_revenue_that_differs_from_the_amounts_of_the_flows_is_drift() {
+    let total = |paid: i64| json!({"currency": "CNY", "paid_cents": paid, "refunded_cents": 0});
+    let (mut confirmed, mut amount) = (about("confirmed", "o-1"), total(500));
+    amount["promotion_id"] = json!("A");
+    confirmed["amounts"] = json!([amount]);
+    let counted = json!({"type": "revenue_counted", "promotion_id": "A", "revenue": [total(70)]});
+    let tally = apply(&[created("A", 10), counted, granted("o-1", "A", 1), confirmed]).unwrap();
+    assert_eq!(tally.flows(), 4);
+    let drift = |paid| {
+        let view = json!({
+            "original": 10, "remaining": 9, "granted": 1, "returned": 0, "confirmed": 1,
+            "revenue": [total(paid)],
+        });
+        let shown = TalliedCounters::from_view(&view);
+        let found = crate::verify::drift::drift(0, "A", shown.as_ref(), tally.promotion("A"));
+        let found = found.into_iter();
+        found
+            .map(|one| (one.counter, one.counted, one.flows))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(drift(570), []);
+    assert_eq!(
+        drift(500),
+        [("paid_cents CNY".to_owned(), Some(500), Some(570))]
+    );
+}

@@ -1,7 +1,7 @@
 //! The state that a cluster had at any cursor, computed from the events of its change feed.
 //!
 //! Invariant: it shares no code with the engine or a sink, and it does not read flows. Prices,
-//! counters and versions are derived here.
+//! amounts, counters and versions are derived here.
 
 use crate::{Client, GrantedGrab};
 use serde_json::{Value, json};
@@ -81,7 +81,7 @@ impl SalesState {
                 let order = json!({
                     "order_id": change["order_id"], "state": "returned", "pin": null, "ip": null,
                     "channel": null, "items": [], "granted_at": null, "pay_by": null,
-                    "closed_at": change["at"], "reason": change["reason"],
+                    "closed_at": change["at"], "reason": change["reason"], "confirmed_at": null,
                 });
                 self.orders
                     .insert(text(&change["order_id"]).to_owned(), order);
@@ -101,7 +101,7 @@ impl SalesState {
             json!({
                 "original": change["quantity"], "remaining": change["quantity"], "added": 0, "held": 0,
                 "confirmed": 0, "granted": 0, "returned": 0, "version": 0, "state": "active",
-                "created_at": change["at"],
+                "created_at": change["at"], "revenue": [], "revenue_incomplete": false,
             })
         });
         if change.get("payment_timeout_ms").is_some() {
@@ -136,6 +136,21 @@ impl SalesState {
         }
     }
 
+    /// Adds the value of some units of an item to one field of its promotion's revenue. Returns
+    /// whether they have any value.
+    fn add_revenue(&mut self, item: &Value, field: &str, units: i64) -> bool {
+        let cents = units * item["price_cents"].as_i64().unwrap_or(0);
+        if cents == 0 {
+            return false;
+        }
+        let promotion = self.promotions.get_mut(text(&item["promotion_id"]));
+        let revenue = promotion.expect("the promotion was created")["revenue"].as_array_mut();
+        let nothing = json!({"currency": item["currency"], "paid_cents": 0, "refunded_cents": 0});
+        let total = entry(revenue.expect("a list"), "currency", nothing);
+        total[field] = json!(number(&total[field]) + cents);
+        true
+    }
+
     fn grant(&mut self, change: &Value) {
         let mut items = Vec::new();
         for granted in list(&change["items"]) {
@@ -149,13 +164,14 @@ impl SalesState {
             if !price.is_null() {
                 item["price_cents"] = price["promotion_cents"].clone();
                 item["currency"] = price["currency"].clone();
+                item["refunded_cents"] = json!(0);
             }
             items.push(item);
         }
         let order = json!({
             "order_id": change["order_id"], "state": "held", "pin": change["pin"], "ip": change["ip"],
             "channel": change["channel"], "items": items, "granted_at": change["at"],
-            "pay_by": change["pay_by"], "closed_at": null, "reason": null,
+            "pay_by": change["pay_by"], "closed_at": null, "reason": null, "confirmed_at": null,
         });
         self.orders
             .insert(text(&change["order_id"]).to_owned(), order);
@@ -163,11 +179,13 @@ impl SalesState {
 
     fn apply_to_order(&mut self, kind: &str, change: &Value, order: &mut Value) {
         let from = text(&order["state"]).to_owned();
+        let mut refunds = order["refunds"].as_array().cloned().unwrap_or_default();
         let items = order["items"].as_array_mut().expect("items");
         for item in items.iter_mut() {
             let (id, mut units) = (item["promotion_id"].clone(), number(&item["quantity"]));
             if kind == "order.confirmed" {
                 self.count(&id, &[("held", -units), ("confirmed", units)]);
+                self.add_revenue(item, "paid_cents", units);
                 continue;
             }
             if kind == "order.changed" {
@@ -184,12 +202,21 @@ impl SalesState {
                     ("returned", units),
                 ],
             );
+            if from == "confirmed" && self.add_revenue(item, "refunded_cents", units) {
+                add_refund(item, units, &mut refunds);
+            }
             // A returned order still lists the units that went back on sale.
             if kind == "order.changed" || change["restocked"] == false {
                 item["quantity"] = json!(number(&item["quantity"]) - units);
             }
         }
         items.retain(|item| item["quantity"] != 0);
+        if !refunds.is_empty() {
+            order["refunds"] = json!(refunds);
+        }
+        if kind == "order.confirmed" {
+            order["confirmed_at"] = change["at"].clone();
+        }
         if kind == "order.changed" {
             for name in ["pin", "pay_by"]
                 .into_iter()
@@ -288,6 +315,25 @@ impl SalesState {
             }
         }
     }
+}
+
+/// Adds the refund of some units to an item, and to the refunds of its order.
+fn add_refund(item: &mut Value, units: i64, refunds: &mut Vec<Value>) {
+    let cents = number(&item["refunded_cents"]) + units * number(&item["price_cents"]);
+    item["refunded_cents"] = json!(cents);
+    let refund = json!({"promotion_id": item["promotion_id"], "currency": item["currency"]});
+    entry(refunds, "promotion_id", refund)["refunded_cents"] = json!(cents);
+}
+
+/// The element with the same `key` as `new` in a list that is sorted by it. Inserts `new` if
+/// needed.
+fn entry<'a>(list: &'a mut Vec<Value>, key: &str, new: Value) -> &'a mut Value {
+    let found = list.binary_search_by(|element| text(&element[key]).cmp(text(&new[key])));
+    let position = found.unwrap_or_else(|position| {
+        list.insert(position, new);
+        position
+    });
+    &mut list[position]
 }
 
 /// All pages of a list, by id.

@@ -20,6 +20,15 @@ impl Shard {
         changed: &OrderChanged,
         forward: bool,
     ) -> Result<(), ApplyError> {
+        let change = |shard: &mut Self| shard.change_sub_order(changed, forward);
+        self.noting_refunds(&changed.order_id, forward, change)
+    }
+
+    fn change_sub_order(
+        &mut self,
+        changed: &OrderChanged,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
         let order_id = &changed.order_id;
         let state = changed.state;
         let slot = self.slot_in(order_id, state)?;

@@ -3,6 +3,7 @@
 mod change_order;
 mod erasure;
 pub(super) mod error;
+mod money;
 pub(super) mod moves;
 pub(super) mod records;
 mod replace_order;

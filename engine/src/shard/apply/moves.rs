@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use fxhash::FxHashMap;
 
 use crate::ids::{OrderId, Pin, UnixMs};
+use crate::money::Refund;
 use crate::order::{OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
@@ -62,11 +63,16 @@ impl Shard {
         for item in &order.items {
             let mut priced = order.all_items().iter().zip(&order.prices);
             let price = priced.find(|(of, _)| of.promotion_id == item.promotion_id);
+            let promotion = self.number(&item.promotion_id)?;
+            let price = price.and_then(|(_, price)| *price).or_else(|| {
+                let only_price = self.promotion_at(promotion).only_price();
+                only_price.filter(|_| order.was_granted())
+            });
             lines.push(Line {
-                promotion: self.number(&item.promotion_id)?,
+                promotion,
                 quantity: item.quantity,
                 remaining: stored_remaining(item.remaining),
-                price: self.prices.number_of(price.and_then(|(_, price)| *price)),
+                price: self.prices.number_of(price),
                 ..Line::default()
             });
         }
@@ -88,6 +94,9 @@ impl Shard {
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
         if let Some(as_granted) = &order.as_granted {
             self.as_granted.insert(slot, (**as_granted).clone());
+        }
+        if let Some(refund) = &order.refund {
+            self.set_refund(slot, (**refund).clone());
         }
         Ok(())
     }
@@ -162,6 +171,7 @@ impl Shard {
     /// Removes an order. This is the inverse of [`Shard::put_order`].
     pub(crate) fn take_order(&mut self, slot: u32) {
         self.digest = self.digest.wrapping_sub(self.erasure_term(slot));
+        self.set_refund(slot, Refund::default());
         let state = self.orders.get(slot).state();
         self.leave_state(slot, state);
         if state.live() {
@@ -335,8 +345,10 @@ fn has_expired(state: OrderState) -> bool {
 }
 
 /// Removes an order's entry from a map, and shrinks the map if it is mostly empty.
-fn remove_and_shrink<T>(map: &mut FxHashMap<u32, T>, slot: u32) {
-    if map.remove(&slot).is_some() && map.len() < map.capacity() / 16 {
+pub(super) fn remove_and_shrink<T>(map: &mut FxHashMap<u32, T>, slot: u32) -> Option<T> {
+    let removed = map.remove(&slot)?;
+    if map.len() < map.capacity() / 16 {
         map.shrink_to(2 * map.len());
     }
+    Some(removed)
 }

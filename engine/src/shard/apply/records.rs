@@ -54,7 +54,9 @@ impl Shard {
                 from,
                 at,
                 ..
-            } => self.return_order(order_id, *reason, from, *at),
+            } => self.noting_refunds(order_id, true, |shard| {
+                shard.return_order(order_id, *reason, from, *at)
+            }),
             FlowRecord::Undone { order, .. } => self.undo(order.as_deref()),
             FlowRecord::Told {
                 order_id,
@@ -67,6 +69,8 @@ impl Shard {
             FlowRecord::OrderChanged(changed) => self.change_order(changed, true),
             FlowRecord::OrdersErased(erased) => self.erase_orders(erased),
             FlowRecord::PinErased(erased) => self.erase_pin(erased, true),
+            FlowRecord::Booked(booking) => self.book(booking, true),
+            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, true),
             FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
                 self.change_terms(changed, true)
@@ -125,7 +129,8 @@ impl Shard {
                     }
                     ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
                     ReturnedFrom::Confirmed { at } => {
-                        self.move_order(slot, OrderState::Confirmed { at: *at })
+                        let paid = OrderState::Confirmed { at: *at };
+                        self.noting_refunds(order_id, false, |shard| shard.move_order(slot, paid))
                     }
                     ReturnedFrom::Waiting { ticket } => {
                         self.move_order(slot, OrderState::Waiting { ticket: *ticket })
@@ -148,6 +153,8 @@ impl Shard {
             FlowRecord::OrderChanged(changed) => self.change_order(changed, false),
             FlowRecord::OrdersErased(erased) => self.unerase_orders(erased),
             FlowRecord::PinErased(erased) => self.erase_pin(erased, false),
+            FlowRecord::Booked(booking) => self.book(booking, false),
+            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, false),
             FlowRecord::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, false)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))
@@ -180,10 +187,12 @@ impl Shard {
             self.is_dirty.push(false);
         }
         let term = digest::promotion_term(promotion);
-        self.digest = self.digest.wrapping_add(term);
+        let both = term.wrapping_add(digest::revenue_term(promotion));
+        self.digest = self.digest.wrapping_add(both);
         self.promotion_digests[number as usize] = term;
         self.prices.set(number, &promotion.terms);
         self.attempts_of(number).reset();
+        self.watch_refunds(number);
         self.index_period(number, &Limits::default());
         self.promotion_index
             .insert(self.hasher.hash(promotion.id.as_bytes()), number);
@@ -198,7 +207,8 @@ impl Shard {
         }
         self.mark_dirty(number);
         let term = self.promotion_digests[number as usize];
-        self.digest = self.digest.wrapping_sub(term);
+        let both = term.wrapping_add(digest::revenue_term(self.promotion_at(number)));
+        self.digest = self.digest.wrapping_sub(both);
         self.promotions.remove(number);
         self.limit_usage.periods.remove(&number);
         self.promotion_index
@@ -416,6 +426,10 @@ impl Shard {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
+            // The count could no longer tell whether these lines served as pools.
+            for item in &order.items {
+                self.forget_refunds(&item.promotion_id);
+            }
             Ok(())
         })
     }

@@ -12,6 +12,15 @@ impl Shard {
         replaced: &OrderReplaced,
         forward: bool,
     ) -> Result<(), ApplyError> {
+        let replace = |shard: &mut Self| shard.replace_sub_order(replaced, forward);
+        self.noting_refunds(&replaced.after.order_id, forward, replace)
+    }
+
+    fn replace_sub_order(
+        &mut self,
+        replaced: &OrderReplaced,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
         let (before, after) = (replaced.before.as_ref(), Some(&replaced.after));
         let (old, new) = if forward {
             (before, after)

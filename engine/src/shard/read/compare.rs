@@ -1,6 +1,6 @@
 //! Compares two shards by content. The memory layout, attempts and the hash seed are ignored.
 
-use crate::order::SubOrder;
+use crate::order::{SubOrder, listed_prices};
 use crate::shard::Shard;
 
 impl PartialEq for Shard {
@@ -12,14 +12,12 @@ impl PartialEq for Shard {
 impl Shard {
     /// Whether this shard, loaded from a snapshot, equals one that was replayed from the flows.
     ///
-    /// Snapshots of data format 5 stored no prices, and their orders stay without prices in all
-    /// later snapshots. A replay derives the prices from the promotion, so that difference is
-    /// expected.
+    /// Snapshots of data format 5 stored no prices, and later snapshots may still lack some of
+    /// them. A replay derives the prices from the promotion, so that difference is expected.
     pub fn matches_replay(&self, replayed: &Shard) -> bool {
         self.equals_with(replayed, |saved, mut replayed| {
-            if saved.prices.is_empty() {
-                replayed.prices.clear();
-            }
+            let both = saved.prices.iter().zip(&replayed.prices);
+            replayed.prices = listed_prices(both.map(|(saved, replayed)| saved.and(*replayed)));
             saved == replayed
         })
     }

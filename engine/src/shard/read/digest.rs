@@ -1,6 +1,7 @@
 //! An order-independent running hash over promotions and orders. Each of them contributes one hash
 //! to a wrapping sum. `apply` updates the sum by subtracting the old hash and adding the new one.
 
+use crate::money::{Cents, Currency, Refund, Revenue};
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Promotion};
 use crate::routing::murmur_hash_64a;
@@ -45,6 +46,34 @@ pub(crate) fn order_term(order_id: &[u8], state: OrderState) -> u64 {
 /// What an erased order adds to the digest, besides its [`order_term`].
 pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
     murmur_hash_64a(order_id, u64::MAX)
+}
+
+/// What a promotion's revenue adds to the digest. It is 0 before the first booking and the count,
+/// so older nodes have the same digest. A grab does not change it.
+pub(crate) fn revenue_term(promotion: &Promotion) -> u64 {
+    let revenue = &promotion.revenue;
+    if *revenue == Revenue::default() {
+        return 0;
+    }
+    let id = murmur_hash_64a(promotion.id.as_bytes(), 1 + revenue.coverage as u64);
+    revenue.totals().iter().fold(id, |hash, total| {
+        let hash = mix_amount(hash, total.currency, total.paid);
+        mix_amount(hash, total.currency, total.refunded)
+    })
+}
+
+/// What an order's refund adds to the digest, besides its [`order_term`].
+pub(crate) fn refund_term(order_id: &[u8], refund: &Refund) -> u64 {
+    let id = murmur_hash_64a(order_id, u64::MAX - 1);
+    let paid = mix(id, refund.confirmed_at.map_or(0, |at| at.0));
+    refund.amounts.iter().fold(paid, |hash, amount| {
+        let hash = murmur_hash_64a(amount.promotion_id.as_bytes(), hash);
+        mix_amount(hash, amount.currency, amount.cents)
+    })
+}
+
+fn mix_amount(hash: u64, currency: Currency, cents: Cents) -> u64 {
+    murmur_hash_64a(&cents.0.to_le_bytes(), murmur_hash_64a(&currency.0, hash))
 }
 
 /// One step of a multiply-and-rotate mix; the constant is 2⁶⁴ divided by the golden ratio.

@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - Updates are published in the order in which they were taken, or withdrawn newest first.
-//! - While a promotion's version is the same, only its counters have changed.
+//! - While a promotion's version is the same, only its counters and its revenue have changed.
 //! - While a promotion has no uncommitted change, nobody has seen a committed version or remaining
 //!   quantity other than the published one.
 
@@ -87,7 +87,7 @@ pub struct ViewUpdate {
 enum UpdateKind {
     /// Only the counters and the number of waiting entries have changed.
     Counters(Counters, u32),
-    /// A new promotion, or a new version that replaces the one given here.
+    /// A new promotion, or a new version or revenue that replaces the one given here.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
 }
@@ -269,7 +269,9 @@ impl Shard {
         let waiting = self.waiting.len_of(number);
         let (published, kind) = match (self.promotions.get(number), &*newest) {
             (Some(promotion), Some(old))
-                if old.generation == generation && old.promotion.version == promotion.version =>
+                if old.generation == generation
+                    && old.promotion.version == promotion.version
+                    && old.promotion.revenue == promotion.revenue =>
             {
                 (
                     old.clone(),

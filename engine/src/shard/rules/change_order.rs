@@ -59,7 +59,7 @@ impl ShardSet<'_> {
             self.close_sub_orders(&self.sub_orders_of(first), returned, context.now)
         };
         if is_emptied && change.restock {
-            return Ok(Decision::Records(returned()));
+            return Ok(self.with_bookings(first, returned(), context));
         }
         let mut changed = OrderChanged {
             order_id: change.order_id.clone(),
@@ -107,7 +107,7 @@ impl ShardSet<'_> {
         };
         let withdraw = |item: &Item| self.withdrawal_record(item, context.now);
         records.extend(withdrawn.iter().map(withdraw));
-        Ok(Decision::Records(records))
+        Ok(self.with_bookings(first, records, context))
     }
 
     /// Sets the target quantities of an exchange in `kept`. Adds released units to `back`, and the

@@ -162,7 +162,8 @@ impl Shard {
     }
 
     /// The response to the command that produced `record`. The record must be applied already. For
-    /// a change of an order, [`ShardSet::answer_to`](super::shard_set::ShardSet::answer_to) responds.
+    /// a change of an order, [`ShardSet::answer_to`](super::shard_set::ShardSet::answer_to)
+    /// responds.
     pub(crate) fn answer(&self, record: &FlowRecord, context: &DecisionContext) -> Answer {
         match record {
             FlowRecord::PromotionCreated { promotion } => {
@@ -194,6 +195,8 @@ impl Shard {
             | FlowRecord::Returned { .. }
             | FlowRecord::OrderChanged(_)
             | FlowRecord::Sealed { .. }
+            | FlowRecord::Booked(_)
+            | FlowRecord::RevenueCounted(_)
             | FlowRecord::Undone { .. }
             | FlowRecord::Told { .. }
             | FlowRecord::Forgotten { .. }

@@ -101,7 +101,7 @@ impl ShardSet<'_> {
             OrderState::Held | OrderState::Tentative => {
                 let sub_orders = self.sub_orders_of(sub_order);
                 let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
-                Ok(Decision::Records(confirmed))
+                Ok(self.with_bookings(sub_order, confirmed, context))
             }
         }
     }
@@ -132,7 +132,7 @@ impl ShardSet<'_> {
                 let returned = Closing::Returned(reason);
                 let records =
                     self.close_sub_orders(&self.sub_orders_of(sub_order), returned, context.now);
-                Ok(Decision::Records(records))
+                Ok(self.with_bookings(sub_order, records, context))
             }
         }
     }

@@ -151,10 +151,15 @@ impl ShardSet<'_> {
     }
 
     /// Whether an order may forget its line of a promotion, if the line has no units afterwards.
-    /// The line must stay if this change releases its units, or if a limit counts it as unpaid.
+    /// The line must stay if this change releases its units, if a limit counts it as unpaid, or if
+    /// it has a refund.
     fn may_drop_line(&self, before: &Order, id: &PromotionId) -> bool {
         let promotion = self.shard_of(id).promotion(id);
         line_of(before.lines(), id).is_some_and(|line| line.quantity == 0)
+            && before
+                .refunded()
+                .iter()
+                .all(|amount| amount.promotion_id != *id)
             && promotion.is_some_and(|promotion| !promotion.terms.limits.unpaid_counts_cancels)
     }
 

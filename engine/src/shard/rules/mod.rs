@@ -1,10 +1,12 @@
 //! The business rules. They read the shards and return records or a rejection. They never change a
 //! shard. Start at [`shard_set::ShardSet::decide`].
 
+mod bookings;
 pub(super) mod caller_rate;
 pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;
+mod earlier_revenue;
 mod erasure;
 mod exchange;
 pub(super) mod expiry;

@@ -9,6 +9,7 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, ORDERS_INDEXED_MAX, QUANTITY_MAX,
 };
+use crate::money::Revenue;
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
@@ -41,6 +42,7 @@ impl Shard {
                 closed: None,
                 version: 1,
                 created_at: context.now,
+                revenue: Revenue::of_new_promotion(context.protocol_version),
             };
             return Ok(PromotionDecision::Record(FlowRecord::PromotionCreated {
                 promotion: Box::new(promotion),

@@ -61,6 +61,11 @@ impl Shard {
         self.prices.get(self.prices.now(number))
     }
 
+    /// Whether any line of a sub-order has a price.
+    pub(crate) fn has_price(&self, slot: u32) -> bool {
+        self.lines(slot).any(|line| line.price != NO_PRICE)
+    }
+
     /// The unit price of an order's item, if the item is on this shard and has a price.
     pub(crate) fn price_in(&self, slot: u32, item: &GrantedItem) -> Option<UnitPrice> {
         let is_it = |line: &Line| {

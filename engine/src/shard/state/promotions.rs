@@ -37,7 +37,7 @@ impl PromotionStage {
     }
 }
 
-/// All promotions of a shard. To change a promotion's terms, or to close or reopen it, call
+/// All promotions of a shard. To change a promotion's terms, or to close, reopen or count it, call
 /// [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
@@ -51,6 +51,8 @@ pub(crate) struct Promotions {
     draws: BTreeSet<(UnixMs, u32)>,
     /// Promotions that have pools.
     members: BTreeSet<u32>,
+    /// Promotions whose revenue is not counted yet.
+    uncounted: BTreeSet<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -133,6 +135,11 @@ impl Promotions {
         self.members.iter().map(|number| &self[*number as usize])
     }
 
+    /// The numbers of the promotions whose revenue is not counted yet.
+    pub(crate) fn uncounted(&self) -> impl Iterator<Item = u32> {
+        self.uncounted.iter().copied()
+    }
+
     /// Whether any promotion has pools.
     pub(crate) fn has_members(&self) -> bool {
         !self.members.is_empty()
@@ -191,6 +198,9 @@ impl Promotions {
         if !self[number as usize].terms.pools.is_empty() {
             self.members.insert(number);
         }
+        if !self[number as usize].revenue.is_counted() {
+            self.uncounted.insert(number);
+        }
     }
 
     /// Removes a promotion from its lists.
@@ -207,6 +217,7 @@ impl Promotions {
             self.draws.remove(&draw_key);
         }
         self.members.remove(&number);
+        self.uncounted.remove(&number);
     }
 
     fn draw_key(&self, number: u32) -> Option<(UnixMs, u32)> {

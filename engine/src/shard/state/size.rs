@@ -7,6 +7,7 @@ use super::entry_tree::EntryKey;
 use super::index::INDEX_BYTES_PER_ENTRY;
 use super::orders::{Line, OrderSlot};
 use crate::keys::OrderKey;
+use crate::money::Refund;
 use crate::order::{AsGranted, GrantedItem, OrderExtras, SubOrderLink};
 use crate::promotion::Promotion;
 use crate::shard::Shard;
@@ -37,8 +38,9 @@ impl Shard {
         let carts = map_bytes::<SubOrderLink>(self.carts.len())
             + self.carts.len() * size_of::<GrantedItem>();
         let changed = map_bytes::<AsGranted>(self.as_granted.len());
+        let refunds = map_bytes::<Refund>(self.refunds.len());
         let promotions = self.promotions.len() * PROMOTION_BYTES;
-        let rare = more_lines + carts + changed + self.extras_bytes();
+        let rare = more_lines + carts + changed + refunds + self.extras_bytes();
         orders + self.texts.bytes() + buyers + rare + promotions
     }
 

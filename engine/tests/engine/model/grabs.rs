@@ -216,6 +216,7 @@ fn new_order(grab: &Grab, now: UnixMs) -> SubOrder {
         cart: None,
         as_granted: None,
         prices: Prices::new(),
+        refund: None,
         extras: None,
     }
 }

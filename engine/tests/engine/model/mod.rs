@@ -7,6 +7,7 @@
 mod erasure;
 mod grabs;
 mod limits;
+mod money;
 mod order_changes;
 mod pools;
 mod promotions;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::command::{Basis, Code, OrderFilter};
 use qiang_engine::keys::RequestKey;
+use qiang_engine::money::Total;
 use qiang_engine::order::{
     Addition, GrantedItem, Order, OrderExtras, OrderState, Prices, ReturnReason, SubOrder,
     UnitPrice,
@@ -26,6 +28,7 @@ use qiang_engine::promotion::{CloseReason, Terms};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Rejection, UnixMs};
 
+use self::money::PaidUnit;
 use self::pools::{Units, requested};
 use self::rates::Windows;
 
@@ -44,6 +47,8 @@ struct Sale {
     returned: u64,
     /// Units of paid orders that were purged.
     purged: u64,
+    /// Each payment and each refund of one unit.
+    payments: Vec<Total>,
     windows: Windows,
 }
 
@@ -60,6 +65,7 @@ struct Notes {
     additions: Vec<Addition>,
     /// The promotions for which the order counts as unpaid under `unpaid_counts_cancels`.
     abandoned: BTreeSet<PromotionId>,
+    paid: Vec<PaidUnit>,
 }
 
 /// A change of an order, as the change feed must report it.
@@ -290,8 +296,11 @@ impl Model {
     }
 
     /// Adds or replaces an order, and counts the units that this takes and releases.
-    fn store(&mut self, order: SubOrder) {
+    fn store(&mut self, mut order: SubOrder) {
         let before = self.orders.remove(&order.order_id);
+        if let Some(before) = &before {
+            self.book(&mut order, before.state);
+        }
         let held = |order: Option<&SubOrder>| match order {
             Some(order) if holds_units(order) => self.with_pools(&requested(order)),
             _ => Units::new(),
@@ -362,6 +371,7 @@ impl Model {
                 as_granted: None,
                 prices: Prices::new(),
                 extras: None,
+                refund: None,
             };
             self.store(tombstone);
             return Ok(self.order_answer(order_id));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, ExtraTermsChange, PromotionChange};
+use qiang_engine::money::{Coverage, Revenue};
 use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::promotion::{
     CloseReason, Counters, Promotion, PromotionState, PromotionView, Terms,
@@ -71,6 +72,7 @@ impl Model {
             granted: 0,
             returned: 0,
             purged: 0,
+            payments: Vec::new(),
             windows: Windows::default(),
         };
         self.sales.insert(promotion_id.clone(), sale);
@@ -272,6 +274,7 @@ impl Model {
                 closed: sale.closed,
                 version: sale.version,
                 created_at: sale.created_at,
+                revenue: Revenue::of(sale.payments.iter().copied(), Coverage::Complete),
             },
             attempts: self.attempts(promotion_id, context),
             waiting: Since(sale.terms.waiting_list.map(|_| entries)),

@@ -1,7 +1,8 @@
 //! Serializes the events of `GET /v1/changes`.
 //!
 //! Invariant: an order event of one type always has the same fields. A fact that the log lacks is
-//! `null`. Only the fields about waiting lists, pools, keys and exchanges are omitted if unused.
+//! `null`. Only the fields about money, waiting lists, pools, keys and exchanges are omitted if
+//! unused.
 
 use std::net::IpAddr;
 
@@ -15,6 +16,7 @@ use serde::{Serialize, Serializer};
 use super::flow_lines::{
     CalledOffJson, ChangedJson, CreatedJson, FlowCursor, changed_json, created,
 };
+use super::money_json::AmountJson;
 use super::order_extras::{KeyHashJson, PoolItemJson, ticket_json};
 use super::order_view::AdditionJson;
 use super::time::Time;
@@ -42,6 +44,8 @@ enum ChangeBodyJson<'a> {
         #[serde(flatten)]
         facts: OrderFactsJson<'a>,
         items: EventItemsJson<'a>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        amounts: Vec<AmountJson<'a>>,
         #[serde(flatten)]
         extras: Option<EventExtrasJson<'a>>,
     },
@@ -129,6 +133,7 @@ pub(crate) fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, o
             pin: order.pin.as_ref(),
             facts: facts_of(&order.kind),
             items: EventItemsJson(order),
+            amounts: AmountJson::list(&order.amounts),
             extras: order
                 .extras
                 .as_deref()

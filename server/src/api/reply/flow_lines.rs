@@ -15,6 +15,7 @@ use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use qiang_raft::Flow;
 use serde::{Serialize, Serializer};
 
+use super::money_json::FlowMoneyJson;
 use super::order_flows::{ExchangedJson, PlacedJson};
 use super::promotion_view::{CreatedTermsJson, TermsJson};
 use super::time::Time;
@@ -58,6 +59,8 @@ struct FlowLine<'a> {
     kind: &'static str,
     #[serde(flatten)]
     body: FlowBody<'a>,
+    #[serde(flatten)]
+    money: FlowMoneyJson<'a>,
 }
 
 #[derive(Debug, Serialize)]
@@ -88,8 +91,11 @@ enum FlowBody<'a> {
         order_ids: Vec<&'a OrderId>,
         try_ids: Vec<Hex>,
     },
-    PromotionForgotten {
+    Promotion {
         promotion_id: &'a PromotionId,
+    },
+    Order {
+        order_id: &'a OrderId,
     },
     Checkpoint {
         digest: Hex,
@@ -247,6 +253,7 @@ pub(crate) fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
             record => record.type_name(),
         },
         body: body_of(&flow.record, served.as_ref()),
+        money: FlowMoneyJson::of(&flow.record, flow.booking.0.as_deref()),
     };
     serde_json::to_writer(&mut *out, &line)
         .expect("writing to memory cannot fail, and all keys are strings");
@@ -331,8 +338,14 @@ fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowB
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
             try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
         },
-        FlowRecord::PromotionForgotten { promotion, .. } => FlowBody::PromotionForgotten {
+        FlowRecord::PromotionForgotten { promotion, .. } => FlowBody::Promotion {
             promotion_id: &promotion.id,
+        },
+        FlowRecord::RevenueCounted(counted) => FlowBody::Promotion {
+            promotion_id: &counted.promotion_id,
+        },
+        FlowRecord::Booked(booking) => FlowBody::Order {
+            order_id: &booking.order_id,
         },
         FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint {
             digest: Hex(*digest),

@@ -1,6 +1,8 @@
 //! The JSON format of each flow type.
 
 use super::*;
+use qiang_engine::codec::Since;
+use qiang_engine::money::Revenue;
 use qiang_engine::order::{Buyer, Prices, ReturnReason};
 use qiang_engine::promotion::{Channel, Counters, Limits, Terms};
 use qiang_engine::record::OrderChanged;
@@ -16,6 +18,7 @@ fn line(record: FlowRecord) -> Value {
         shard: ShardId(5),
         index: 3,
         record,
+        booking: Since(None),
     };
     let mut out = Vec::new();
     write_flow(&flow, &mut out);
@@ -93,6 +96,7 @@ fn order() -> SubOrder {
         as_granted: None,
         prices: Prices::new(),
         extras: None,
+        refund: None,
     }
 }
 
@@ -116,6 +120,7 @@ fn a_creation_shows_quantity_and_terms() {
         closed: None,
         version: 1,
         created_at: AT,
+        revenue: Revenue::default(),
     };
     let line = body(FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),

@@ -3,6 +3,7 @@
 pub(crate) mod audit_json;
 pub(crate) mod change_json;
 pub(crate) mod flow_lines;
+pub(crate) mod money_json;
 mod order_extras;
 mod order_flows;
 pub(crate) mod order_view;

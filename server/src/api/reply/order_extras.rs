@@ -5,6 +5,7 @@
 
 use qiang_engine::PromotionId;
 use qiang_engine::keys::OrderKey;
+use qiang_engine::money::Cents;
 use qiang_engine::order::{Order, OrderExtras, OrderLine};
 use qiang_engine::pool::PoolLink;
 use qiang_engine::waiting_list::Ticket;
@@ -50,6 +51,9 @@ pub(super) struct LineJson<'a> {
     remaining: u64,
     price_cents: Option<u64>,
     currency: Option<String>,
+    /// Only a priced item has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunded_cents: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     added: Vec<AdditionJson<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -66,6 +70,7 @@ impl<'a> LineJson<'a> {
             remaining: line.remaining,
             price_cents: line.price.map(|price| price.cents),
             currency: line.price.map(|price| price.currency().to_owned()),
+            refunded_cents: None,
             added: AdditionJson::list(&extras.additions, id),
             counts_as_unpaid: extras.abandoned.contains(id),
         }
@@ -75,6 +80,7 @@ impl<'a> LineJson<'a> {
     pub(super) fn of_item(item: &'a OrderLine, order: &'a Order) -> Self {
         LineJson {
             added: order.additions_to(item).map(AdditionJson::from).collect(),
+            refunded_cents: order.refunded_for(item).map(Cents::shown),
             counts_as_unpaid: false,
             ..Self::new(item, order.extras())
         }

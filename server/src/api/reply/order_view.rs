@@ -7,10 +7,12 @@ use std::net::IpAddr;
 
 use qiang_engine::command::{Granted, Waiting};
 use qiang_engine::erasure::known_ip;
+use qiang_engine::money::Cents;
 use qiang_engine::order::{Addition, GrantedItem, Order, OrderState, UnitPrice};
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde::Serialize;
 
+use super::money_json::RefundJson;
 use super::time::{Time, write_time};
 
 /// An order in the public API.
@@ -26,6 +28,10 @@ pub(crate) struct OrderJson<'a> {
     pay_by: Option<Time>,
     closed_at: Option<Time>,
     reason: Option<&'static str>,
+    confirmed_at: Option<Time>,
+    /// It includes the items that are no longer listed, and other currencies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    refunds: Vec<RefundJson<'a>>,
     #[serde(flatten)]
     listing: Option<ListingJson>,
 }
@@ -109,6 +115,8 @@ struct ItemJson<'a> {
     price_cents: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     currency: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunded_cents: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     added: Vec<AdditionJson<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -132,6 +140,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
                     quantity: item.quantity,
                     price_cents: item.price.map(|price| price.cents),
                     currency: item.price.as_ref().map(UnitPrice::currency),
+                    refunded_cents: order.refunded_for(item).map(Cents::shown),
                     added: order.additions_to(item).map(AdditionJson::from).collect(),
                     pools: order.pools_of(item).collect(),
                 })
@@ -143,6 +152,8 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
                 OrderState::Returned { reason, .. } => Some(reason.as_str()),
                 _ => None,
             },
+            confirmed_at: order.confirmed_at().map(Time),
+            refunds: RefundJson::list(order.refunded()),
             listing: ListingJson::of(order),
         }
     }
@@ -253,7 +264,7 @@ mod tests {
         let expected = json!({
             "order_id": "o-1", "state": "held", "pin": "alice", "ip": "2001:db8::1", "channel": "wechat",
             "items": [{"promotion_id": "A", "quantity": 2}], "granted_at": "1970-01-01T00:00:01.000Z",
-            "pay_by": "1970-01-01T00:01:01.000Z", "closed_at": null, "reason": null,
+            "pay_by": "1970-01-01T00:01:01.000Z", "closed_at": null, "reason": null, "confirmed_at": null,
         });
         assert_eq!(to_json(&order(OrderState::Held)), expected);
     }

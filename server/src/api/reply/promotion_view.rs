@@ -12,6 +12,7 @@ use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 use serde::{Serialize, Serializer};
 
+use super::money_json::RevenueJson;
 use super::time::Time;
 use crate::api::Problem;
 use crate::hex::HexBytes;
@@ -183,6 +184,8 @@ pub(crate) struct PromotionJson<'a> {
     granted: u64,
     returned: u64,
     confirmed: u64,
+    #[serde(flatten)]
+    revenue: RevenueJson<'a>,
     state: &'static str,
     price_state: &'static str,
     current_price_cents: Option<u64>,
@@ -213,6 +216,7 @@ impl<'a> PromotionJson<'a> {
             granted: counters.granted,
             returned: counters.returned,
             confirmed: counters.confirmed,
+            revenue: RevenueJson::of(promotion),
             state: state.as_str(),
             price_state,
             current_price_cents,
@@ -282,6 +286,7 @@ fn current_price(terms: &Terms, state: PromotionState) -> (&'static str, Option<
 mod tests {
     use super::*;
     use qiang_engine::codec::Since;
+    use qiang_engine::money::Revenue;
     use qiang_engine::promotion::{Channel, Counters, Promotion, Rate};
     use serde_json::{Value, json};
     use std::sync::Arc;
@@ -305,6 +310,7 @@ mod tests {
             closed: None,
             version: 3,
             created_at: UnixMs(1000),
+            revenue: Revenue::default(),
         };
         PromotionView {
             promotion,
@@ -350,6 +356,7 @@ mod tests {
             "rate": {"window_ms": 60000, "attempts": 5}, "payment_timeout_ms": 30000, "channels": ["app", "web"],
             "price": {"original_cents": 2, "promotion_cents": 1, "currency": "CNY"},
             "original": 100, "added": -10, "remaining": 40, "available": 40, "held": 50, "attempts": 7, "granted": 50, "returned": 0,
+            "revenue": [], "revenue_incomplete": false,
             "confirmed": 0, "state": "active", "price_state": "promotion", "current_price_cents": 1,
             "shard": shard_of(&PromotionId::new("A").unwrap()).0, "version": 3,
             "created_at": "1970-01-01T00:00:01.000Z",

@@ -16,6 +16,7 @@ use qiang_engine::{OrderId, Pin, PromotionId, Shard, UnixMs};
 use serde::Serialize;
 
 use super::flow_lines::FlowCursor;
+use super::money_json::RefundJson;
 use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
 use super::promotion_view::{CreatedTermsJson, PromotionJson};
 use super::time::Time;
@@ -41,6 +42,8 @@ struct SnapshotPromotionJson<'a> {
     closed: Option<CloseReason>,
     closed_at: Option<Time>,
     created_terms: CreatedTermsJson<'a>,
+    /// False until the `revenue_counted` flow of a promotion that an earlier version created.
+    revenue_counted: bool,
 }
 
 #[derive(Serialize)]
@@ -56,6 +59,9 @@ struct SnapshotOrderJson<'a> {
     pay_by: Option<Time>,
     closed_at: Option<Time>,
     reason: Option<&'static str>,
+    confirmed_at: Option<Time>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    refunds: Vec<RefundJson<'a>>,
     items: Vec<LineJson<'a>>,
     /// The items and their pools as they are stored, if that differs from `items`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -129,6 +135,7 @@ fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> i
         closed: promotion.closed.map(|(reason, _)| reason),
         closed_at: promotion.closed.map(|(_, at)| Time(at)),
         created_terms: (&*promotion.created_terms).into(),
+        revenue_counted: promotion.revenue.is_counted(),
     };
     write_line(&line, out)
 }
@@ -157,6 +164,8 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
             OrderState::Returned { reason, .. } => Some(reason.as_str()),
             _ => None,
         },
+        confirmed_at: order.confirmed_at().map(Time),
+        refunds: RefundJson::list(order.refunded()),
         items: items.map(|item| LineJson::of_item(item, order)).collect(),
         lines: lines.map(|line| LineJson::new(line, extras)).collect(),
         draw_entry: extras.listing.map(|listing| listing.in_draw),

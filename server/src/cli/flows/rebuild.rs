@@ -8,6 +8,7 @@ use qiang_raft::offline::{Missing, OfflineError, Rebuilt, Replayed};
 use serde_json::{Value, json};
 
 use super::{RebuildArgs, report};
+use crate::api::reply::money_json::TotalJson;
 use crate::cli::output::Output;
 use crate::program::terminal::print_stderr;
 use crate::program::{AtomicFile, Failure};
@@ -139,7 +140,7 @@ fn print_rebuilt(
         for promotion in row.shard.state.promotions() {
             let of_promotion = |drift: &&Drift| drift.promotion == promotion.id.as_str();
             let drifts = row.drift.iter().filter(of_promotion);
-            let drifts: Vec<&str> = drifts.map(|drift| drift.counter).collect();
+            let drifts: Vec<&str> = drifts.map(|drift| drift.counter.as_str()).collect();
             let compared = match (row.part.is_compared(), drifts.is_empty()) {
                 (false, _) => "-".to_owned(),
                 (true, true) => "none".to_owned(),
@@ -186,6 +187,8 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
         for (name, units) in counters_of(promotion) {
             report[name] = json!(units);
         }
+        report["revenue"] = json!(TotalJson::list(&promotion.revenue));
+        report["revenue_incomplete"] = json!(promotion.is_revenue_incomplete());
         report
     };
     let missing = |missing: &Missing| {

@@ -63,7 +63,7 @@ pub(crate) fn print_drift(drift: &[&Drift], out: &mut Output) -> Result<(), Fail
         vec![
             drift.promotion.clone(),
             drift.shard.to_string(),
-            drift.counter.to_owned(),
+            drift.counter.clone(),
             display(drift.counted),
             display(drift.flows),
         ]

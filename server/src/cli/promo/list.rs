@@ -9,7 +9,7 @@ use jiff::{Timestamp, Zoned};
 use qiang_engine::PromotionId;
 use serde_json::{Value, json};
 
-use super::shown::{money, when};
+use super::shown::{money, net, revenue, when};
 use crate::cli::output::Output;
 use crate::client::Client;
 use crate::client::url::with_query;
@@ -88,6 +88,7 @@ pub(super) async fn run(args: &ListArgs, client: &Client, out: &mut Output) -> R
         ">RETURNED",
         ">SALE PRICE",
         ">SHARD",
+        ">REVENUE",
         "STARTS",
         "TITLE",
     ];
@@ -156,6 +157,7 @@ fn row(promotion: &Value, zone: &TimeZone) -> Vec<String> {
     row.extend([
         money(&promotion["price"]["promotion_cents"], &promotion["price"]),
         cell(&promotion["shard"]),
+        revenue(promotion, net),
         when(&promotion["starts_at"], zone),
         cell(&promotion["title"]),
     ]);

@@ -16,7 +16,7 @@ use crate::sheets::cell::time::{time_of, written};
 use crate::sheets::warnings::Warning;
 
 /// The fields of a promotion in display order.
-const MEMBERS: [&str; 32] = [
+const MEMBERS: [&str; 33] = [
     "promotion_id",
     "title",
     "state",
@@ -27,6 +27,7 @@ const MEMBERS: [&str; 32] = [
     "granted",
     "confirmed",
     "returned",
+    "revenue",
     "attempts",
     "starts_at",
     "ends_at",
@@ -54,7 +55,10 @@ const MEMBERS: [&str; 32] = [
 /// Prints a promotion, one field per line.
 pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failure> {
     let zone = TimeZone::system();
-    let price = promotion["price"].clone();
+    let (price, revenue) = (
+        promotion["price"].clone(),
+        revenue(&promotion, paid_and_refunded),
+    );
     if let Some(members) = promotion.as_object_mut() {
         for name in ["starts_at", "ends_at", "created_at"] {
             members
@@ -64,6 +68,8 @@ pub(super) fn print(mut promotion: Value, out: &mut Output) -> Result<(), Failur
         if let Some(draw) = members.get_mut("draw") {
             draw["at"] = json!(when(&draw["at"], &zone));
         }
+        members.remove("revenue_incomplete");
+        members.insert("revenue".to_owned(), json!(revenue));
         let current = members.remove("current_price_cents").unwrap_or_default();
         members.insert("current_price".to_owned(), json!(money(&current, &price)));
         if !price.is_null() {
@@ -83,6 +89,37 @@ pub(in crate::cli) fn money(cents: &Value, price: &Value) -> String {
     let currency = cell(&price["currency"]);
     let shown = |cents| format!("{} {currency}", amount(cents, &currency));
     cents.as_u64().map_or_else(|| cell(cents), shown)
+}
+
+/// Formats the revenue in each currency with `format`, and says whether payments may be missing.
+pub(super) fn revenue(promotion: &Value, format: fn(&Value) -> String) -> String {
+    let totals = promotion["revenue"].as_array().into_iter().flatten();
+    let totals: Vec<String> = totals.map(format).collect();
+    let text = if totals.is_empty() {
+        cell(&Value::Null)
+    } else {
+        totals.join(" + ")
+    };
+    if promotion["revenue_incomplete"] == true {
+        format!("{text} (incomplete)")
+    } else {
+        text
+    }
+}
+
+/// Formats the payments minus the refunds in one currency.
+pub(super) fn net(total: &Value) -> String {
+    let [paid, refunded] = ["paid_cents", "refunded_cents"].map(|name| total[name].as_u64());
+    let net = paid
+        .zip(refunded)
+        .map(|(paid, refunded)| paid.saturating_sub(refunded));
+    money(&json!(net), total)
+}
+
+/// Formats one currency, such as `500.00 CNY (600.00 CNY paid, 100.00 CNY refunded)`.
+fn paid_and_refunded(total: &Value) -> String {
+    let [paid, refunded] = ["paid_cents", "refunded_cents"].map(|name| money(&total[name], total));
+    format!("{} ({paid} paid, {refunded} refunded)", net(total))
 }
 
 /// Formats a time, such as `2027-11-11T00:00:00+08:00 (in 3 d 4 h)`.

@@ -13,8 +13,10 @@ use tokio::time::timeout_at;
 
 use crate::api::reply::audit_json::AuditEntryJson;
 use crate::api::reply::response::{ApiResult, Media, Reply};
+use crate::api::request::ApiRequest;
 use crate::api::request::query::Query;
 use crate::api::{Problem, ServerContext};
+use crate::auth::Permission;
 use crate::service::audit::{ACTIONS, AuditQuery};
 
 /// Maximum number of entries per page.
@@ -29,11 +31,18 @@ const PAGE_BYTES: usize = 1 << 20;
 /// One search runs at a time, so that searches cannot take the CPU from a sale.
 static SEARCHES: Semaphore = Semaphore::const_new(1);
 
-/// Lists audit entries.
-pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let (query, limit) = parse(query)?;
+/// Lists audit entries. Some roles may read only those of one order.
+pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
+    let (mut query, limit) = parse(request.query)?;
+    if query.order_id.is_none() {
+        request.identity.check(Permission::ReadAudit)?;
+    }
     let trails = context.service.node().audit_trails().await;
     let trails = trails.ok_or_else(Problem::unavailable)?;
+    // Without a leader, the trail is served as it is, and says that it is stale.
+    if let Some(order_id) = query.order_id.as_ref().filter(|_| !trails.is_stale) {
+        query.returned = context.service.order_return(order_id).await?;
+    }
     let permit = timeout_at(context.service.deadline(), SEARCHES.acquire()).await;
     let permit = permit.map_err(|_| Problem::unavailable())?;
     let page = tokio::task::spawn_blocking(move || {
@@ -93,6 +102,7 @@ fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
     let parsed = AuditQuery {
         promotion_id: query.take_id("promotion_id")?,
         order_id: query.take_id("order_id")?,
+        returned: None,
         by,
         actions: actions_named(&query.take_all("action"))?,
         after: query.take("after").map(cursor).transpose()?,

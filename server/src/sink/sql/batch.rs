@@ -9,7 +9,7 @@ use super::database::{Database, RowParams};
 use super::dialect::{Statement, Statements};
 use super::erasure::BatchBuyers;
 use super::position::TablePosition;
-use super::rows::{CursorMove, KeyRow, OrderRow, params, time};
+use super::rows::{CursorMove, KeyRow, LineRow, OrderRow, params, time};
 use super::schema::SqlSchema;
 use super::stocks::Stocks;
 use super::writer::SessionEnd;
@@ -116,6 +116,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         }
         given_back.extend(lines.given_back);
     }
+    let refunded = params(given_back.iter().flat_map(LineRow::by_refunded_currency));
     let (new_promotions, promotions) = (changes.new_promotions, changes.promotions);
     vec![
         (&statements.add_flows, params(changes.flows)),
@@ -135,6 +136,7 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         (&statements.put_lines, params(granted)),
         (&statements.exchange_lines, params(exchanged)),
         (&statements.give_back, params(given_back)),
+        (&statements.refund_lines, refunded),
         (
             &statements.put_promotions,
             params(new_promotions.into_values()),

@@ -5,10 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use qiang_engine::money::Revenue;
 
 use super::dialect::FORMER_AFTER_S;
 use super::erasure::BatchBuyers;
 use super::line_changes::{LineChanges, counts_as_unpaid};
+use super::money::revenue_of;
 use super::rows::{ErasureRow, FlowRow, OrderRow, PromotionRow, created_terms, ticket, time};
 use super::stocks::{PromotionStock, Stocks};
 use crate::sink::flow::SinkFlow;
@@ -36,6 +38,7 @@ impl Changes {
     pub(super) fn apply(&mut self, mut flow: SinkFlow, is_kept: bool, stocks: &mut Stocks) {
         let at = time(&flow.at);
         self.apply_promotion(&flow, &at, stocks);
+        self.apply_amounts(&flow, stocks);
         self.apply_order(&flow, &at, stocks);
         self.apply_erasure(&mut flow);
         if flow.kind == "forgotten" {
@@ -131,6 +134,10 @@ impl Changes {
             }
             _ => return,
         };
+        if !flow.refunds.is_empty() {
+            let lines = self.lines.entry(order_id.clone()).or_default();
+            lines.refund(order_id, flow, at);
+        }
         state.clone_into(&mut row.state);
         if row.began_at().is_some() {
             self.begin_order(row, flow, at, stocks);
@@ -181,6 +188,7 @@ impl Changes {
                 version: Some(1),
                 ..PromotionRow::default()
             },
+            "revenue_counted" => delta().with_revenue(revenue_in(flow).as_ref()),
             // The row remains until a new promotion with the same id replaces it.
             "promotion_forgotten" => PromotionRow {
                 promotion_purged_at: Some(at.to_owned()),
@@ -209,7 +217,7 @@ impl Changes {
             created_terms: serde_json::from_str(&flow.line)
                 .ok()
                 .and_then(created_terms),
-            ..terms
+            ..terms.with_revenue(revenue_in(flow).as_ref())
         };
         // The id may have been reused. Discard what is still queued for the earlier promotion.
         self.promotions.remove(promotion_id);
@@ -251,6 +259,19 @@ impl Changes {
         }
     }
 
+    /// Adds what an order pays and gets back to the revenue of its promotions.
+    fn apply_amounts(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
+        for amount in &flow.amounts {
+            let stock = stocks.get(&amount.promotion_id);
+            let revenue = stock.and_then(|stock| stock.revenue.clone());
+            if let Some((mut revenue, total)) = revenue.zip(amount.total.to_total()) {
+                revenue.add(total, true);
+                let row = delta().with_revenue(Some(&revenue));
+                self.add(&amount.promotion_id, flow, row, stocks);
+            }
+        }
+    }
+
     /// Merges `row` into the promotion's pending changes. Does nothing if the promotion is unknown,
     /// or if its counters already include this flow.
     fn add(&mut self, id: &str, flow: &SinkFlow, row: PromotionRow, stocks: &mut Stocks) {
@@ -282,6 +303,11 @@ fn delta() -> PromotionRow {
         version: Some(0),
         ..PromotionRow::default()
     }
+}
+
+/// The revenue that a flow sets.
+fn revenue_in(flow: &SinkFlow) -> Option<Revenue> {
+    revenue_of(flow.revenue.as_deref()?, flow.revenue_incomplete)
 }
 
 /// Parses a time in the format of the rows.

@@ -21,6 +21,10 @@ pub(super) const FORMER_AFTER_S: u32 = 30;
 const INDEXED_CURSOR: &str =
     "CASE WHEN sink_state.indexed_cursor = given.moved_from THEN given.flow_cursor END";
 
+/// Joins `order_lines` with given lines.
+const IS_LINE: &str =
+    "order_lines.order_id = given.order_id AND order_lines.promotion_id = given.promotion_id";
+
 /// An SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -78,8 +82,10 @@ pub(super) struct Statements {
     pub(super) put_lines: Statement,
     /// Like `put_lines`, but adds to the stored `key_hashes`.
     pub(super) exchange_lines: Statement,
-    /// Subtracts released units from lines, and sets `counts_as_unpaid`.
+    /// Subtracts released units from lines, and sets `counts_as_unpaid` and `refunds`.
     pub(super) give_back: Statement,
+    /// Sets `refunded_cents` of the lines that have the given currency.
+    pub(super) refund_lines: Statement,
     pub(super) put_promotions: Statement,
     /// Adds to the counters of existing promotions, and updates their terms.
     pub(super) change_promotions: Statement,
@@ -308,7 +314,8 @@ impl Dialect {
                 &[
                     ("feed_cursor", "given.flow_cursor".to_owned()),
                     ("indexed_cursor", INDEXED_CURSOR.to_owned()),
-                ],
+("revenue_cursor", "given.flow_cursor".to_owned()),
+],
             ),
             move_cursors: self.update(
                 "cursors",
@@ -339,15 +346,12 @@ impl Dialect {
             remove_former_lines: self.remove_former_lines(),
             put_lines: self.put(&LINES),
             exchange_lines: self.upsert(&LINES, &line_exchanges(|column| self.of_new(column))),
-            give_back: self.update(
+            give_back: self.update("order_lines", &LINES, IS_LINE, &line_releases()),
+            refund_lines: self.update(
                 "order_lines",
                 &LINES,
-                "order_lines.order_id = given.order_id \
-                 AND order_lines.promotion_id = given.promotion_id",
-                &[
-                    ("quantity", "order_lines.quantity - given.quantity".to_owned()),
-                    ("counts_as_unpaid", "given.counts_as_unpaid".to_owned()),
-                ],
+                &format!("{IS_LINE} AND order_lines.unit_currency = given.unit_currency"),
+                &[("refunded_cents", "given.refunded_cents".to_owned())],
             ),
             put_promotions: self.put(&PROMOTIONS),
             change_promotions: self.update(
@@ -394,6 +398,15 @@ fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     LINES.columns.iter().map(value).collect()
 }
 
+fn line_releases() -> [(&'static str, String); 3] {
+    [
+        ("quantity", "order_lines.quantity - given.quantity"),
+        ("counts_as_unpaid", "given.counts_as_unpaid"),
+        ("refunds", "COALESCE(given.refunds, order_lines.refunds)"),
+    ]
+    .map(|(column, value)| (column, value.to_owned()))
+}
+
 fn order_erasures() -> [(&'static str, String); 3] {
     let erased = |column: &'static str| {
         let value = format!("CASE WHEN given.erases_{column} THEN NULL ELSE orders.{column} END");
@@ -437,6 +450,8 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         added("version"),
         known("promotion_purged_at"),
         known("stopped"),
+        known("revenue"),
+        known("revenue_incomplete"),
         known_unless_open("closed"),
         known_unless_open("closed_at"),
         of_terms("title"),

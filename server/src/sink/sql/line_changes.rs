@@ -16,7 +16,8 @@ pub(super) struct LineChanges {
     pub(super) granted: Vec<LineRow>,
     /// The promotions of the whole rows that only add to the stored `key_hashes`.
     pub(super) keeping_keys: Vec<String>,
-    /// Deltas of lines that are already in the tables: units to subtract, and marks to set.
+    /// Deltas of lines that are already in the tables: units to subtract, and marks and refunds to
+    /// set.
     pub(super) given_back: Vec<LineRow>,
     /// The promotions of all lines in their order, if a flow of the first shard has listed them.
     pub(super) item_order: Vec<String>,
@@ -74,7 +75,7 @@ impl LineChanges {
         }
         let granted_at = time(flow.granted_at.as_deref().unwrap_or(&flow.at));
         for line in &flow.lines {
-            let mut row = LineRow::of(order_id, &granted_at, line, &flow.key_hashes);
+            let mut row = LineRow::of(order_id, &granted_at, line, &flow.key_hashes, &flow.refunds);
             // The flow has only the new keys.
             match self
                 .granted
@@ -113,7 +114,7 @@ impl LineChanges {
     /// Removes the released units from an order that stays open.
     pub(super) fn give_back(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
         for item in flow.items.iter().filter(|item| item.quantity > 0) {
-            let (line, is_delta) = self.row_of(order_id, item, at);
+            let (line, is_delta) = self.row_of(order_id, &item.promotion_id, at);
             line.quantity += if is_delta {
                 item.quantity
             } else {
@@ -122,9 +123,17 @@ impl LineChanges {
         }
     }
 
-    /// The queued row of an item, and whether it is a delta.
-    fn row_of(&mut self, order_id: &str, item: &FlowItem, at: &str) -> (&mut LineRow, bool) {
-        let is_of_item = |line: &LineRow| line.promotion_id == item.promotion_id;
+    /// Sets the refunds that a return or a change lists.
+    pub(super) fn refund(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
+        for refund in &flow.refunds {
+            let (line, _) = self.row_of(order_id, &refund.promotion_id, at);
+            line.set_refunds(&flow.refunds);
+        }
+    }
+
+    /// The queued row of a line, and whether it is a delta.
+    fn row_of(&mut self, order_id: &str, promotion_id: &str, at: &str) -> (&mut LineRow, bool) {
+        let is_of_item = |line: &LineRow| line.promotion_id == promotion_id;
         if let Some(position) = self.granted.iter().position(is_of_item) {
             return (&mut self.granted[position], false);
         }
@@ -135,7 +144,7 @@ impl LineChanges {
             .unwrap_or_else(|| {
                 self.given_back.push(LineRow {
                     order_id: order_id.to_owned(),
-                    promotion_id: item.promotion_id.clone(),
+                    promotion_id: promotion_id.to_owned(),
                     granted_at: at.to_owned(),
                     ..LineRow::default()
                 });
@@ -146,7 +155,9 @@ impl LineChanges {
 
     /// Marks a line as [counting as unpaid](counts_as_unpaid).
     pub(super) fn mark_unpaid(&mut self, order_id: &str, item: &FlowItem, at: &str) {
-        self.row_of(order_id, item, at).0.counts_as_unpaid = Some(true);
+        self.row_of(order_id, &item.promotion_id, at)
+            .0
+            .counts_as_unpaid = Some(true);
     }
 }
 

@@ -22,6 +22,7 @@ mod dialect;
 mod erasure;
 mod feed;
 mod line_changes;
+mod money;
 mod pipeline;
 mod position;
 mod rebuild;

@@ -40,6 +40,8 @@ pub(super) struct TablePosition {
     pub(super) shards: BTreeMap<u16, u64>,
     /// `None` if the tables are the cluster's state at `cursor`. Otherwise they need this copy.
     pub(super) pending: Option<CopyScope>,
+    /// False if a sink that stores no money has written the tables last.
+    pub(super) has_money: bool,
     /// The response of `GET /v1/config`.
     pub(super) config: Option<String>,
     /// The `--promotion` with which `cursor` was reached.
@@ -64,6 +66,7 @@ impl TablePosition {
                 .map(|row| (row.shard, row.flow_cursor))
                 .collect(),
             pending: Some(CopyScope::AllOrders),
+            has_money: false,
             config: None,
             only_promotion_id: None,
         };
@@ -79,6 +82,7 @@ impl TablePosition {
                 continue;
             }
             position.cursor = state.feed_cursor;
+            position.has_money = state.revenue_cursor == Some(position.last_cursor());
             match state.pending_copy.as_deref() {
                 None if position.last_cursor() == state.feed_cursor => position.pending = None,
                 Some(name) if name == CopyScope::KnownOrders.name() => {
@@ -97,6 +101,14 @@ impl TablePosition {
             self.only_promotion_id = only_promotion_id;
             self.cursor = 0;
             self.pending = Some(CopyScope::AllOrders);
+        }
+        self
+    }
+
+    /// The position for a sink that stores money. It needs a copy if the last sink stored none.
+    pub(super) fn with_money(mut self) -> Self {
+        if !self.has_money {
+            self.pending.get_or_insert(CopyScope::KnownOrders);
         }
         self
     }
@@ -126,6 +138,7 @@ impl TablePosition {
             config: self.config.clone(),
             only_promotion_id: self.only_promotion_id.clone(),
             indexed_cursor: None,
+            revenue_cursor: Some(self.cursor),
         };
         database.run(&statements.put_state, params([row])).map(drop)
     }

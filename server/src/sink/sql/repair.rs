@@ -1,7 +1,8 @@
 //! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
 //!
 //! Invariant: facts that only the tables still have are kept. These are the rows of purged orders
-//! and promotions, when a refunded order was paid, and when a served order joined its list.
+//! and promotions, when an order that an earlier version refunded was paid, and when a served order
+//! joined its list.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -223,7 +224,7 @@ fn keep_history(live: &mut OrderRow, stored: &OrderRow) {
         live.joined_at = live.joined_at.take().or_else(|| stored.joined_at.clone());
         live.list_ticket = live.list_ticket.or(stored.list_ticket);
     }
-    if live.state == "returned" {
+    if live.state == "returned" && live.confirmed_at.is_none() {
         live.confirmed_at.clone_from(&stored.confirmed_at);
     }
     if stored.log_index != LOST_INDEX && live.state == stored.state {

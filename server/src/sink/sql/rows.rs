@@ -12,7 +12,7 @@ use super::tables::{
     BUYER_INDEX, CURSORS, ERASURES, FLOWS, KEYS, LINES, MOVES, ORDERS, PROMOTIONS, SINK_STATE,
     SqlTable,
 };
-use crate::sink::flow::{SinkFlow, StoredKey, StoredLine};
+use crate::sink::flow::{SinkFlow, StoredKey, StoredLine, StoredRefund};
 
 /// A struct with one field per column of a table, in the same order.
 pub(super) trait TableRow: Sized {
@@ -205,6 +205,10 @@ row! {
         key_hashes: Option<String>,
         /// Whether the order's return counts towards `unpaid_per_pin` like an expiry.
         counts_as_unpaid: Option<bool>,
+        /// The sum of the refunds in `unit_currency`, if there are any.
+        refunded_cents: Option<u64>,
+        /// The sum of the refunds in each currency, as JSON.
+        refunds: Option<String>,
     }
 }
 
@@ -235,6 +239,9 @@ row! {
         version: Option<u64>,
         created_terms: Option<String>,
         promotion_purged_at: Option<String>,
+        /// The field `revenue`. A delta has the whole new value, if it changes.
+        revenue: Option<String>,
+        revenue_incomplete: Option<bool>,
     }
 }
 
@@ -272,6 +279,8 @@ row! {
         only_promotion_id: Option<String>,
         /// `buyer_index` is complete if this equals `feed_cursor`.
         indexed_cursor: Option<u64>,
+        /// Equals `feed_cursor`, unless a sink that stores no money has written since.
+        revenue_cursor: Option<u64>,
     }
 }
 
@@ -381,14 +390,16 @@ impl OrderRow {
 }
 
 impl LineRow {
-    /// The row of a line, without its position in the order. `keys` may include other lines' keys.
+    /// The row of a line, without its position in the order. `keys` and `refunds` may include those
+    /// of other lines.
     pub(super) fn of(
         order_id: &str,
         granted_at: &str,
         line: &StoredLine,
         keys: &[StoredKey],
+        refunds: &[StoredRefund],
     ) -> Self {
-        LineRow {
+        let mut row = LineRow {
             order_id: order_id.to_owned(),
             promotion_id: line.promotion_id.clone(),
             quantity: line.quantity,
@@ -401,7 +412,11 @@ impl LineRow {
             additions: line.added.as_ref().map(Value::to_string),
             key_hashes: key_hashes(keys, &line.promotion_id),
             counts_as_unpaid: line.counts_as_unpaid,
-        }
+            refunded_cents: None,
+            refunds: None,
+        };
+        row.set_refunds(refunds);
+        row
     }
 
     /// Whether the line's promotion is on this shard.
@@ -468,6 +483,8 @@ impl PromotionRow {
         self.version = self.version.zip(new.version).map(|(old, new)| old + new);
         self.promotion_purged_at = new.promotion_purged_at.or(self.promotion_purged_at.take());
         self.stopped = new.stopped.or(self.stopped);
+        self.revenue = new.revenue.or(self.revenue.take());
+        self.revenue_incomplete = new.revenue_incomplete.or(self.revenue_incomplete);
         if new.terms.is_none() {
             self.closed = new.closed.or(self.closed.take());
             self.closed_at = new.closed_at.or(self.closed_at.take());

@@ -11,11 +11,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::money::revenue_of;
 use super::rows::{LineRow, OrderRow, PromotionRow, created_terms, ticket, time};
 use crate::client::Client;
 use crate::client::url::with_query;
 use crate::program::Failure;
-use crate::sink::flow::{StoredKey, StoredLine, number_in_text};
+use crate::sink::flow::{StoredKey, StoredLine, StoredRefund, StoredTotal, number_in_text};
 
 /// The time that the node may take to catch up with its leader before it responds.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,6 +52,9 @@ struct OrderLine {
     pay_by: Option<String>,
     closed_at: Option<String>,
     reason: Option<String>,
+    confirmed_at: Option<String>,
+    #[serde(default)]
+    refunds: Vec<StoredRefund>,
     items: Vec<StoredLine>,
     /// The items and their pools, if they differ from `items`.
     lines: Option<Vec<StoredLine>>,
@@ -131,6 +135,12 @@ fn next<T: DeserializeOwned>(lines: &mut Lines<BufReader<File>>) -> Result<Optio
 /// `None` if a field is missing.
 fn promotion_row(line: &Value, cursor: u64) -> Option<PromotionRow> {
     let units = |name: &str| line[name].as_i64();
+    let revenue = if line["revenue_counted"] == true {
+        let totals = Vec::<StoredTotal>::deserialize(&line["revenue"]).ok()?;
+        revenue_of(&totals, line["revenue_incomplete"].as_bool())
+    } else {
+        None
+    };
     Some(PromotionRow {
         promotion_id: line["promotion_id"].as_str()?.to_owned(),
         shard: u16::try_from(line["shard"].as_u64()?).ok()?,
@@ -148,14 +158,14 @@ fn promotion_row(line: &Value, cursor: u64) -> Option<PromotionRow> {
         counted_from: cursor,
         version: Some(line["version"].as_u64()?),
         created_terms: created_terms(line["created_terms"].clone()),
-        ..PromotionRow::of_terms(line.clone())
+        ..PromotionRow::of_terms(line.clone()).with_revenue(revenue.as_ref())
     })
 }
 
 fn order_rows(line: OrderLine, log_index: u64) -> OrderRows {
     let closed_at = |state: &str| line.closed_at.as_deref().filter(|_| line.state == state);
     let mut order = OrderRow {
-        confirmed_at: closed_at("confirmed").map(time),
+        confirmed_at: (line.confirmed_at.as_deref().or(closed_at("confirmed"))).map(time),
         returned_at: closed_at("returned").map(time),
         granted_at: line.granted_at.as_deref().map(time),
         pay_by: line.pay_by.as_deref().map(time),
@@ -179,7 +189,13 @@ fn order_rows(line: OrderLine, log_index: u64) -> OrderRows {
             None => order.cancelled_in_advance_of = Some(item.promotion_id),
             Some(placed_at) => lines.push(LineRow {
                 item_index: Some(item_index),
-                ..LineRow::of(&order.order_id, placed_at, &item, &line.key_hashes)
+                ..LineRow::of(
+                    &order.order_id,
+                    placed_at,
+                    &item,
+                    &line.key_hashes,
+                    &line.refunds,
+                )
             }),
         }
     }

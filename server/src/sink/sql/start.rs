@@ -44,6 +44,7 @@ impl SqlSession<'_> {
             cursor,
             shards: (0..SHARDS).map(|shard| (shard, cursor)).collect(),
             pending: Some(scope),
+            has_money: true,
             config: None,
             only_promotion_id: self.writer.only_promotion_id(),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use qiang_engine::money::Revenue;
 use serde_json::Value;
 
 use super::rows::PromotionRow;
@@ -13,6 +14,8 @@ pub(super) struct PromotionStock {
     pub(super) price_cents: Option<i64>,
     pub(super) currency: Option<String>,
     pub(super) unpaid_counts_cancels: bool,
+    /// `None` until the cluster has counted it.
+    pub(super) revenue: Option<Revenue>,
     /// Flows up to this cursor must not be counted again.
     pub(super) counted_from: u64,
 }
@@ -35,6 +38,9 @@ impl PromotionStock {
     /// Adds a delta of the promotion's row.
     pub(super) fn merge(&mut self, row: &PromotionRow) {
         self.remaining += row.remaining;
+        if row.revenue.is_some() {
+            self.revenue = row.counted_revenue();
+        }
         if let Some(terms) = &row.terms {
             let terms: Value = serde_json::from_str(terms).unwrap_or_default();
             self.unpaid_counts_cancels = terms["limits"]["unpaid_counts_cancels"] == true;

@@ -220,7 +220,7 @@ impl SqlWriter {
             schema,
             began_at: stored.clone(),
         };
-        let stored = stored.map(|stored| stored.for_filter(self.only_promotion_id()));
+        let stored = stored.map(|stored| stored.for_filter(self.only_promotion_id()).with_money());
         let lost = self.options.reconcile.as_ref();
         let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
             (None, _) => session.initialise()?,

@@ -380,6 +380,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use qiang_engine::money::Revenue;
     use qiang_engine::promotion::Counters;
     use qiang_engine::{PromotionId, UnixMs};
 
@@ -411,6 +412,7 @@ mod tests {
             closed: None,
             version,
             created_at: UnixMs(0),
+            revenue: Revenue::default(),
         };
         history.record_version(&promotion).expect("it is new");
     }

@@ -28,7 +28,7 @@ fn a_sale_is_shown_with_its_revenue_activity_hours_and_latency() {
 
     the_list_shows_titles_and_sorts_by_activity(&page, &node);
     the_day_opens_on_its_selling_hours(&page);
-    the_revenue_is_an_estimate_after_a_change(&page, &node);
+    the_revenue_keeps_the_prices_paid(&page, &node);
     the_cluster_page_draws_latency_and_disk(&page, &node);
     quantiles_come_from_the_difference_of_two_readings(&page);
 }
@@ -58,13 +58,13 @@ fn the_day_opens_on_its_selling_hours(page: &Browser) {
         return skip("the Day page is not checked around midnight, when a sale spans two days");
     }
     page.press("Day")
-        .sees("Revenue CN¥78.00 paid units × sale price")
+        .sees("Revenue CN¥78.00 paid CN¥78.00, refunded CN¥0.00")
         .sees("paid 4 never paid 0")
         .does_not_see("00:00:00 –");
     page.press("All of it").sees("00:00:00 –");
 }
 
-fn the_revenue_is_an_estimate_after_a_change(page: &Browser, node: &Node) {
+fn the_revenue_keeps_the_prices_paid(page: &Browser, node: &Node) {
     page.open(node, "promotion?id=tea")
         .sees("Revenue CN¥78.00")
         .sees("Payment rate 66%");
@@ -74,7 +74,12 @@ fn the_revenue_is_an_estimate_after_a_change(page: &Browser, node: &Node) {
     );
     let change = json!({"price": {"promotion_cents": 1000}});
     node.promotion_by_id("tea").merge(&change).expect(200);
-    page.sees("Revenue ≈ CN¥40.00");
+    let refund = json!({"reason": "user", "refund": true});
+    node.post("/v1/orders/o-2/cancel", &refund).expect(200);
+    page.sees("Revenue CN¥39.00 paid CN¥78.00, refunded CN¥39.00");
+    page.open(node, "orders?order=o-2")
+        .sees("Refunded CN¥39.00 (tea)")
+        .sees("Order refunded");
 }
 
 fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {

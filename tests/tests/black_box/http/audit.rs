@@ -309,3 +309,31 @@ fn a_node_without_tokens_records_changes_without_a_name_and_restores_them() {
     let restored = restored(&backup, &node.scratch("restored"));
     assert_eq!(entries(&restored, ""), before);
 }
+
+#[test]
+fn support_sees_who_refunded_or_changed_one_order_and_nothing_else() {
+    let roles = RoleNode::start(Node::builder());
+    let (admin, support) = (roles.client("admin"), roles.client("support"));
+    admin.promotion("B").quantity(10).create();
+    for order in ["changed", "called-off"] {
+        admin.grab(order, "alice").of("B", 2).granted();
+        admin.order(order).confirm().expect(200);
+    }
+    let handed_over = json!({"pin": "bob"});
+    admin.order("changed").change(&handed_over).expect(200);
+    let refund = json!({"reason": "user", "refund": true});
+    support.order("changed").cancel_with(&refund).expect(200);
+    let expected = [
+        "admin order.handed_over changed",
+        "support order.refunded changed",
+    ];
+    assert_eq!(summary(&entries(&support, "order_id=changed")), expected);
+    admin.promotion_by_id("B").call_off(true).expect(200);
+    let called_off = entries(&support, "order_id=called-off");
+    assert_eq!(summary(&called_off), ["admin promotion.called_off B"]);
+    for query in ["", "?promotion_id=B", "?by=admin"] {
+        support.get(&format!("/v1/audit{query}")).problem(403);
+    }
+    let merchandiser = roles.client("merchandiser");
+    merchandiser.get("/v1/audit?order_id=changed").problem(403);
+}

@@ -8,6 +8,8 @@
 //! - `one_log` was written by a released version with a single log, the default on small machines.
 //! - `priced` has a snapshot with 30 paid orders of a promotion that has a price. The released
 //!   version (aee7833) stored no prices in orders. Its retention is ten years.
+//! - `repriced` is like `priced`. Its orders `o-0` to `o-9` cost 500, and `o-10` to `o-24` cost
+//!   300. The snapshot lacks the last few.
 //! - `shrunk` is node 1 of a four-node cluster with four logs. The released version (aee7833)
 //!   removed the other nodes, took a backup and stopped, following the documented upgrade steps.
 //!   Its retention is ten years, so that the fixture does not expire.
@@ -120,7 +122,9 @@ fn has_the_same_flows(node: &Node, name: &str) {
             "/v1/flows?shard={shard}&limit=10000&after={cursor}"
         ));
         let after: Vec<&str> = after.text.lines().collect();
-        assert_eq!(read[known.len()..], after);
+        // The leader may count the revenue between the two reads, which adds flows.
+        let later = &read[known.len()..];
+        assert_eq!(after.get(..later.len()), Some(later));
     }
     changes_explain_the_counters(node);
 }
@@ -338,4 +342,25 @@ fn a_snapshot_whose_orders_have_no_prices_matches_its_flows() {
     node.grab("new", "alice").of("A", 1).granted();
     node.stop_gracefully();
     rebuild(&node);
+}
+
+#[test]
+fn old_orders_get_their_prices_from_the_log_and_count_as_revenue() {
+    let mut node = node_on("repriced");
+    node.restart();
+    for number in 0..25 {
+        let order = node.order(&format!("o-{number}")).view();
+        let cents = if number < 10 { 500 } else { 300 };
+        assert_eq!(order["items"][0]["price_cents"], cents, "{order}");
+    }
+    let promotion = wait_until(SOON, "the revenue is counted", || {
+        let promotion = node.promotion_by_id("A").view();
+        let is_counted = promotion["revenue_incomplete"] == false;
+        is_counted
+            .then(|| promotion.clone())
+            .ok_or(promotion.to_string())
+    });
+    let revenue = json!([{"currency": "CNY", "paid_cents": 9_500, "refunded_cents": 0}]);
+    assert_eq!(promotion["revenue"], revenue);
+    node.cli(&["flows", "verify"]).ok();
 }

@@ -59,6 +59,13 @@ fn types(changes: &[Value]) -> Vec<&str> {
     types.map(|kind| kind.expect("a type")).collect()
 }
 
+fn amount(promotion: &str, paid: u64, refunded: u64) -> Value {
+    json!({
+        "promotion_id": promotion, "currency": "CNY",
+        "paid_cents": paid, "refunded_cents": refunded,
+    })
+}
+
 #[test]
 fn a_cart_has_one_event_for_each_decision_with_its_buyer_and_the_prices_of_its_grant() {
     let node = shop();
@@ -78,11 +85,15 @@ fn a_cart_has_one_event_for_each_decision_with_its_buyer_and_the_prices_of_its_g
             "type": "order.granted", "pin": "alice", "ip": "203.0.113.9", "channel": "web",
             "pay_by": granted["pay_by"], "items": items,
         }),
-        json!({"type": "order.confirmed", "pin": "alice", "items": items}),
+        json!({
+            "type": "order.confirmed", "pin": "alice", "items": items,
+            "amounts": [amount("A", 1000, 0), amount("C", 300, 0)],
+        }),
         json!({
             "type": "order.returned", "pin": "alice", "reason": "user", "paid": true,
             "restocked": true, "before_grab": false,
             "items": [released("C", 1, 1), released("D", 3, 3), released("A", 2, 2)],
+            "amounts": [amount("A", 0, 1000), amount("C", 0, 300)],
         }),
     ];
     assert_eq!(changes_of(&node, "o-1"), expected);

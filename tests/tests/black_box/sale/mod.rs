@@ -12,6 +12,7 @@ mod expiry_in_bulk;
 mod flows;
 mod grabs;
 mod ids;
+pub(crate) mod money;
 mod order_changes;
 mod order_search;
 mod orders;

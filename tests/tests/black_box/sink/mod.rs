@@ -6,5 +6,6 @@ mod erasure;
 mod fair_sales;
 mod kafka;
 mod migration;
+mod money;
 mod recovery;
 mod webhook;

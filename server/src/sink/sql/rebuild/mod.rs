@@ -77,6 +77,10 @@ pub(in crate::sink) fn read(
         facts.complete(&mut promotions, &mut orders, now, &mut warnings);
     }
     database.execute("COMMIT")?;
+    if position.pending.is_some() || !position.has_money {
+        // The new cluster counts the revenue from the orders instead.
+        promotions.values_mut().for_each(|row| row.revenue = None);
+    }
     let config = position
         .config
         .as_deref()

@@ -1,6 +1,7 @@
 //! Converts the rows of an order to the engine's order.
 
 use qiang_engine::erasure::ERASED_IP;
+use qiang_engine::money::Refund;
 use qiang_engine::order::{Buyer, Order, OrderLine, OrderLines, OrderState, ReturnReason};
 use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{Pin, Replica};
@@ -19,6 +20,7 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
     let order_id = id.parse().map_err(|error| invalid(id, error))?;
     let granted_at = unix_ms(id, "granted_at", row.began_at())?;
     let mut order = Order::new(order_id, state_of(row)?, granted_at, lines, extras);
+    order.refund = refund_of(rows)?.boxed();
     if row.cancelled_in_advance_of.is_none() {
         let buyer =
             buyer_of(row).ok_or_else(|| invalid(id, "its pin, ip or channel is invalid"))?;
@@ -66,6 +68,18 @@ fn lines_of(OrderRows { order: row, lines }: &OrderRows) -> Result<OrderLines, F
         });
     }
     Ok(order_lines)
+}
+
+fn refund_of(OrderRows { order: row, lines }: &OrderRows) -> Result<Refund, Failure> {
+    let (id, mut refund) = (&row.order_id, Refund::default());
+    if row.state == "returned" && row.confirmed_at.is_some() {
+        refund.confirmed_at = Some(unix_ms(id, "confirmed_at", row.confirmed_at.as_deref())?);
+    }
+    for line in lines {
+        let amounts = line.refunded_amounts();
+        refund.extend(amounts.ok_or_else(|| invalid(id, "its refunds are invalid"))?);
+    }
+    Ok(refund)
 }
 
 fn buyer_of(row: &OrderRow) -> Option<Buyer> {

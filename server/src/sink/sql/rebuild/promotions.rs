@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use qiang_engine::money::Revenue;
 use qiang_engine::promotion::{CloseReason, Counters, Promotion};
 use qiang_engine::waiting_list::{Bytes32, Draw};
 use serde_json::{Map, Value};
@@ -74,6 +75,12 @@ pub(super) fn promotion(
         closed: reason.map(|reason| (reason, closed_at)),
         version: row.version.unwrap_or(1),
         created_at,
+        revenue: match row.revenue {
+            Some(_) => {
+                (row.counted_revenue()).ok_or_else(|| invalid(id, "its revenue is invalid"))?
+            }
+            None => Revenue::default(),
+        },
     })
 }
 

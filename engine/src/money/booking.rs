@@ -1,0 +1,116 @@
+//! The money that one decision about an order moves, and what the order remembers of it.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::{Cents, Currency, Total};
+use crate::ids::{OrderId, PromotionId, UnixMs};
+
+/// The money that a decision moves on one shard. It directly follows the record that pays, returns
+/// or changes the sub-order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Booking {
+    /// The order.
+    pub order_id: OrderId,
+    /// What is added to the revenue of this shard's promotions.
+    pub amounts: SmallVec<[Amount; 1]>,
+    /// The sub-order's refund afterwards, if the decision changes it.
+    pub refund: Option<Box<Refund>>,
+    /// The time of the decision.
+    pub at: UnixMs,
+}
+
+/// What a decision pays and refunds for one promotion, in one currency.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The payment and the refund.
+    pub total: Total,
+}
+
+/// What an order remembers of its refunds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refund {
+    /// The time of payment, once the order is returned and its state no longer has it.
+    pub confirmed_at: Option<UnixMs>,
+    /// The sum of all refunds, sorted by promotion and currency. None is zero.
+    pub amounts: SmallVec<[RefundedAmount; 1]>,
+}
+
+/// What an order got back for one promotion, in one currency.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefundedAmount {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The currency.
+    pub currency: Currency,
+    /// The sum.
+    pub cents: Cents,
+}
+
+impl RefundedAmount {
+    pub(crate) fn key(&self) -> (&PromotionId, Currency) {
+        (&self.promotion_id, self.currency)
+    }
+}
+
+impl Booking {
+    /// The sub-order's refund before this booking, if the booking changes it.
+    pub(crate) fn refund_before(&self) -> Option<Refund> {
+        let mut refund = self.refund.as_deref()?.clone();
+        refund.confirmed_at = None;
+        for amount in &self.amounts {
+            refund.add(amount, false);
+        }
+        Some(refund)
+    }
+
+    /// The number of order items that take as many bytes.
+    pub(crate) fn item_count(&self) -> usize {
+        self.amounts.len()
+            + self
+                .refund
+                .as_ref()
+                .map_or(0, |refund| refund.amounts.len())
+    }
+}
+
+impl Refund {
+    /// Whether there was no refund.
+    pub fn is_empty(&self) -> bool {
+        self.confirmed_at.is_none() && self.amounts.is_empty()
+    }
+
+    /// The value for an order's `refund`: `None` if there was no refund.
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (!self.is_empty()).then(|| Box::new(self))
+    }
+
+    /// Adds the amounts of further promotions.
+    pub fn extend(&mut self, amounts: impl IntoIterator<Item = RefundedAmount>) {
+        self.amounts.extend(amounts);
+        self.amounts.sort_by(|a, b| a.key().cmp(&b.key()));
+    }
+
+    /// Adds the refunded part of an amount, or subtracts it again if `forward` is false.
+    pub(crate) fn add(&mut self, amount: &Amount, forward: bool) {
+        let (promotion_id, currency) = (&amount.promotion_id, amount.total.currency);
+        let found =
+            (self.amounts).binary_search_by(|known| known.key().cmp(&(promotion_id, currency)));
+        let position = found.unwrap_or_else(|position| {
+            let nothing = RefundedAmount {
+                promotion_id: promotion_id.clone(),
+                currency,
+                cents: Cents(0),
+            };
+            self.amounts.insert(position, nothing);
+            position
+        });
+        let cents = &mut self.amounts[position].cents;
+        cents.add(amount.total.refunded, forward);
+        if cents.is_zero() {
+            self.amounts.remove(position);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Values an order: its items, divided by the prices at which their units were granted.
+//!
+//! Invariant: a lot has only units that the buyer asked for. What members take from a pool is in
+//! no lot, so it is never paid twice.
+
+use smallvec::SmallVec;
+
+use super::{Amount, Cents, Currency, Total};
+use crate::ids::PromotionId;
+use crate::order::{Order, UnitPrice};
+
+/// Units of one item that have the same price.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lot<'a> {
+    pub(crate) promotion_id: &'a PromotionId,
+    pub(crate) price: Option<UnitPrice>,
+    pub(crate) quantity: u32,
+}
+
+impl Order {
+    /// For each item, the units of its grab and those of each exchange. None is empty.
+    pub(crate) fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
+        let lots = self.items.iter().flat_map(move |item| {
+            let lot = |price, quantity| Lot {
+                promotion_id: &item.promotion_id,
+                price,
+                quantity,
+            };
+            let added: u32 = self.additions_to(item).map(|added| added.quantity).sum();
+            let additions = self.additions_to(item);
+            let additions = additions.map(move |added| lot(added.price, added.quantity));
+            additions.chain([lot(item.price, item.quantity.saturating_sub(added))])
+        });
+        lots.filter(|lot| lot.quantity > 0)
+    }
+}
+
+impl Total {
+    /// A payment for `units`, or a refund if they are negative.
+    pub(crate) fn of_units(price: UnitPrice, units: i64) -> Self {
+        let cents = Cents(u128::from(price.cents) * u128::from(units.unsigned_abs()));
+        let zero = Total::zero(price.currency_code());
+        if units < 0 {
+            Total {
+                refunded: cents,
+                ..zero
+            }
+        } else {
+            Total {
+                paid: cents,
+                ..zero
+            }
+        }
+    }
+}
+
+/// What a buyer pays and gets back when the paid units change from those of the order `before` to
+/// those of `after`. `None` stands for an order that is not paid.
+pub(crate) fn amounts_between(
+    before: Option<&Order>,
+    after: Option<&Order>,
+) -> SmallVec<[Amount; 1]> {
+    let mut moved: SmallVec<[(&PromotionId, UnitPrice, i64); 2]> = SmallVec::new();
+    for (order, sign) in [(before, -1), (after, 1)] {
+        for lot in order.into_iter().flat_map(Order::lots) {
+            let Some(price) = lot.price else { continue };
+            let units = sign * i64::from(lot.quantity);
+            let mut known = moved.iter_mut();
+            match known.find(|(id, known, _)| (*id, *known) == (lot.promotion_id, price)) {
+                Some((_, _, sum)) => *sum += units,
+                None => moved.push((lot.promotion_id, price, units)),
+            }
+        }
+    }
+    let mut amounts: SmallVec<[Amount; 1]> = SmallVec::new();
+    for (promotion_id, price, units) in moved {
+        let total = Total::of_units(price, units);
+        let key: (&PromotionId, Currency) = (promotion_id, total.currency);
+        let mut known = amounts.iter_mut();
+        match known.find(|known| (&known.promotion_id, known.total.currency) == key) {
+            Some(known) => known.total.add(total, true),
+            None if total.is_zero() => {}
+            None => amounts.push(Amount {
+                promotion_id: promotion_id.clone(),
+                total,
+            }),
+        }
+    }
+    amounts
+}

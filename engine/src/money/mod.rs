@@ -1,0 +1,70 @@
+//! Money: what an order has paid and got back, and the revenue of a promotion.
+//!
+//! A shard cannot derive these amounts from its own records. It does not know which of its units a
+//! member took from a pool, and its snapshot may lack old prices. So the leader computes them from
+//! the whole order, and writes a [`Booking`] after the record that moved the units.
+//!
+//! Invariant: only the records of [`crate::protocol::EXACT_MONEY`] change an amount. Every replica
+//! therefore has the same amounts, and none before the cluster has switched to that protocol.
+//!
+//! The order of the fields is the stored format (see [`crate::codec`]).
+
+mod booking;
+mod lots;
+mod revenue;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::booking::{Amount, Booking, Refund, RefundedAmount};
+pub(crate) use self::lots::amounts_between;
+pub use self::revenue::{Coverage, Revenue, RevenueCounted, Total};
+
+/// The largest amount that is shown, in minor units. Databases and clients store 64-bit integers.
+pub const SHOWN_CENTS_MAX: u64 = i64::MAX as u64;
+
+/// An amount in minor units. The largest price times the largest quantity needs 84 bits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Cents(pub u128);
+
+impl Cents {
+    /// The amount, but at most [`SHOWN_CENTS_MAX`].
+    pub fn shown(self) -> u64 {
+        u64::try_from(self.0).map_or(SHOWN_CENTS_MAX, |cents| cents.min(SHOWN_CENTS_MAX))
+    }
+
+    /// Whether it is zero.
+    pub fn is_zero(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Adds `other`, or subtracts it again if `forward` is false.
+    fn add(&mut self, other: Cents, forward: bool) {
+        self.0 = if forward {
+            self.0.wrapping_add(other.0)
+        } else {
+            self.0.wrapping_sub(other.0)
+        };
+    }
+}
+
+impl From<u64> for Cents {
+    fn from(cents: u64) -> Self {
+        Cents(cents.into())
+    }
+}
+
+/// An ISO 4217 code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Currency(pub(crate) [u8; 3]);
+
+impl Currency {
+    /// `None` if the code does not have three bytes.
+    pub fn new(code: &str) -> Option<Self> {
+        code.as_bytes().try_into().ok().map(Currency)
+    }
+
+    /// The code.
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default()
+    }
+}

@@ -1,0 +1,146 @@
+//! The revenue of a promotion. It is a running sum, so it outlives the orders.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cents, Currency, SHOWN_CENTS_MAX};
+use crate::ids::{PromotionId, UnixMs};
+use crate::promotion::Promotion;
+use crate::protocol;
+
+/// What the buyers of a promotion have paid and got back.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revenue {
+    /// One total for each currency in which money has moved, sorted by currency.
+    totals: Vec<Total>,
+    /// Which payments the totals include.
+    pub coverage: Coverage,
+}
+
+/// Payments and refunds in one currency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Total {
+    /// The currency.
+    pub currency: Currency,
+    /// All payments, including those that were refunded later.
+    pub paid: Cents,
+    /// All refunds.
+    pub refunded: Cents,
+}
+
+/// Which payments a [`Revenue`] includes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Coverage {
+    /// The promotion is older than the bookings, and its earlier orders are not counted yet.
+    #[default]
+    Uncounted,
+    /// All of them.
+    Complete,
+    /// Some payments from before the bookings may be missing.
+    Incomplete,
+}
+
+/// The leader has counted the orders of a promotion that is older than the bookings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevenueCounted {
+    /// The promotion.
+    pub promotion_id: PromotionId,
+    /// The sum of its bookings so far.
+    pub before: Revenue,
+    /// Its revenue from now on.
+    pub after: Revenue,
+    /// The time of the decision.
+    pub at: UnixMs,
+}
+
+impl Revenue {
+    /// The revenue of a promotion that is created while the cluster uses this protocol.
+    pub fn of_new_promotion(protocol_version: u16) -> Self {
+        if protocol_version >= protocol::EXACT_MONEY {
+            Revenue::of([], Coverage::Complete)
+        } else {
+            Revenue::default()
+        }
+    }
+
+    /// The sum of these totals.
+    pub fn of(totals: impl IntoIterator<Item = Total>, coverage: Coverage) -> Self {
+        let mut revenue = Revenue {
+            totals: Vec::new(),
+            coverage,
+        };
+        for total in totals {
+            revenue.add(total, true);
+        }
+        revenue
+    }
+
+    /// One total for each currency in which money has moved, sorted by currency.
+    pub fn totals(&self) -> &[Total] {
+        &self.totals
+    }
+
+    /// Adds an amount, or subtracts it again if `forward` is false.
+    pub fn add(&mut self, amount: Total, forward: bool) {
+        let found = self
+            .totals
+            .binary_search_by_key(&amount.currency, |total| total.currency);
+        let position = found.unwrap_or_else(|position| {
+            self.totals.insert(position, Total::zero(amount.currency));
+            position
+        });
+        let total = &mut self.totals[position];
+        total.add(amount, forward);
+        if total.is_zero() {
+            self.totals.remove(position);
+        }
+    }
+
+    /// Whether the promotion's orders from before the bookings were counted, if it had any.
+    pub fn is_counted(&self) -> bool {
+        self.coverage != Coverage::Uncounted
+    }
+
+    /// Whether payments may be missing from a counted revenue, or a total is too large to show.
+    pub fn is_incomplete(&self) -> bool {
+        let is_too_large = |total: &Total| total.paid.shown() == SHOWN_CENTS_MAX;
+        self.coverage == Coverage::Incomplete || self.totals.iter().any(is_too_large)
+    }
+
+    /// An upper bound on its encoded size, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.totals.len() * size_of::<Total>()
+    }
+}
+
+impl Total {
+    pub(crate) fn zero(currency: Currency) -> Self {
+        Total {
+            currency,
+            paid: Cents(0),
+            refunded: Cents(0),
+        }
+    }
+
+    pub(crate) fn is_zero(self) -> bool {
+        self.paid.is_zero() && self.refunded.is_zero()
+    }
+
+    pub(crate) fn add(&mut self, other: Total, forward: bool) {
+        self.paid.add(other.paid, forward);
+        self.refunded.add(other.refunded, forward);
+    }
+}
+
+impl Promotion {
+    /// Whether its revenue may lack payments.
+    pub fn is_revenue_incomplete(&self) -> bool {
+        let may_be_paid = self.counters.confirmed > 0 || self.counters.returned > 0;
+        self.revenue.is_incomplete()
+            || !self.revenue.is_counted() && may_be_paid && self.is_priced()
+    }
+
+    /// Whether it has a price, or was created with one.
+    pub fn is_priced(&self) -> bool {
+        self.terms.price.is_some() || self.created_terms.price.is_some()
+    }
+}

@@ -1,0 +1,75 @@
+//! Applies and reverts the records that change the revenue of promotions and the refunds of orders.
+
+use super::moves::remove_and_shrink;
+use crate::ids::PromotionId;
+use crate::money::{Booking, Refund, Revenue, RevenueCounted};
+use crate::shard::read::digest;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Applies a booking, or reverts it if `forward` is false.
+    pub(super) fn book(&mut self, booking: &Booking, forward: bool) -> Result<(), ApplyError> {
+        for amount in &booking.amounts {
+            let add = |revenue: &mut Revenue| revenue.add(amount.total, forward);
+            self.change_revenue(&amount.promotion_id, add)?;
+        }
+        let refund = if forward {
+            booking.refund.as_deref().cloned()
+        } else {
+            booking.refund_before()
+        };
+        if let Some(refund) = refund {
+            let slot = self.order_slot(&booking.order_id);
+            let slot = slot.ok_or_else(|| ApplyError::NoOrder(booking.order_id.clone()))?;
+            self.set_refund(slot, refund);
+        }
+        Ok(())
+    }
+
+    /// Replaces the revenue of a promotion, or reverts that if `forward` is false.
+    pub(super) fn count_revenue(
+        &mut self,
+        counted: &RevenueCounted,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let to = if forward {
+            &counted.after
+        } else {
+            &counted.before
+        };
+        let number = self.number(&counted.promotion_id)?;
+        self.promotions.unlist(number);
+        let changed = self.change_revenue(&counted.promotion_id, |revenue| revenue.clone_from(to));
+        self.promotions.list(number);
+        changed
+    }
+
+    fn change_revenue(
+        &mut self,
+        promotion_id: &PromotionId,
+        change: impl FnOnce(&mut Revenue),
+    ) -> Result<(), ApplyError> {
+        let number = self.number(promotion_id)?;
+        self.mark_dirty(number);
+        let promotion = &mut self.promotions[number as usize];
+        let before = digest::revenue_term(promotion);
+        change(&mut promotion.revenue);
+        let after = digest::revenue_term(promotion);
+        self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
+        Ok(())
+    }
+
+    /// Replaces the refund of an order and updates the digest. An empty refund is not stored.
+    pub(super) fn set_refund(&mut self, slot: u32, refund: Refund) {
+        let order_id = self.texts.get(self.orders.get(slot).id);
+        if let Some(before) = remove_and_shrink(&mut self.refunds, slot) {
+            let term = digest::refund_term(order_id, &before);
+            self.digest = self.digest.wrapping_sub(term);
+        }
+        if !refund.is_empty() {
+            let term = digest::refund_term(order_id, &refund);
+            self.digest = self.digest.wrapping_add(term);
+            self.refunds.insert(slot, refund);
+        }
+    }
+}

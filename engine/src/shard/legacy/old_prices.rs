@@ -1,0 +1,34 @@
+//! The prices of orders from data format 5, whose snapshots stored none.
+//!
+//! Invariant: an order gets a price only if a replay of the log would give it the same one.
+
+use crate::order::UnitPrice;
+use crate::promotion::Promotion;
+use crate::shard::Shard;
+
+/// A price that was changed and changed back takes two versions after the first.
+const VERSION_WITH_ONE_PRICE_MAX: u64 = 2;
+
+impl Promotion {
+    /// The price of all its grants, if it cannot have had another.
+    pub(crate) fn only_price(&self) -> Option<UnitPrice> {
+        let is_unchanged = self.terms.price == self.created_terms.price;
+        let price = self.terms.price.as_ref().and_then(UnitPrice::of);
+        price.filter(|_| is_unchanged && self.version <= VERSION_WITH_ONE_PRICE_MAX)
+    }
+}
+
+impl Shard {
+    /// Whether a granted order has no price for a promotion that `expects_price`.
+    pub fn lacks_prices(&self, expects_price: impl Fn(&Promotion) -> bool) -> bool {
+        (0..self.orders.end()).any(|slot| {
+            let order = self.orders.get(slot);
+            let is_served = order.listing().is_none_or(|listing| listing.served);
+            (order.taken() && !order.tombstone() && is_served)
+                && self.lines(slot).any(|line| {
+                    self.prices.get(line.price).is_none()
+                        && expects_price(self.promotion_at(line.promotion))
+                })
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! Adds the money to a decision that pays an order, or returns or changes a paid one.
+//!
+//! Invariant: a counted promotion's payments minus its refunds equal the value of its paid units,
+//! including those of purged orders.
+
+use smallvec::SmallVec;
+
+use super::shard_set::{Decision, Records, ShardSet};
+use super::sub_orders::SubOrderRef;
+use crate::ids::{OrderId, ShardIndex, UnixMs};
+use crate::money::{Amount, Booking, Refund, amounts_between};
+use crate::order::{Order, OrderLines, OrderState};
+use crate::pool::units_in;
+use crate::protocol;
+use crate::record::FlowRecord;
+use crate::shard::{DecisionContext, Shard};
+
+impl ShardSet<'_> {
+    /// The decision with these records, and with a booking after each one that moves money. `first`
+    /// is the order's first sub-order.
+    pub(super) fn with_bookings(
+        &self,
+        first: SubOrderRef,
+        mut records: Records,
+        context: &DecisionContext,
+    ) -> Decision {
+        if self.may_move_money(first, &records[0].1) {
+            self.book(first, &mut records, context);
+        }
+        Decision::Records(records)
+    }
+
+    /// A quick check that spares most decisions the reading of the whole order.
+    fn may_move_money(&self, first: SubOrderRef, record: &FlowRecord) -> bool {
+        let shard = self.shard(first.shard_index);
+        let order = shard.orders.get(first.slot);
+        match record {
+            FlowRecord::Confirmed { .. } => {
+                order.has_cart() || order.has_extras() || shard.has_price(first.slot)
+            }
+            _ => matches!(order.state(), OrderState::Confirmed { .. }),
+        }
+    }
+
+    fn book(&self, first: SubOrderRef, records: &mut Records, context: &DecisionContext) {
+        let order = self.whole_order(first);
+        let paid_at = order.confirmed_at();
+        let is_returned = records.iter().any(|(_, record)| returns_order(record));
+        let amounts = match paid_at {
+            None => amounts_between(None, Some(&order)),
+            Some(_) if is_returned => amounts_between(Some(&order), None),
+            Some(_) => amounts_between(Some(&order), Some(&changed(&order, records))),
+        };
+        // A counted revenue proves that the cluster has switched, even if this node has not noticed
+        // yet. The booking then makes the command wait, so that no payment is missed.
+        let is_counted = |amount: &Amount| {
+            let id = &amount.promotion_id;
+            let promotion = self.shard_of(id).promotion(id);
+            promotion.is_some_and(|promotion| promotion.revenue.is_counted())
+        };
+        if context.protocol_version < protocol::EXACT_MONEY && !amounts.iter().any(is_counted) {
+            return;
+        }
+        let mut booked: SmallVec<[ShardIndex; 2]> = SmallVec::new();
+        for position in (0..records.len()).rev() {
+            let (shard_index, record) = &records[position];
+            let shard_index = *shard_index;
+            if !record.may_have_booking() || booked.contains(&shard_index) {
+                continue;
+            }
+            booked.push(shard_index);
+            let is_here =
+                |amount: &&Amount| self.shard_index_of(&amount.promotion_id) == shard_index;
+            let own = amounts.iter().filter(is_here).cloned().collect();
+            let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
+            let shard = self.shard(shard_index);
+            if let Some(booking) = shard.booking(&order.order_id, own, confirmed_at, context.now) {
+                let record = FlowRecord::Booked(Box::new(booking));
+                records.insert(position + 1, (shard_index, record));
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// The booking of this shard's amounts. `None` if it would change nothing.
+    fn booking(
+        &self,
+        order_id: &OrderId,
+        amounts: SmallVec<[Amount; 1]>,
+        confirmed_at: Option<UnixMs>,
+        at: UnixMs,
+    ) -> Option<Booking> {
+        let refunds = |amount: &Amount| !amount.total.refunded.is_zero();
+        let refund = (confirmed_at.is_some() || amounts.iter().any(refunds)).then(|| {
+            let known = (self.order_slot(order_id)).and_then(|slot| self.refunds.get(&slot));
+            let mut refund = Box::new(Refund {
+                confirmed_at,
+                ..known.cloned().unwrap_or_default()
+            });
+            for amount in &amounts {
+                refund.add(amount, true);
+            }
+            refund
+        });
+        (refund.is_some() || !amounts.is_empty()).then(|| Booking {
+            order_id: order_id.clone(),
+            amounts,
+            refund,
+            at,
+        })
+    }
+}
+
+fn returns_order(record: &FlowRecord) -> bool {
+    match record {
+        FlowRecord::Returned { .. } => true,
+        FlowRecord::OrderReplaced(replaced) => !replaced.after.state.live(),
+        _ => false,
+    }
+}
+
+/// The order after the records of a change or an exchange.
+fn changed(order: &Order, records: &Records) -> Order {
+    let mut replaced = records.iter().filter_map(|(_, record)| match record {
+        FlowRecord::OrderReplaced(replaced) => Some(replaced.after.clone()),
+        _ => None,
+    });
+    if let Some(first) = replaced.next() {
+        return Order::join(first, replaced);
+    }
+    let mut lines = OrderLines::from(order.lines());
+    for (_, record) in records {
+        if let FlowRecord::OrderChanged(changed) = record {
+            for line in &mut lines {
+                line.quantity -= units_in(&changed.lines, &line.promotion_id);
+            }
+        }
+    }
+    let mut order = order.clone();
+    order.set_lines(lines);
+    order
+}

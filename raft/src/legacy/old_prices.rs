@@ -1,0 +1,71 @@
+//! Restores the prices of orders from data format 5, whose snapshots stored none.
+//!
+//! A replay of the log gives every order its price. Without this step, an order would have a price
+//! only on the nodes that had not yet taken a snapshot of it. Later versions copied such orders
+//! into their own snapshots, so the step runs at every start until the revenue is counted from
+//! them.
+//!
+//! Invariant: a snapshot is replaced atomically, and only by one with the same digests.
+
+use std::io;
+
+use qiang_engine::executor::SingleThread;
+use qiang_engine::promotion::Promotion;
+use qiang_engine::{Replica, Shard, protocol};
+use qiang_storage::{FIRST_START_FORMAT, GroupId, Store};
+
+use crate::snapshot::{self, ReplayState, replay_start};
+
+/// Rebuilds each snapshot that lacks prices from its log, if the log is complete. A failure leaves
+/// the snapshot as it was. Blocks.
+pub fn restore(store: &Store) {
+    let identity = store.identity();
+    if store.format() >= u64::from(protocol::EXACT_MONEY) || identity.old_logs.is_some() {
+        return;
+    }
+    for group in (0..identity.logs).map(GroupId) {
+        if let Err(error) = restore_in(store, group) {
+            tracing::warn!(%error, "cannot restore the prices of older orders from the log; they may stay without prices");
+        }
+    }
+}
+
+fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
+    let snapshots = store.snapshots(group);
+    let Some(mut reader) = snapshots.newest().map_err(io::Error::other)? else {
+        return Ok(());
+    };
+    let (log, index) = (store.log(group).map_err(io::Error::other)?, reader.index());
+    let is_whole = log.runs().first().is_some_and(|run| run.end > index);
+    let (true, Ok(from)) = (is_whole, replay_start(&log, None)) else {
+        return Ok(());
+    };
+    // Since format 8, an order usually has no price because its promotion got one only later.
+    let is_converted_now = store.format() <= FIRST_START_FORMAT;
+    let expects_price = |promotion: &Promotion| {
+        promotion.created_terms.price.is_some() || is_converted_now && promotion.is_priced()
+    };
+    let saved = snapshot::load(&mut reader, &SingleThread)?;
+    if !(saved.shards()).any(|shard| shard.lacks_prices(expects_price)) {
+        return Ok(());
+    }
+    let expected = digests(&saved);
+    drop(saved);
+    tracing::info!(
+        index,
+        "replaying the log to restore the prices of older orders"
+    );
+    let mut state = ReplayState::new(expected.len());
+    snapshot::replay(&mut state, &log, from, index, &SingleThread)?;
+    if digests(&state.replica) != expected {
+        return Err(io::Error::other("the log and the snapshot differ"));
+    }
+    let writer = snapshots.create(index, reader.meta());
+    let mut writer = writer.map_err(io::Error::other)?;
+    state.replica.save(&mut writer, &SingleThread)?;
+    writer.finish().map(drop).map_err(io::Error::other)
+}
+
+fn digests(replica: &Replica) -> Vec<u64> {
+    replica.shards().map(Shard::digest).collect()
+}
