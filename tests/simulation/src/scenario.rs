@@ -89,12 +89,25 @@ pub async fn play(seed: u64, config: RunConfig) -> Trace {
     sim.trace.note(format_args!("{kept:?}"));
     let run_max = Duration::from_millis(HELD_MS);
     let endless = |_| Err(format!("the run has not ended after {run_max:?}"));
-    let played = timeout(run_max, play_on(&sim, config)).await;
-    if let Err(why) = played.unwrap_or_else(endless) {
-        sim.trace.violate(why);
+    tokio::select! {
+        biased;
+        played = timeout(run_max, play_on(&sim, config)) => {
+            if let Err(why) = played.unwrap_or_else(endless) {
+                sim.trace.violate(why);
+            }
+        }
+        () = first_violation(&sim.trace) => {}
     }
     sim.crash_all();
     sim.trace.clone()
+}
+
+/// Completes once the run has a violation. The rest of such a run would only cost time, and push
+/// the cause out of the printed events.
+async fn first_violation(trace: &Trace) {
+    while trace.violation().is_none() {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// A temporary directory for one run, in memory if the system has `/dev/shm`.
