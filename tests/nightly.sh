@@ -111,6 +111,8 @@ check_mutants() {
     local seeds=$1 patches=("$simulated_mutants"/*.patch "$audited_mutants"/*.patch) patch name named_test
     shift
     patch_tree "$simulated_mutants/switch.diff" "${patches[@]}"
+    check mutants-compile patched_cargo build --workspace --bin simulate
+    has_passed mutants-compile || return 0
     for patch in "${patches[@]}"; do
         name=$(basename "$patch" .patch)
         if (($#)) && [[ " $* " != *" $name "* ]]; then continue; fi
