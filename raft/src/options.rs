@@ -264,6 +264,19 @@ pub enum StartError {
         /// The file that keeps the node from starting.
         marker: PathBuf,
     },
+    /// The node was restored or rebuilt, and a cluster that may have the same stock is running.
+    #[error(
+        "this node was restored, and could sell the same stock as a cluster that is still running: {evidence}. To keep that cluster, which may have newer orders, move {} away and start this node with --join or --peers. To keep the restored data, stop all nodes of that cluster for good, and delete {}. A staging copy needs its own peer address and --peers",
+        .dir.display(), .marker.display()
+    )]
+    SourceCluster {
+        /// The call or the response that exposed the other cluster.
+        evidence: String,
+        /// The data directory.
+        dir: PathBuf,
+        /// The file that keeps the node from starting.
+        marker: PathBuf,
+    },
     /// The number is too large for the id of a joining node.
     #[error("node number {0} is too large to join a cluster: use a --node-id of at most {max}", max = u32::MAX)]
     NumberTooGreat(u64),

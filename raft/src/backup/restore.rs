@@ -30,6 +30,7 @@ use crate::log::group_id::{META_GROUP, name};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, LogId, StoredMembership, encode_entry};
 use crate::runtime::random_u64;
+use crate::start::origin::Origin;
 
 /// Settings of the restored cluster's only node.
 #[derive(Debug, Clone)]
@@ -152,9 +153,10 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     })
 }
 
-/// Like [`restore`], for a state in memory and the cuts of the sales log and the meta group.
+/// Like [`restore`], for a state of `origin` in memory and the cuts of the sales log and the meta group.
 /// Returns the new cluster's id.
 pub(super) fn restore_state(
+    origin: &Origin,
     replica: &mut Replica,
     meta: &MetaState,
     [sales_cut, meta_cut]: [Cut; 2],
@@ -163,6 +165,7 @@ pub(super) fn restore_state(
     options.check()?;
     create(options, |store| {
         raise_format(store)?;
+        write_origin(store, origin)?;
         write_shards(store, replica, &sales_cut, options)?;
         write_meta(store, meta, &meta_cut, options)
     })
@@ -240,6 +243,8 @@ fn fill_store(
         return Err(changed().into());
     }
     raise_format(store)?;
+    let cluster_id = contents.header.cluster_id.clone();
+    write_origin(store, &Origin { cluster_id })?;
     let mut of_old_logs = Vec::new();
     while let Some(cut) = reader.next_group()? {
         let group = cut.group_id();
@@ -272,6 +277,16 @@ fn raise_format(store: &Store) -> Result<(), RestoreError> {
         source: io::Error::other(error),
     })?;
     Ok(())
+}
+
+/// Records the source cluster, beside which the new node must not sell.
+fn write_origin(store: &Store, origin: &Origin) -> Result<(), RestoreError> {
+    let written = origin.write(store.dir());
+    written.map_err(|source| RestoreError::System {
+        doing: "record the source cluster in",
+        path: store.dir().to_path_buf(),
+        source,
+    })
 }
 
 fn write_shards(

@@ -58,7 +58,8 @@ impl Cluster {
                 info,
                 learner,
             } => {
-                if let Some(former) = self.check_new_node(*node_id, info, alive)? {
+                let former = self.check_new_node(*node_id, info, alive)?;
+                if let Some(former) = former {
                     next.nodes.remove(&former);
                     next.removed.insert(former);
                 }
@@ -67,6 +68,11 @@ impl Cluster {
                     info,
                     if *learner { Duty::Spare } else { Duty::Serves },
                 );
+                next.replan();
+                // Only an operator can request a replacement in another data centre.
+                if let Some(former) = former.filter(|_| next.is_less_spread_than(self)) {
+                    self.check_same_dc(former, info)?;
+                }
             }
             ClusterChange::Readdress { node_id, info } => {
                 let member = next.member(*node_id)?;
@@ -247,6 +253,27 @@ impl Cluster {
         }
         check_dc(others().map(|(_, member)| member), &info.dc)?;
         Ok(former)
+    }
+
+    /// Checks that the node with `info` is in the data centre of the member that it would replace.
+    pub(crate) fn check_same_dc(&self, former: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
+        let dc = &self.nodes[&former].info.dc;
+        if *dc == info.dc {
+            return Ok(());
+        }
+        Err(ClusterRefusal::ReplacesOtherDc {
+            node_id: former,
+            dc: dc.clone(),
+        })
+    }
+
+    /// Whether one data centre can commit alone here, but could not in `before`.
+    fn is_less_spread_than(&self, before: &Cluster) -> bool {
+        let commits_alone = |cluster: &Cluster| {
+            let counts = cluster.voters_by_dc(cluster.voters()).into_values();
+            2 * counts.max().unwrap_or(0) > cluster.voters().len()
+        };
+        commits_alone(self) && !commits_alone(before)
     }
 
     fn drain(&mut self, node_id: u64, drain: bool) -> Result<(), ClusterRefusal> {

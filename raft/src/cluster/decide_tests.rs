@@ -158,6 +158,28 @@ fn a_node_that_returns_without_its_data_replaces_its_old_id() {
 }
 
 #[test]
+fn a_replacement_must_not_give_one_data_centre_the_majority() {
+    let (cluster, alive) = (four(), [2, 3, 4, 5].into());
+    let refused = cluster.decide(&add_made(1), &alive).expect_err("a, b, b");
+    let reason = "node 1 is in data centre \"a\", and a node of another data centre cannot";
+    assert!(refused.to_string().starts_with(reason), "{refused}");
+
+    let with_spare = cluster.decide(&add(5, "a"), &alive).expect("a fifth node");
+    let next = with_spare.decide(&add_made(1), &alive);
+    assert_eq!(next.expect("node 5 takes the vote").voters(), [2, 3, 4, 5]);
+}
+
+#[test]
+fn a_majority_in_one_of_two_data_centres_is_found() {
+    let cluster = four();
+    assert_eq!(cluster.dc_with_majority(&[1, 2, 3, 4]), None);
+    assert_eq!(cluster.dc_with_majority(&[2, 3, 4]), Some("b"));
+    let recovered = ClusterChange::Recovered { dc: "b".to_owned() };
+    let alone = cluster.decide(&recovered, &all(&cluster)).expect("only b");
+    assert_eq!(alone.dc_with_majority(&[3, 4]), None);
+}
+
+#[test]
 fn after_recovery_only_the_surviving_data_centre_is_left() {
     let cluster = four();
     let next = cluster

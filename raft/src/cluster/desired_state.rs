@@ -11,7 +11,7 @@ use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::history::HistoryChange;
-use crate::cluster::member::{DcError, Duty, Member, NodeInfo};
+use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 use crate::cluster::placement::Placement;
 
 /// Maximum number of nodes in a cluster.
@@ -137,6 +137,17 @@ pub enum ClusterRefusal {
         /// Its current data centre.
         dc: String,
     },
+    /// The node would replace a member of another data centre.
+    #[error(
+        "node {} is in data centre {dc:?}, and a node of another data centre cannot replace it: give the new node a free --node-id and its own address, or correct its --dc. To move the node, first run `qiang raft remove-node {}`",
+        node_number(*.node_id), node_number(*.node_id)
+    )]
+    ReplacesOtherDc {
+        /// The member.
+        node_id: u64,
+        /// Its data centre.
+        dc: String,
+    },
     /// Another node has the address.
     #[error("node {} already has the address {address}", node_number(*.node_id))]
     AddressTaken {
@@ -198,6 +209,24 @@ impl Cluster {
         let is_it = |id: &u64| *id == node || node_number(*id) == node;
         let found = self.nodes.keys().copied().find(is_it);
         found.ok_or(ClusterRefusal::UnknownNode(node))
+    }
+
+    /// How many of `voters` each data centre has. It lists every data centre with a member.
+    pub fn voters_by_dc(&self, voters: &[u64]) -> BTreeMap<&str, usize> {
+        let mut counts = BTreeMap::new();
+        for (id, member) in &self.nodes {
+            *counts.entry(&*member.info.dc).or_default() += usize::from(voters.contains(id));
+        }
+        counts
+    }
+
+    /// In a cluster with two data centres: the one that has a majority of `voters` by itself, if
+    /// any. It acknowledges grabs that the other data centre does not have.
+    pub fn dc_with_majority(&self, voters: &[u64]) -> Option<&str> {
+        let mut counts = self.voters_by_dc(voters);
+        counts.remove(WITNESS_DC);
+        let majority = counts.iter().find(|(_, count)| 2 * **count > voters.len());
+        majority.filter(|_| counts.len() > 1).map(|(dc, _)| *dc)
     }
 
     /// The nodes that should vote, in both groups.

@@ -1,7 +1,9 @@
 //! Admission: the meta leader adds a node without data, in place of its former self if it has one.
 //!
-//! Invariant: a node is admitted before it creates its data directory. So it never stores a number
-//! that the cluster has given to another node.
+//! Invariants:
+//! - A node is admitted before it creates its data directory. So it never stores a number that the
+//!   cluster has given to another node.
+//! - A node replaces only a member of its own data centre.
 
 use qiang_storage::{new_node_id, node_number};
 
@@ -88,7 +90,12 @@ impl Node {
             .filter(|id| !cluster.removed.contains(id))
             .or_else(|| new_node_id(number, random_u64()))
             .ok_or_else(|| format!("the node id {number} is too large"))?;
-        let former = cluster.find(number).ok().map(|id| &cluster.nodes[&id]);
+        let former = cluster.find(number).ok();
+        if let Some(former) = former {
+            let checked = cluster.check_same_dc(former, &candidate.info);
+            checked.map_err(|refusal| refusal.to_string())?;
+        }
+        let former = former.map(|id| &cluster.nodes[&id]);
         let change = ClusterChange::Add {
             node_id,
             info: candidate.info_as(number),

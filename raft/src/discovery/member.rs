@@ -17,7 +17,7 @@ use super::survey::Survey;
 use super::transport::{DiscoveryTransport, response_body};
 use crate::node::Node;
 use crate::options::{NodeOptions, StartMode};
-use crate::peer::Dial;
+use crate::peer::{Dial, PeerIdentity};
 
 /// The first protocol in which members send discovery requests.
 const DISCOVERY_PROTOCOL: u16 = 14;
@@ -61,6 +61,33 @@ impl Node {
         transport.respond(payload, execute).await
     }
 
+    /// The addresses that the node was given to find its cluster.
+    fn listed_peers(&self) -> Vec<String> {
+        let mut peers = self.options().discovery.peers.clone();
+        if let StartMode::Join(addresses) = &self.options().start_mode {
+            peers.extend_from_slice(addresses);
+        }
+        peers
+    }
+
+    /// The members of other clusters that respond at the listed addresses, with these addresses.
+    pub(crate) async fn listed_foreign_members(&self) -> Vec<(String, PeerIdentity)> {
+        let own = self.store().identity().cluster_id;
+        let (transport, peers) = (&self.inner.discovery.transport, self.listed_peers());
+        let survey = Survey::take(transport, &peers, false).await;
+        let foreign = survey.listed_contacts().filter_map(|(address, contact)| {
+            contact.cluster_id().filter(|id| *id != own)?;
+            Some((address.clone(), contact.identity.clone()?))
+        });
+        foreign.collect()
+    }
+
+    /// Whether a node without data has this address. Such a node rejects the calls of members.
+    pub(crate) async fn is_waiting_node_at(&self, address: &str) -> bool {
+        let probe = self.inner.discovery.transport.connect(address).await;
+        probe.is_ok_and(|probe| probe.identity.cluster_id.is_empty())
+    }
+
     fn greeting(&self) -> Greeting {
         let discovery = &self.inner.discovery;
         let book = self.groups().peers.addresses();
@@ -84,10 +111,7 @@ impl Node {
 /// Surveys the peers while connections to members fail, and records where the members are. Runs
 /// until the task is dropped.
 pub async fn run_address_finder(node: Node) {
-    let mut peers = node.options().discovery.peers.clone();
-    if let StartMode::Join(addresses) = &node.options().start_mode {
-        peers.extend_from_slice(addresses);
-    }
+    let peers = node.listed_peers();
     let (transport, book) = (
         &node.inner.discovery.transport,
         node.groups().peers.addresses(),

@@ -241,15 +241,17 @@ impl SurvivorState {
     }
 }
 
-/// A split brain: an abandoned node that is still selling.
+/// A split brain: a node of another cluster with the same stock is running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitBrain {
-    /// The abandoned node's id.
+    /// That node's id.
     pub node_id: u64,
-    /// Its peer address.
+    /// Its peer address. Empty if the node is known only from its calls.
     pub address: String,
     /// Its incarnation.
     pub incarnation: u64,
+    /// Its cluster, if this cluster was restored from that one. `None` if a recovery abandoned it.
+    pub source_cluster_id: Option<String>,
 }
 
 /// How a group resumes after a recovery.

@@ -22,12 +22,12 @@ use crate::cluster::number_reservations::NumberReservations;
 use crate::cluster::state::MetaState;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
+use crate::control::recover::split_brain::SplitBrainState;
 use crate::discovery::MemberDiscovery;
 use crate::flows::reader::{FlowError, FlowReader};
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
 use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result};
-use crate::node::messages::SplitBrain;
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
 use crate::peer::Tls;
 use crate::runtime::watch;
@@ -63,9 +63,8 @@ pub(crate) struct NodeState {
     /// Numbers that this node has assigned to joining nodes.
     pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
-    /// The detected split brain, if any.
-    pub split_brain: Mutex<Option<SplitBrain>>,
-    /// The evidence that this node has founded a second cluster, once it has stopped for that.
+    pub split_brain: Mutex<SplitBrainState>,
+    /// The evidence that another cluster has this node's stock, once the node has halted for that.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,
     pub stop: Arc<AtomicBool>,

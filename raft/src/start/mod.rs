@@ -3,12 +3,15 @@
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
-//! mistake, and `first_entry` starts the logs of a cluster that discovery has founded.
+//! mistake, and `source_cluster` a node that was restored from a running cluster, its `origin`.
+//! `first_entry` starts the logs of a cluster that discovery has founded.
 
 mod first_entry;
 mod join;
 mod listener;
+pub(crate) mod origin;
 mod second_cluster;
+mod source_cluster;
 mod store;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +25,8 @@ use tokio::task::JoinHandle;
 
 use self::first_entry::write_first_entries;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
-use self::store::{known_founding, known_state, migrate_old_logs, open_store};
+use self::source_cluster::begin_probation;
+use self::store::{known_founding, known_origin, known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
@@ -70,6 +74,8 @@ impl Node {
         migrate_old_logs(&store).await?;
         let known = known_state(&store, &options).await?;
         let founding = known_founding(&store).await?;
+        let origin = known_origin(&store)?;
+        let is_on_probation = origin.is_some() && known.cluster.nodes.len() <= 1;
         let is_new = !store.identity().has_history;
         let has_founded_alone = founding.as_ref().is_some_and(|it| it.voters.len() == 1)
             || options.start_mode == StartMode::Bootstrap && !store.identity().joined;
@@ -92,6 +98,9 @@ impl Node {
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, sequencer) = start_sequencer(threads, &context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
+        if is_on_probation {
+            begin_probation(&shards);
+        }
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
         let Cluster { nodes, removed, .. } = &*known.cluster;
@@ -161,10 +170,12 @@ impl Node {
             requester: None,
             inner: Arc::new(inner),
         };
-        node.spawn_tasks();
-        if has_founded_alone && has_one_node(&known.cluster) {
+        if let Some(origin) = origin {
+            node.watch_for_source(origin, is_on_probation);
+        } else if has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
+        node.spawn_tasks();
         Ok(node)
     }
 

@@ -1,11 +1,11 @@
-//! Stops a node that has founded a second cluster by mistake. A member that loses its volume and
-//! restarts with `--bootstrap` founds a new cluster at its old address, and could sell the same
-//! stock again. The other members expose it, because they keep calling that address.
+//! Halts a node whose cluster could sell the stock of another cluster again.
 //!
-//! Invariant: after such a call, the data directory serves nothing until an operator intervenes.
+//! A member that loses its volume and restarts with `--bootstrap` founds a new cluster at its old
+//! address. The other members expose it, because they keep calling that address. `source_cluster`
+//! halts a restored node in the same way.
+//!
+//! Invariant: after a halt, the data directory serves nothing until an operator intervenes.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,29 +13,28 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
+use super::origin::{Origin, read_line, write_line};
 use crate::cluster::desired_state::Cluster;
 use crate::node::Node;
 use crate::options::StartError;
 use crate::peer::ForeignCall;
-use crate::runtime::blocking;
+use crate::runtime::{blocking, watch};
 
-/// The file in the data directory that records why the node was stopped.
+/// The file in the data directory that records why the node was halted.
 const MARKER_FILE: &str = "second-cluster";
 
-/// For this long after the founding, a call for any node number stops the node, because it may have
-/// been started without its number. Later, only a call for its own number does. Members call an
-/// unreachable node every second.
+/// For this long, a call for any node number halts a new node, because it may have been started
+/// without its number. Later, only a call for its own number does. Members call an unreachable node
+/// every second.
 const NEW_FOR: Duration = Duration::from_mins(1);
 
 /// Fails if an earlier process found that this directory holds a second cluster.
 pub(super) fn check_not_marked(dir: &Path) -> Result<(), StartError> {
-    match fs::read(dir.join(MARKER_FILE)) {
-        Ok(evidence) => Err(second_cluster(dir, &String::from_utf8_lossy(&evidence))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(StartError::System {
-            doing: "read the data directory",
-            source,
-        }),
+    let doing = "read the data directory";
+    let marked = read_line(&dir.join(MARKER_FILE));
+    match marked.map_err(|source| StartError::System { doing, source })? {
+        Some(evidence) => Err(second_cluster(dir, evidence)),
+        None => Ok(()),
     }
 }
 
@@ -44,43 +43,58 @@ pub(super) fn has_one_node(cluster: &Cluster) -> bool {
     cluster.nodes.len() <= 1 && cluster.removed.is_empty()
 }
 
-/// Stops a node that has founded its cluster alone, if another cluster calls it as a member while
+/// Halts a node that has founded its cluster alone, if another cluster calls it as a member while
 /// it still has no other node. `is_new` says whether this process has founded the cluster.
 pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
-    let started_at = Instant::now();
-    let is_for_this_node = |call: &ForeignCall| {
-        let is_own_number = node_number(call.to) == node_number(node.node_id());
-        (is_own_number || is_new && started_at.elapsed() < NEW_FOR) && has_one_node(&node.cluster())
-    };
-    let mut calls = node.groups().peers.credentials().foreign_calls();
-    let call = loop {
-        let call = calls.borrow_and_update().clone();
-        if let Some(call) = call.filter(is_for_this_node) {
-            break call;
-        }
-        if calls.changed().await.is_err() {
-            return;
-        }
-    };
-    node.groups().stop_all().await;
-    let evidence = format!(
-        "node {} of cluster {} calls this node as its node {}",
-        node_number(call.from),
-        call.cluster_id,
-        node_number(call.to)
-    );
-    let (dir, line) = (node.store().dir().to_owned(), format!("{evidence}\n"));
-    let marked = blocking(move || mark(&dir, &line)).await;
-    if let Err(error) = marked.and_then(|marked| marked) {
-        tracing::error!(%error, "cannot write the file `{MARKER_FILE}`; do not start this node again on this data directory");
+    let new_since = is_new.then(Instant::now);
+    let exposes =
+        |call: &ForeignCall| is_meant_for(&node, call, new_since) && has_one_node(&node.cluster());
+    let call = ForeignCalls::of(&node).next(exposes).await;
+    node.halt(call.to_string()).await;
+}
+
+/// Whether the caller probably means this node's machine, and does not just use an old address.
+pub(super) fn is_meant_for(node: &Node, call: &ForeignCall, new_since: Option<Instant>) -> bool {
+    node_number(call.to) == node_number(node.node_id())
+        || new_since.is_some_and(|since| since.elapsed() < NEW_FOR)
+}
+
+/// The calls that members of other clusters make to this node's address.
+pub(super) struct ForeignCalls(watch::Receiver<Option<ForeignCall>>);
+
+impl ForeignCalls {
+    pub fn of(node: &Node) -> Self {
+        ForeignCalls(node.groups().peers.credentials().foreign_calls())
     }
-    node.inner.second_cluster.send_if_modified(|known| {
-        *known = Some(evidence);
-        true
-    });
+
+    /// Waits for a call that `matters`. Of several waiting calls, it sees only the latest.
+    pub async fn next(&mut self, matters: impl Fn(&ForeignCall) -> bool) -> ForeignCall {
+        while self.0.changed().await.is_ok() {
+            let call = self.0.borrow_and_update().clone();
+            if let Some(call) = call.filter(&matters) {
+                return call;
+            }
+        }
+        // The node has been dropped.
+        std::future::pending().await
+    }
 }
 
 impl Node {
+    /// Stops the groups, and keeps the data directory from starting again.
+    pub(super) async fn halt(&self, evidence: String) {
+        self.groups().stop_all().await;
+        let (dir, line) = (self.store().dir().to_owned(), evidence.clone());
+        let marked = blocking(move || write_line(&dir, MARKER_FILE, &line)).await;
+        if let Err(error) = marked.and_then(|marked| marked) {
+            tracing::error!(%error, "cannot write the file `{MARKER_FILE}`; do not start this node again on this data directory");
+        }
+        self.inner.second_cluster.send_if_modified(|known| {
+            *known = Some(evidence);
+            true
+        });
+    }
+
     /// Completes if the node has stopped its groups because it must not serve. The caller should
     /// shut the node down and report the error.
     pub async fn halted(&self) -> StartError {
@@ -88,21 +102,23 @@ impl Node {
         // This cannot fail, because the node owns the sender.
         let _ = found.wait_until(Option::is_some).await;
         let evidence = found.borrow().clone().unwrap_or_default();
-        second_cluster(self.store().dir(), &evidence)
+        second_cluster(self.store().dir(), evidence)
     }
 }
 
-fn second_cluster(dir: &Path, evidence: &str) -> StartError {
-    StartError::SecondCluster {
-        evidence: evidence.trim().to_owned(),
-        dir: dir.to_owned(),
-        marker: dir.join(MARKER_FILE),
+fn second_cluster(dir: &Path, evidence: String) -> StartError {
+    let (dir, marker) = (dir.to_owned(), dir.join(MARKER_FILE));
+    if matches!(Origin::read(&dir), Ok(Some(_))) {
+        StartError::SourceCluster {
+            evidence,
+            dir,
+            marker,
+        }
+    } else {
+        StartError::SecondCluster {
+            evidence,
+            dir,
+            marker,
+        }
     }
-}
-
-fn mark(dir: &Path, line: &str) -> io::Result<()> {
-    let mut file = File::create(dir.join(MARKER_FILE))?;
-    file.write_all(line.as_bytes())?;
-    file.sync_all()?;
-    File::open(dir)?.sync_all()
 }

@@ -34,6 +34,8 @@ pub(crate) struct ClusterView {
 pub(crate) struct SecondLifeView {
     pub(crate) node_id: u64,
     pub(crate) peer_address: String,
+    /// Its cluster, if this cluster was restored from that one.
+    pub(crate) source_cluster_id: Option<String>,
 }
 
 /// A node.

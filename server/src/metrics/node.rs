@@ -88,7 +88,7 @@ impl NodeCollector {
         gauge(
             encoder,
             "second_life",
-            "1 on split brain: both data centres were recovered separately and sell the same units",
+            "1 on split brain: a cluster that was recovered separately, or the source of a restore, has the same units",
             self.service.node().split_brain().is_some().into(),
         )?;
         gauge(

@@ -115,7 +115,7 @@ impl Node {
 
     /// Why a running node cannot communicate with this one: a different protocol, TLS on only one
     /// side, or a certificate from another CA. `None` if nothing responds, or if a different node
-    /// with an empty disk now has the address.
+    /// with an empty disk now has the address, whether it has joined or still waits.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
         let peers = &self.groups().peers;
         let response =
@@ -131,7 +131,7 @@ impl Node {
                         | ErrorKind::ConnectionReset
                         | ErrorKind::BrokenPipe
                 );
-                is_said.then(|| error.to_string())
+                (is_said && !self.is_waiting_node_at(address).await).then(|| error.to_string())
             }
         }
     }

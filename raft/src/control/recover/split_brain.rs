@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::PoisonError;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use qiang_engine::codec;
 use qiang_storage::node_number;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ALIVE_TIMEOUT;
 use crate::cluster::desired_state::Cluster;
@@ -28,31 +28,63 @@ const ABANDONED_FILE: &str = "given-up";
 /// How often the abandoned nodes are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a member of the source cluster counts as running after it was last seen. It outlasts a
+/// survey of unreachable addresses.
+const SOURCE_SEEN_FOR: Duration = Duration::from_secs(10);
+
+/// The nodes of other clusters with the same stock that this node has found.
+#[derive(Default)]
+pub(crate) struct SplitBrainState {
+    abandoned: Option<SplitBrain>,
+    /// A member of the cluster from which this one was restored, and when it was last seen.
+    source: Option<(SplitBrain, Instant)>,
+}
+
+impl SplitBrainState {
+    fn recent_source(&self) -> Option<&SplitBrain> {
+        let (member, seen_at) = self.source.as_ref()?;
+        (seen_at.elapsed() < SOURCE_SEEN_FOR).then_some(member)
+    }
+}
+
 impl Node {
-    /// The detected split brain, if any: a node of another incarnation that sells the same stock.
+    /// The detected split brain, if any: a node of another cluster that has the same stock.
     pub fn split_brain(&self) -> Option<SplitBrain> {
-        let detected = self.inner.split_brain.lock();
-        detected.unwrap_or_else(PoisonError::into_inner).clone()
+        let state = self.split_brain_state();
+        state.abandoned.as_ref().or(state.recent_source()).cloned()
+    }
+
+    fn split_brain_state(&self) -> MutexGuard<'_, SplitBrainState> {
+        let state = self.inner.split_brain.lock();
+        state.unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set_split_brain(&self, detected: Option<SplitBrain>) {
-        let current = self.inner.split_brain.lock();
-        let mut current = current.unwrap_or_else(PoisonError::into_inner);
-        if let Some(SplitBrain {
-            node_id,
-            address,
-            incarnation,
-        }) = &detected
-            && *current != detected
+        let mut state = self.split_brain_state();
+        if let Some(other) = &detected
+            && state.abandoned != detected
         {
             tracing::error!(
-                node = node_number(*node_id),
-                address,
-                incarnation,
+                node = node_number(other.node_id),
+                address = other.address,
+                incarnation = other.incarnation,
                 "split brain: this cluster was recovered on both sides, and both sell the same stock. Stop one of them"
             );
         }
-        *current = detected;
+        state.abandoned = detected;
+    }
+
+    /// Records that a member of the cluster from which this one was restored is running.
+    pub(crate) fn record_source_member(&self, member: SplitBrain) {
+        let mut state = self.split_brain_state();
+        if state.recent_source().is_none() {
+            tracing::error!(
+                node = node_number(member.node_id),
+                cluster = member.source_cluster_id,
+                "split brain: the cluster from which this one was restored is running, and has the same stock. Stop one of them"
+            );
+        }
+        state.source = Some((member, Instant::now()));
     }
 
     /// Records all nodes that a recovery may abandon, including those of this data centre.
@@ -120,6 +152,7 @@ pub async fn run_split_brain_detector(node: Node) {
                     node_id,
                     address,
                     incarnation,
+                    source_cluster_id: None,
                 });
                 break;
             }

@@ -12,6 +12,7 @@
 
 mod credentials;
 
+use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -89,12 +90,21 @@ pub enum Exclusion {
 /// A connection that a member of another cluster meant for one of its own nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignCall {
-    /// The caller's cluster.
-    pub cluster_id: String,
-    /// The caller's id.
-    pub from: u64,
+    /// The caller.
+    pub from: PeerIdentity,
     /// The id of the node that the caller expected.
     pub to: u64,
+}
+
+impl fmt::Display for ForeignCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to) = (node_number(self.from.node_id), node_number(self.to));
+        let cluster = &self.from.cluster_id;
+        write!(
+            f,
+            "node {from} of cluster {cluster} calls this node as its node {to}"
+        )
+    }
 }
 
 impl HandshakeRequest {
@@ -163,11 +173,8 @@ pub async fn receive_handshake(
         && request.is_member_connection()
         && request.identity.cluster_id != own.cluster_id
     {
-        credentials.record_foreign_call(ForeignCall {
-            cluster_id: request.identity.cluster_id.clone(),
-            from: request.identity.node_id,
-            to,
-        });
+        let from = request.identity.clone();
+        credentials.record_foreign_call(ForeignCall { from, to });
     }
     if request.identity.cluster_id == own.cluster_id
         && request.identity.incarnation > own.incarnation

@@ -73,6 +73,13 @@ pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
     let Some(other) = &view.second_life else {
         return Ok(());
     };
+    if let Some(source) = &other.source_cluster_id {
+        return Err(Failure::Check(format!(
+            "split brain: this cluster was restored from cluster {}, whose node {} is running and has the same units. Stop one side",
+            printable(source),
+            other.node_id
+        )));
+    }
     Err(Failure::Check(format!(
         "split brain: this cluster was recovered without node {}, which sells the same units at {}. Stop one side",
         other.node_id,

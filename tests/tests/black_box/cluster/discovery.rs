@@ -154,6 +154,44 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
 }
 
 #[test]
+fn a_node_of_another_data_centre_does_not_replace_a_member() {
+    let _permit = ClusterPermit::acquire();
+    let mut nodes = prepare(&["a", "a", "a"], 3, |node| node);
+    nodes.iter_mut().for_each(|node| node.launch(false));
+    let ids = wait_for_cluster(&nodes);
+    let stray = Node::builder().node_id(ids[2].as_u64().expect("an id"), "b");
+    let mut stray = stray.flags(&["--peers", &peers_of(&nodes)]).prepare();
+    nodes[2].kill();
+    stray.launch(false);
+    wait_for_reason(&stray, "a node of another data centre cannot replace it");
+    nodes[2].launch(false);
+    assert_eq!(wait_for_cluster(&nodes), ids);
+}
+
+#[test]
+fn recovery_counts_an_emptied_node_as_lost_and_then_admits_it() {
+    let _permit = ClusterPermit::acquire();
+    let mut nodes = prepare(&["a", "b"], 2, |node| node);
+    nodes.iter_mut().for_each(|node| node.launch(false));
+    wait_for_cluster(&nodes);
+    nodes[1].promotion("A").quantity(1).create();
+    let history = |node: &Node| node.get("/v1/changes?limit=1").expect(200)["history"].clone();
+    let before = history(&nodes[1]);
+
+    nodes[0].kill();
+    std::fs::remove_dir_all(nodes[0].data_dir()).expect("deleted");
+    nodes[0].launch(false);
+    wait_for_reason(&nodes[0], "no leader that could add this node");
+    wait_for_reason(&nodes[1], "no quorum");
+    nodes[1]
+        .cli(&["raft", "recover", "--dc", "b", "--yes"])
+        .ok();
+    wait_for_cluster(&nodes);
+    assert_eq!(history(&nodes[0]), before);
+    assert_eq!(nodes[0].promotion_by_id("A").remaining(), 1);
+}
+
+#[test]
 fn a_node_with_another_secret_neither_joins_nor_founds() {
     let member = Node::builder().env("QIANG_PEER__SECRET", SECRET).start();
     for secret in ["", &SECRET.replace('0', "x")] {

@@ -62,6 +62,7 @@ struct SecondLifeJson<'a> {
     node_id: u64,
     peer_address: &'a str,
     incarnation: u64,
+    source_cluster_id: Option<&'a str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -207,6 +208,7 @@ impl ClusterReport {
                 node_id: node_number(met.node_id),
                 peer_address: &met.address,
                 incarnation: met.incarnation,
+                source_cluster_id: met.source_cluster_id.as_deref(),
             }),
         }
     }
