@@ -153,7 +153,7 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
 }
 
 #[test]
-fn the_fields_of_protocol_14_keep_their_bytes() {
+fn the_fields_of_later_protocols_keep_their_bytes() {
     let mut next = document();
     next.history.0 = Some(HistoryChange {
         id: "93f7".to_owned(),
@@ -164,7 +164,7 @@ fn the_fields_of_protocol_14_keep_their_bytes() {
         "put_cluster_with_history",
         &MetaCommand::PutCluster { next },
     );
-    let report = NodeReport {
+    let mut report = NodeReport {
         node_id: made(),
         info: info(2),
         cluster_id: "0123456789abcdef".to_owned(),
@@ -176,8 +176,19 @@ fn the_fields_of_protocol_14_keep_their_bytes() {
         fenced: None,
         groups: Vec::new(),
         catching_up: codec::Since(Some("it is behind".to_owned())),
+        certificate: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
+    report.certificate.0 = Some(crate::CertificateExpiry {
+        name: "peer".to_owned(),
+        at: UnixMs(1_789_516_800_000),
+    });
+    golden_value("report_with_certificate", &report);
+    let readiness = crate::control::upgrade::UpgradeReadiness {
+        holds: true,
+        ready_for: Some(std::time::Duration::from_millis(2_500)),
+    };
+    golden_value("upgrade_readiness", &readiness);
 }
 
 #[test]

@@ -49,6 +49,7 @@ pub use commands::forwarding::CONTIGUOUS_COMMANDS_MAX;
 pub use commands::read_view::ReadView;
 pub use control::audit::AuditTrails;
 pub use control::recover::{RecoverError, Recovered};
+pub use control::upgrade::UPGRADE_DELAY;
 pub use discovery::WaitingNode;
 pub use flows::compactor::LOG_RESERVE_BYTES;
 pub use flows::feed_entry::FeedEntry;
@@ -60,6 +61,7 @@ pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_res
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
+pub use node::redundancy::{CertificateExpiry, Redundancy};
 pub use options::{
     DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,
 };

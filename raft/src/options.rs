@@ -41,6 +41,8 @@ pub struct NodeOptions {
     pub version: String,
     /// The protocol versions that the node supports.
     pub protocols: RangeInclusive<u16>,
+    /// Whether the cluster keeps its protocol until an operator finalizes the upgrade.
+    pub holds_upgrade: bool,
     /// How the store is opened.
     pub storage: qiang_storage::Options,
 }

@@ -105,6 +105,7 @@ impl Handler for PeerHandler {
                 to.respond_with(async move { node.handle_discovery(&payload).await });
             }
             MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
+            MessageKind::Upgrade => to.respond(&reply(&Ok(node.upgrade_readiness()))),
             MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),
             MessageKind::Append => {
                 to.respond_with(async move { reply(&append(&node, &payload).await) });

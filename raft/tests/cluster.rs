@@ -6,6 +6,7 @@ mod divergence;
 mod erasure;
 mod protocol_gate;
 mod quiet;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -41,6 +42,8 @@ struct Cluster {
     addresses: BTreeMap<u64, String>,
     /// The protocols of nodes that are started from now on.
     protocols: RangeInclusive<u16>,
+    /// Whether the nodes that start next hold an upgrade.
+    holds_upgrade: bool,
 }
 
 /// The number of the witness node.
@@ -90,6 +93,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             addresses: BTreeMap::new(),
             protocols,
+            holds_upgrade: false,
         };
         cluster.start(1, StartMode::Bootstrap).await;
         let by = cluster.addresses[&1].clone();
@@ -144,6 +148,7 @@ impl Cluster {
                 election_ms_min: self.election_ms_min,
             },
             version: "test".to_owned(),
+            holds_upgrade: self.holds_upgrade,
             protocols: self.protocols.clone(),
             storage: qiang_storage::Options {
                 wal_warm_bytes: 0,

@@ -7,6 +7,7 @@ mod memory_monitor;
 mod panic_tests;
 #[cfg(test)]
 mod protocol_gate_tests;
+mod reload;
 #[cfg(test)]
 mod test_node;
 
@@ -22,6 +23,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::cluster_start::{NodeStart, load_secrets};
+use self::reload::Reloadable;
 use crate::api::access_log::AccessLog;
 use crate::api::{ServerContext, ServerLimits, Workers};
 use crate::auth::{Auth, AuthError};
@@ -134,13 +136,15 @@ pub async fn run(
     // Install the signal handlers before starting anything that needs a graceful shutdown.
     let mut stop_requested = Box::pin(stop_signal()?);
     let hang_up = watch(SignalKind::hangup())?;
-    tokio::spawn(reload(
-        auth.clone(),
-        access_log.clone(),
-        config.clone(),
-        hang_up,
-    ));
     let mut start = NodeStart::new(&config, start_mode, is_numbered)?;
+    let reloadable = Arc::new(Reloadable {
+        config: config.clone(),
+        auth: auth.clone(),
+        peer_tls: start.peer_tls(),
+        access_log: access_log.clone(),
+    });
+    tokio::spawn(reloadable.clone().reload_on_signal(hang_up));
+    tokio::spawn(reloadable.clone().reload_on_change());
     tokio::select! {
         discovered = start.discover(&mut config, &auth) => discovered?,
         () = &mut stop_requested => return Ok(()),
@@ -155,6 +159,7 @@ pub async fn run(
         started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
+    node.report_certificates(move || reloadable.expiries());
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
@@ -304,43 +309,6 @@ fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
 fn listen(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener, ServeError> {
     let listener = socket.listen(BACKLOG);
     listener.map_err(|source| ServeError::Listen { address, source })
-}
-
-/// Reloads the tokens and the certificate on every SIGHUP, and reopens the access log. Revoked
-/// tokens stop working, and other clients are not affected.
-async fn reload(
-    auth: Arc<Auth>,
-    access_log: Option<AccessLog>,
-    config: NodeConfig,
-    mut hang_up: Signal,
-) {
-    let address = config.http_address();
-    let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-    while hang_up.recv().await.is_some() {
-        access_log.iter().for_each(AccessLog::reopen);
-        let tokens = auth.reload_tokens(&config.http);
-        match &tokens {
-            Ok(()) => {
-                for warning in auth.token_warnings() {
-                    tracing::warn!("{warning}");
-                }
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot reload the tokens for clients; the previous ones stay in use");
-            }
-        }
-        let certificate = auth.reload_certificate(&config.http, host.trim_matches(['[', ']']));
-        if let Err(error) = &certificate {
-            tracing::error!(%error, "cannot reload the certificate for clients; the previous one stays in use");
-        }
-        let reloaded = match (tokens, certificate) {
-            (Ok(()), Ok(())) => "the tokens and the certificate",
-            (Ok(()), Err(_)) if auth.needs_tokens() => "the tokens",
-            (Err(_), Ok(())) if auth.uses_tls() => "the certificate",
-            _ => continue,
-        };
-        tracing::info!("reloaded {reloaded} for clients");
-    }
 }
 
 fn watch(kind: SignalKind) -> Result<Signal, ServeError> {

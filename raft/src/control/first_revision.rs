@@ -41,8 +41,8 @@ impl Node {
                 return;
             }
         }
-        // A new cluster has no older nodes, so it can use the newest protocol at once.
-        self.agree_on_protocol(&self.cluster()).await;
+        // A new cluster has no older nodes, so it has started with the newest protocol.
+        self.record_active_protocol().await;
         let info = self.groups().info.clone();
         if let Err(answer) = self
             .change_cluster(ClusterChange::Found { node_id: own, info })

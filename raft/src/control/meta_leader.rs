@@ -136,6 +136,7 @@ impl Node {
                 let put = MetaCommand::PutConfig { expected, next };
                 self.propose_meta(&self.audited(put, requester, None)).await
             }
+            MetaRequest::FinalizeUpgrade => self.handle_finalize_upgrade().await,
             MetaRequest::Number(address) => self
                 .meta_redirect()
                 .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),

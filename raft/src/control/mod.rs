@@ -20,4 +20,5 @@ mod protocol_gate_tests;
 mod quorum_loss;
 pub mod reconcile;
 pub mod recover;
+pub mod upgrade;
 pub mod witness;

@@ -33,6 +33,7 @@ async fn start(dir: &TempDir, newest: u16) -> Node {
             election_ms_min: 2_000,
         },
         version: "test".to_owned(),
+        holds_upgrade: false,
         protocols: protocol::OLDEST..=newest,
         storage: qiang_storage::Options {
             wal_warm_bytes: 0,
@@ -91,6 +92,18 @@ async fn a_meta_entry_names_its_token_only_after_the_switch() {
         matches!(command, MetaCommand::Audited(_))
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_names_a_certificate_only_from_protocol_15() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir, 15).await;
+    let (name, at) = ("peer".to_owned(), node.now());
+    let expiry = crate::CertificateExpiry { name, at };
+    node.report_certificates(move || vec![expiry.clone()]);
+    let is_named = [14, 15].map(|protocol| node.report_in(protocol).certificate.0.is_some());
+    node.stop().await;
+    assert_eq!(is_named, [false, true]);
 }
 
 /// A new history needs such a comparison too.

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::{Duty, Member};
-use crate::cluster::state::MetaCommand;
 use crate::control::membership::take_step;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
@@ -42,10 +41,6 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a voter may be unreachable before it is replaced. This outlasts a reboot.
 const REPLACED_AFTER: Duration = Duration::from_mins(10);
 
-/// How often nodes are probed for a newer protocol while some do not support it. Each probe logs a
-/// line on those nodes.
-const PROTOCOL_POLL_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Timeout of one membership change. After it, the next round plans again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,8 +53,8 @@ pub struct ReconcilerState {
     tried: BTreeMap<GroupId, TransferAttempt>,
     /// When this node last checked for leaving, lost and readdressed nodes.
     swept_at: Option<Instant>,
-    /// Start of the current wait before the next probe for a newer protocol.
-    polled_at: Option<Instant>,
+    /// When to check next whether the cluster can switch to a newer protocol.
+    upgrade_check_at: Option<Instant>,
 }
 
 /// An attempt to transfer a group's leadership.
@@ -123,6 +118,7 @@ pub async fn run_reconciler(node: Node) {
             continue;
         }
         node.apply_meta_state(&known);
+        node.observe_readiness();
         let cluster = known.cluster;
         if cluster.revision == 0 {
             node.write_first_revision().await;
@@ -191,10 +187,9 @@ impl Node {
             {
                 self.retire_nodes(cluster).await;
                 self.replace_lost_voters(cluster).await;
-                let polled_at = reconciler.polled_at.get_or_insert_with(Instant::now);
-                if polled_at.elapsed() >= PROTOCOL_POLL_INTERVAL {
-                    reconciler.polled_at = None;
-                    self.agree_on_protocol(cluster).await;
+                if reconciler.upgrade_check_at <= Some(Instant::now()) {
+                    let wait = self.upgrade_if_due().await;
+                    reconciler.upgrade_check_at = Some(Instant::now() + wait);
                 }
             }
             self.readdress(cluster).await;
@@ -275,31 +270,6 @@ impl Node {
                 );
             }
         }
-    }
-
-    /// On the meta leader: activates this node's newest protocol once every node supports it.
-    pub(super) async fn agree_on_protocol(&self, cluster: &Cluster) {
-        let peers = &self.groups().peers;
-        let protocol = peers.credentials().newest_protocol();
-        // Use the recorded protocol, not the active one. This node may have upgraded in a handshake
-        // without having the log entry.
-        let recorded = self.meta_state().borrow().protocol;
-        if protocol <= recorded.max(qiang_engine::protocol::OLDEST) {
-            return;
-        }
-        let ahead = peers.with_newest_protocol();
-        for (id, member) in &cluster.nodes {
-            let address = &member.info.peer_address;
-            let response =
-                ahead.call_address(address, MessageKind::Introduce as u8, &[], MEMBERS_TIMEOUT);
-            if *id != self.node_id() && !response.await.is_ok_and(|(who, _)| who.node_id == *id) {
-                return;
-            }
-        }
-        let response = self
-            .propose_meta(&MetaCommand::SetProtocol { protocol })
-            .await;
-        tracing::info!(protocol, ?response, "all nodes support a newer protocol");
     }
 
     /// The healthy nodes that should lead a group instead of this node, best first.

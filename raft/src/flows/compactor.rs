@@ -23,6 +23,7 @@ use crate::legacy::old_logs::flow_groups;
 use crate::log::group_id::{GROUPS, SALES_GROUP};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
+use crate::node::Node;
 use crate::options::PolicyCell;
 use crate::runtime::{blocking, spawn};
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
@@ -116,6 +117,12 @@ pub async fn run_compactor(
                     }
                 }
             }
+            if group == SALES_GROUP
+                && failures.contains_key(&group)
+                && let Some(old) = old.get(&group)
+            {
+                release_covered_entries(&groups, &raft, old.end()).await;
+            }
         }
         for group in flow_groups(&groups.store) {
             let now = clock.now();
@@ -181,8 +188,7 @@ async fn release_old_entries(
     let kept = kept.map_err(|error| fail(error.to_string()))?;
     let is_held = matches!(&kept[..], [oldest, _, ..] if oldest.index.min(snapshot) >= last_old);
     if !is_held && applied > snapshot.max(last_old) {
-        let bytes = kept.last().map_or(0, |newest| newest.bytes)
-            + bytes_since_snapshot(groups, SALES_GROUP);
+        let bytes = next_snapshot_bytes(groups);
         if snapshot < last_old {
             let log = groups.store.log(SALES_GROUP);
             let log = LogStore::new(log.map_err(|error| fail(error.to_string()))?);
@@ -206,6 +212,30 @@ async fn release_old_entries(
         triggered.map_err(|error| fail(error.to_string()))?;
     }
     Ok(())
+}
+
+/// While snapshots fail: lets Raft purge those entries before `end` that two existing snapshots
+/// cover. Deleting them needs no space, and may make room for the next snapshot.
+async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
+    let kept = groups.store.snapshots(SALES_GROUP).list();
+    if let (Ok([oldest, _, ..]), Some(last_old)) = (kept.as_deref(), end.checked_sub(1)) {
+        // This fails only if the group has stopped.
+        let _ = raft.trigger().purge_log(last_old.min(oldest.index)).await;
+    }
+}
+
+/// An upper estimate of the size of the sales group's next snapshot.
+fn next_snapshot_bytes(groups: &Groups) -> u64 {
+    let newest = newest(&groups.store.snapshots(SALES_GROUP));
+    newest.map_or(0, |newest| newest.bytes) + bytes_since_snapshot(groups, SALES_GROUP)
+}
+
+impl Node {
+    /// The free disk space with which retention can delete any expired flow: room for two new
+    /// snapshots, and the log's reserve.
+    pub fn disk_needed_bytes(&self) -> u64 {
+        2 * next_snapshot_bytes(self.groups()) + LOG_RESERVE_BYTES
+    }
 }
 
 /// Makes an idle leader write a no-op entry. Expired flows are deleted only when two snapshots
@@ -256,7 +286,7 @@ async fn write_snapshot(
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
         return Err(fail(format!(
-            "no space on the disk: {needed} bytes are needed, but only {free} are free"
+            "no space on the disk: {needed} bytes are needed, but only {free} are free. Enlarge the disk. Until then, a lower flow_retention_ms deletes only the flows that two existing snapshots cover"
         )));
     }
     let builder = SnapshotBuilder {

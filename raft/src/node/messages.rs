@@ -14,6 +14,7 @@ use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
+use crate::node::redundancy::CertificateExpiry;
 use crate::peer::Exclusion;
 
 /// A request to the meta leader.
@@ -32,6 +33,8 @@ pub enum MetaRequest {
     Number(String),
     /// Another request, whose change is recorded in the audit trail. Since protocol 14.
     Audited(Requester, Box<MetaRequest>),
+    /// Switch to the newest protocol now. Sent only once every node supports protocol 15.
+    FinalizeUpgrade,
 }
 
 /// The response to a meta request.
@@ -169,6 +172,8 @@ pub struct NodeReport {
     pub groups: Vec<GroupStatus>,
     /// Why a quorum cannot rely on it yet, if it is behind or still has to become a voter.
     pub catching_up: Since<14, String>,
+    /// The certificate that expires first, if it uses any.
+    pub certificate: Since<15, CertificateExpiry>,
 }
 
 impl NodeReport {

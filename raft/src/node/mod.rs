@@ -2,6 +2,7 @@
 //! the cluster state and shutdown.
 
 pub mod messages;
+pub mod redundancy;
 mod report;
 pub mod survey;
 
@@ -67,6 +68,9 @@ pub(crate) struct NodeState {
     /// The evidence that another cluster has this node's stock, once the node has halted for that.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,
+    /// When this process first became ready, if that was during an upgrade.
+    pub ready_since: std::sync::OnceLock<Instant>,
+    pub certificates: std::sync::OnceLock<redundancy::CertificateSource>,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,
     pub sequencer: Mutex<Option<Task<()>>>,

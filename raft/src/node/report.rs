@@ -18,6 +18,9 @@ use crate::node::messages::{Introduction, Members, NodeReport};
 /// The first protocol in which a report has the field `catching_up`.
 const CATCHING_UP_PROTOCOL: u16 = 14;
 
+/// The first protocol in which a report has the field `certificate`.
+const CERTIFICATE_PROTOCOL: u16 = 15;
+
 /// For readiness, a voter that is silent for this long does not count. It outlasts a network stall.
 const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
 
@@ -110,6 +113,7 @@ impl Node {
             fenced: self.inner.groups.peers.credentials().fenced(),
             groups: self.group_statuses(),
             catching_up: Since(self.catching_up()),
+            certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
         }
     }
 
@@ -118,6 +122,9 @@ impl Node {
         let mut report = self.report();
         if protocol < CATCHING_UP_PROTOCOL {
             report.catching_up = Since(None);
+        }
+        if protocol < CERTIFICATE_PROTOCOL {
+            report.certificate = Since(None);
         }
         report
     }

@@ -44,6 +44,8 @@ pub enum MessageKind {
     Number = 15,
     /// A signed `DiscoveryRequest`. Non-members may send it, and members since protocol 14.
     Discover = 16,
+    /// Requests an `UpgradeReadiness`. Sent only on a connection of protocol 15 or later.
+    Upgrade = 17,
 }
 
 impl MessageKind {
@@ -66,6 +68,7 @@ impl MessageKind {
             MessageKind::Clock,
             MessageKind::Number,
             MessageKind::Discover,
+            MessageKind::Upgrade,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -13,8 +13,9 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -62,6 +63,15 @@ pub enum TlsError {
 #[derive(Clone)]
 pub struct Tls {
     tcp: Tcp,
+    current: Arc<RwLock<Arc<LoadedFiles>>>,
+}
+
+/// What one reading of the files gives.
+struct LoadedFiles {
+    /// The node's certificate, then any intermediates.
+    chain: Vec<CertificateDer<'static>>,
+    authorities: Vec<CertificateDer<'static>>,
+    verifier: Arc<dyn ClientCertVerifier>,
     connector: TlsConnector,
     /// The connector for discovery, which does not check host names.
     unnamed_connector: TlsConnector,
@@ -71,7 +81,7 @@ pub struct Tls {
 impl Tls {
     /// Loads the certificate, the key and the CA certificates.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        let certificates = certificates(&files.certificate)?;
+        let chain = certificates(&files.certificate)?;
         let key = private_key(&files.key)?;
         let roots = Arc::new(authorities(&files.authority)?);
         let provider = Arc::new(ring::default_provider());
@@ -86,7 +96,7 @@ impl Tls {
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
             .with_root_certificates(roots.clone())
-            .with_client_auth_cert(certificates.clone(), key.clone_key())
+            .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| to_error(&error))?;
         let mut unnamed = client.clone();
         // A session without a name check must not be resumed by a connection that needs one.
@@ -100,20 +110,52 @@ impl Tls {
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(certificates, key)
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain.clone(), key)
             .map_err(|error| to_error(&error))?;
-        Ok(Tls {
-            tcp: Tcp::default(),
+        let loaded = LoadedFiles {
+            chain,
+            authorities: certificates(&files.authority)?,
+            verifier,
             connector: Arc::new(client).into(),
             unnamed_connector: Arc::new(unnamed).into(),
             acceptor: Arc::new(server).into(),
+        };
+        Ok(Tls {
+            tcp: Tcp::default(),
+            current: Arc::new(RwLock::new(Arc::new(loaded))),
         })
+    }
+
+    /// Uses the files of `next` for new connections, in all clones. Fails, and changes nothing, if
+    /// a peer with the same CA certificates would reject the new certificate.
+    pub fn replace_with(&self, next: &Tls) -> Result<(), String> {
+        let next = next.current();
+        let (own, intermediates) = (&next.chain[0], &next.chain[1..]);
+        let verified = (next.verifier).verify_client_cert(own, intermediates, UnixTime::now());
+        verified.map_err(|error| format!("the other nodes would reject it: {error}"))?;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
+        Ok(())
+    }
+
+    /// The node's certificate.
+    pub fn certificate(&self) -> CertificateDer<'static> {
+        self.current().chain[0].clone()
+    }
+
+    /// The CA certificates.
+    pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
+        self.current().authorities.clone()
+    }
+
+    fn current(&self) -> Arc<LoadedFiles> {
+        let current = self.current.read();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Performs the server side of the TLS handshake, which verifies the client's certificate.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
-        let accepting = timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream));
+        let accepting = timeout(HANDSHAKE_TIMEOUT, self.current().acceptor.accept(stream));
         let late = |_| {
             io::Error::new(
                 io::ErrorKind::TimedOut,
@@ -144,11 +186,15 @@ impl Tls {
 
 impl Dial for Tls {
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        self.connect(&self.connector, address, class)
+        self.connect(&self.current().connector, address, class)
     }
 
     fn dial_unnamed(&self, address: &str) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        self.connect(&self.unnamed_connector, address, TrafficClass::Control)
+        self.connect(
+            &self.current().unnamed_connector,
+            address,
+            TrafficClass::Control,
+        )
     }
 
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {

@@ -156,6 +156,8 @@ impl Node {
             policy,
             timeline: std::sync::OnceLock::new(),
             redis_address: std::sync::OnceLock::new(),
+            ready_since: std::sync::OnceLock::new(),
+            certificates: std::sync::OnceLock::new(),
             changing: Mutex::default(),
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),

@@ -17,7 +17,7 @@ use qiang_raft::{
 
 use crate::{deadline, promotion, until};
 
-fn options(dir: &Path) -> NodeOptions {
+pub fn options(dir: &Path) -> NodeOptions {
     NodeOptions {
         node_id: 1,
         info: NodeInfo::default(),
@@ -29,6 +29,7 @@ fn options(dir: &Path) -> NodeOptions {
         shard_threads: 2,
         timing: Timing::default(),
         version: String::new(),
+        holds_upgrade: false,
         protocols: PROTOCOLS,
         storage: qiang_storage::Options {
             wal_warm_bytes: 0,
@@ -46,7 +47,7 @@ fn policy() -> Policy {
     }
 }
 
-async fn started_in(environment: Environment, options: NodeOptions) -> Node {
+pub async fn started_in(environment: Environment, options: NodeOptions) -> Node {
     let node = Node::start(options, policy(), environment)
         .await
         .expect("the node starts");
@@ -59,7 +60,7 @@ async fn started_in(environment: Environment, options: NodeOptions) -> Node {
     node
 }
 
-async fn create(node: &Node, id: &str, quantity: u64) {
+pub async fn create(node: &Node, id: &str, quantity: u64) {
     let promotion_id = promotion(id);
     let shard = shard_of(&promotion_id);
     let create = Command::CreatePromotion {
@@ -74,7 +75,7 @@ async fn create(node: &Node, id: &str, quantity: u64) {
     );
 }
 
-async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
+pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
     let item = Item {
         promotion_id: promotion(id),
         quantity: 1,

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use qiang_engine::routing::shard_of;
-use qiang_raft::{Flow, FlowError, FlowQuery, Node, Policy, StartMode};
+use qiang_raft::{Environment, Flow, FlowError, FlowQuery, Node, NodeOptions, Policy, StartMode};
 use qiang_storage::GroupId;
 
-use crate::{Cluster, WAIT_TIMEOUT, promotion, until};
+use crate::{Cluster, WAIT_TIMEOUT, clock, promotion, until};
 
 fn keep_flows_for(node: &Node, flow_retention_ms: u64) {
     node.set_policy(Policy {
@@ -147,4 +147,39 @@ async fn a_waiting_reader_wakes_only_for_its_own_shard() {
     let (read, ()) = tokio::join!(reader, shop);
     assert_eq!(read, Ok(vec![last_flow(node, "A").await]));
     assert_eq!(looks.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flows_that_snapshots_cover_are_deleted_without_space_for_another_snapshot() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = NodeOptions {
+        snapshot_entries: 1,
+        ..clock::options(dir.path())
+    };
+    let node = clock::started_in(Environment::default(), options).await;
+    let snapshots = node.store().snapshots(GroupId(0));
+    let covering = async |flow: &Flow| {
+        until("a snapshot covers the flow", async || {
+            let newest = snapshots.list().expect("a list").pop();
+            let newest = newest.filter(|newest| newest.index >= flow.index);
+            newest.ok_or("not yet".to_owned())
+        })
+        .await
+    };
+    clock::create(&node, "A", 10).await;
+    let first = last_flow(&node, "A").await;
+    covering(&first).await;
+    clock::grab(&node, "o-1", "A").await.expect("granted");
+    let newest = covering(&last_flow(&node, "A").await).await;
+
+    // The next snapshot is expected to be as large as this sparse file.
+    let free = node.store().disk_free_bytes().expect("a file system");
+    let file = std::fs::File::options().write(true).open(newest.path);
+    file.and_then(|file| file.set_len(2 * free))
+        .expect("extended");
+    assert!(node.disk_needed_bytes() > free);
+    clock::grab(&node, "o-2", "A").await.expect("granted");
+    keep_flows_for(&node, 1);
+    loses(&node, &first).await;
+    node.stop().await;
 }

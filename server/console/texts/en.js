@@ -552,7 +552,7 @@ export const en = {
   "health.clock_behind": "The clock of node {id} is {seconds} s behind.",
   "health.unready": "This node is not ready: {reason}",
   "health.second_life":
-    "The cluster was also recovered at node {node_id}, {peer_address}. Both sides may sell: stop one.",
+    "Node {node_id} {peer_address} runs another cluster with the same stock. Both may sell: stop one.",
   "quorum.lost": "No quorum, as far as this node can tell. Without one nothing is sold.",
   "quorum.in_short": "Bring the missing nodes back. If a data centre is lost for good, it takes qiang raft recover.",
   "quorum.what_to_do": "What to do",

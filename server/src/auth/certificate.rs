@@ -1,4 +1,4 @@
-//! Reads the validity period and host names of the server certificate, and checks whether a new
+//! Reads the validity period and host names of a certificate, and checks whether a new
 //! certificate may replace it.
 //!
 //! The TLS library serves a certificate without parsing it and cannot list its names. So this
@@ -27,7 +27,7 @@ const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 /// The validity period and hosts of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Certificate {
+pub(crate) struct Certificate {
     not_before: Timestamp,
     not_after: Timestamp,
     /// Lower-case DNS names, and IP addresses.
@@ -36,7 +36,7 @@ pub(super) struct Certificate {
 
 impl Certificate {
     /// Parses a DER certificate. Returns `None` if it is malformed.
-    pub(super) fn read(der: &[u8]) -> Option<Self> {
+    pub(crate) fn read(der: &[u8]) -> Option<Self> {
         let (_, whole) = values(der).next()?;
         let (_, signed) = values(whole).next()?;
         let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION);
@@ -49,6 +49,11 @@ impl Certificate {
             not_after: validity.next()??,
             hosts: hosts.unwrap_or_default(),
         })
+    }
+
+    /// The end of the validity period.
+    pub(crate) fn not_after(&self) -> Timestamp {
+        self.not_after
     }
 
     /// Checks that the certificate is valid at `now`.
@@ -73,7 +78,7 @@ impl Certificate {
     ///
     /// # Errors
     /// The reason why the replacement is rejected.
-    pub(super) fn check_replacement(
+    pub(crate) fn check_replacement(
         &self,
         present: &Certificate,
         host: &str,

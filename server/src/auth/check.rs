@@ -127,6 +127,13 @@ impl Auth {
         ))
     }
 
+    /// When the certificate expires, if TLS is enabled.
+    pub(crate) fn certificate_expiry(&self) -> Option<Timestamp> {
+        let tls = self.tls.as_ref()?.read();
+        let tls = tls.unwrap_or_else(PoisonError::into_inner);
+        Some(tls.certificate.not_after())
+    }
+
     /// Whether clients must present a token.
     pub fn needs_tokens(&self) -> bool {
         self.tokens.is_some()

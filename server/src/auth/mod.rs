@@ -16,6 +16,7 @@ mod token_table;
 mod tokens;
 
 pub(crate) use caller::{Caller, SEC_FETCH_SITE};
+pub(crate) use certificate::Certificate;
 pub use check::{Auth, AuthError};
 pub(crate) use identity::ClientIdentity;
 pub(crate) use roles::{Permission, Role, Roles};

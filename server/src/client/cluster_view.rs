@@ -16,6 +16,9 @@ use crate::program::terminal::printable;
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ClusterView {
     pub(crate) revision: u64,
+    pub(crate) incarnation: Option<u64>,
+    pub(crate) protocol: Option<u16>,
+    pub(crate) upgrade: Option<UpgradeView>,
     pub(crate) preferred_dc: String,
     /// The responding node.
     pub(crate) told_by: u64,
@@ -27,6 +30,21 @@ pub(crate) struct ClusterView {
     /// Set if the responding node has detected a split brain.
     #[serde(default)]
     pub(crate) second_life: Option<SecondLifeView>,
+}
+
+/// The state of an upgrade on the responding node.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct UpgradeView {
+    pub(crate) newest_protocol: u16,
+    pub(crate) rollback_possible: bool,
+    pub(crate) held: bool,
+}
+
+/// The certificate of a node that expires first.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct CertificateView {
+    pub(crate) name: String,
+    pub(crate) expires_at: String,
 }
 
 /// A node on the other side of a split brain.
@@ -56,6 +74,7 @@ pub(crate) struct NodeView {
     pub(crate) fenced: Option<String>,
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) memory_full: Option<bool>,
+    pub(crate) certificate: Option<CertificateView>,
 }
 
 /// A shard, or the meta group.

@@ -8,6 +8,7 @@ mod labelled;
 mod node;
 mod process;
 mod promotions;
+mod redundancy;
 
 use std::fmt;
 use std::sync::Arc;

@@ -36,6 +36,7 @@ impl fmt::Debug for NodeCollector {
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         super::promotions::encode(&self.service, self.timeline, &mut encoder)?;
+        super::redundancy::encode(self.service.node(), &mut encoder)?;
         self.encode_interface(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.encode_shard_loads(&mut encoder)?;
@@ -251,6 +252,9 @@ impl NodeCollector {
                 free,
             )?;
         }
+        let help = "Free space that deleting all expired flows needs for its snapshots";
+        let needed = self.service.node().disk_needed_bytes();
+        gauge(encoder, "storage_needed_bytes", help, needed)?;
         counter(
             encoder,
             "storage_syncs",

@@ -51,6 +51,11 @@ impl NodeStart {
         })
     }
 
+    /// The TLS configuration for peers, which the node will share.
+    pub fn peer_tls(&self) -> Option<Tls> {
+        self.environment.tls.clone()
+    }
+
     /// If the node has a list of peers but no data, waits until it has a cluster. Meanwhile it
     /// serves discovery requests and health checks. It closes both ports before it returns.
     pub async fn discover(
@@ -115,6 +120,7 @@ impl NodeStart {
             },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protocols: PROTOCOLS,
+            holds_upgrade: config.upgrade.hold,
             storage: config.storage_options(),
         }
     }

@@ -48,6 +48,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(Addresses)) 
             election_ms_min: config.peer.election_timeout_ms,
         },
         version: "test".to_owned(),
+        holds_upgrade: false,
         protocols: protocol::OLDEST..=newest,
         storage: qiang_storage::Options {
             wal_warm_bytes: 0,

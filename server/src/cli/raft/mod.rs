@@ -8,10 +8,12 @@
 mod leaders;
 mod nodes;
 mod recovery;
+mod redundancy;
 mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod wait;
 
 use clap::{Args, Subcommand};
@@ -36,7 +38,8 @@ pub(crate) enum RaftCommand {
         qiang raft status -o json\n\n\
         COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
         yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
-        There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata."
+        There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
+        Warnings about lost redundancy go to stderr, with a line on whether a rollback is possible."
     )]
     Status(status::StatusArgs),
     /// Add a node that was started with `qiang serve --join`
@@ -78,6 +81,10 @@ pub(crate) enum RaftCommand {
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
+    /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a rollback
+    #[command(after_help = "Example:\n  qiang raft finalize-upgrade\n\n\
+        It is refused unless every node responds and runs the new binary.")]
+    FinalizeUpgrade,
     /// Backups: save one, verify one, or restore a new cluster from one
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -116,6 +123,7 @@ pub(crate) async fn run(
         RaftCommand::MoveLeaders(args) => leaders::move_all(&args, client, out).await,
         RaftCommand::Rebalance(args) => leaders::rebalance(args, client, out).await,
         RaftCommand::Recover(args) => recovery::run(&args, prompt, client, out).await,
+        RaftCommand::FinalizeUpgrade => upgrade::finalize(prompt, client, out).await,
         RaftCommand::Snapshot(command) => snapshot::run(command, prompt, client, out).await,
     };
     result.map_err(|failure| failure.with_outcome_advice("or check `qiang raft status`"))

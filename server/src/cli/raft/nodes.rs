@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
+use super::redundancy::majority_in_one_dc;
 use super::wait::wait;
 use super::{WaitArgs, done, revision};
 use crate::cli::output::Output;
@@ -124,9 +125,8 @@ pub(super) async fn remove(
 ) -> Result<(), Failure> {
     let node = args.node;
     let client = &observer_of_removal(node, client).await?;
-    prompt.confirm(&format!(
-        "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
-    ))?;
+    let before = ClusterView::fetch(client, false).await?;
+    prompt.confirm(&removal_question(&before, node))?;
     let path = with_query(
         &format!("/v1/cluster/nodes/{}", url_encode(&node.to_string())),
         &[("force", args.force.then(|| "true".to_owned()))],
@@ -137,11 +137,32 @@ pub(super) async fn remove(
     }
     let progress = Progress::new(format!("node {node} leaves"), "groups");
     wait(client, revision, progress, |view| Ok(left(view, node))).await?;
-    done(
-        out,
-        revision,
-        &format!("node {node} has left the cluster; stop it and delete its data"),
-    )
+    let advice = if is_diverged(&before, node) {
+        "keep its data, which has acknowledged writes that the cluster lacks"
+    } else {
+        "delete its data"
+    };
+    let message = format!("node {node} has left the cluster; stop it and {advice}");
+    done(out, revision, &message)
+}
+
+/// The confirmation prompt of a removal, with what it puts at risk.
+pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
+    let question = format!(
+        "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
+    );
+    let diverged = is_diverged(view, node).then(|| {
+        "It has acknowledged writes that the cluster lacks: keep a copy of its data.".to_owned()
+    });
+    let majority = majority_in_one_dc(view, Some(node)).map(|dc| {
+        format!("Data centre {dc} will have a majority of the voters, so its loss can lose acknowledged grabs.")
+    });
+    let sentences = [Some(question), diverged, majority].into_iter().flatten();
+    Vec::from_iter(sentences).join(" ")
+}
+
+fn is_diverged(view: &ClusterView, node: u64) -> bool {
+    view.node(node).is_some_and(|node| node.state == "diverged")
 }
 
 /// A client that uses a node other than `node`, which cannot observe its own removal.

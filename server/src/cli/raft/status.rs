@@ -1,9 +1,11 @@
 //! `qiang raft status`: prints one row per node, including unreachable nodes.
 
 use clap::Args;
+use jiff::Timestamp;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde_json::Value;
 
+use super::{redundancy, upgrade};
 use crate::cli::output::{Output, table};
 use crate::client::{Client, ClusterView};
 use crate::program::Failure;
@@ -48,7 +50,9 @@ pub(super) async fn run(
         out.json(response.text()?)?;
     } else {
         out.text(&rows(&view))?;
-        for line in node_problems(&view) {
+        let lines = node_problems(&view).into_iter();
+        let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
+        for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(&line);
         }
         if args.stale {

@@ -3,7 +3,7 @@
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::{leaders, listed, nodes, recovery, status};
+use super::{leaders, listed, nodes, recovery, redundancy, status, upgrade};
 use crate::cli::Cli;
 use crate::cli::progress::{Progress, Stage};
 use crate::client::ClusterView;
@@ -71,6 +71,83 @@ ID   NAME     DC   ADDRESS          STATE         VOTER     SHARDS-LED   COMMIT 
  3   node-3   b    127.0.0.1:7402   unreachable   yes                0        -     -
  4   node-4   b    127.0.0.1:7403   ready         learner            0       40     0";
     assert_eq!(status::rows(&view(&cluster)), expected);
+}
+
+fn warnings(cluster: &Value) -> String {
+    let now = "2030-01-01T00:00:00Z".parse().expect("a time");
+    redundancy::warnings(&view(cluster), now).join("\n")
+}
+
+#[test]
+fn lost_redundancy_is_a_warning() {
+    assert_eq!(warnings(&cluster()), "");
+    let with = |field: &str, value: Value| {
+        let mut cluster = cluster();
+        cluster["nodes"][1][field] = value;
+        warnings(&cluster)
+    };
+    let expiring = |at: &str| with("certificate", json!({"name": "peer", "expires_at": at}));
+    for (warning, start) in [
+        (
+            with("state", json!("unreachable")),
+            "voter 2 is unreachable",
+        ),
+        (with("voter", json!(false)), "data centre b has a majority"),
+        (
+            expiring("2030-01-14T00:00:00Z"),
+            "the peer certificate of node 2 expires at 2030-01-14",
+        ),
+        (
+            expiring("2029-01-01T00:00:00Z"),
+            "the peer certificate of node 2 expired at",
+        ),
+    ] {
+        assert!(
+            warning.starts_with(&format!("warning: {start}")),
+            "{warning}"
+        );
+    }
+    assert_eq!(expiring("2030-01-16T00:00:00Z"), "");
+}
+
+#[test]
+fn one_data_centre_is_a_warning_only_after_a_recovery() {
+    let mut cluster = cluster();
+    cluster["nodes"] = json!([node(1, "a", "ready", 2), node(2, "a", "ready", 0)]);
+    assert_eq!(warnings(&cluster), "");
+    cluster["incarnation"] = json!(2);
+    assert!(warnings(&cluster).contains("data centre a has a majority"));
+}
+
+#[test]
+fn a_removal_says_what_it_puts_at_risk() {
+    let mut cluster = cluster();
+    let question = nodes::removal_question(&view(&cluster), 2);
+    assert!(
+        question.contains("Data centre b will have a majority"),
+        "{question}"
+    );
+    let mut spare = node(5, "a", "ready", 0);
+    spare["voter"] = json!(false);
+    cluster["nodes"].as_array_mut().expect("nodes").push(spare);
+    cluster["nodes"][1]["state"] = json!("diverged");
+    let question = nodes::removal_question(&view(&cluster), 2);
+    assert!(question.ends_with("keep a copy of its data."), "{question}");
+}
+
+#[test]
+fn status_says_until_when_a_rollback_is_possible() {
+    let notice = |protocol: u16, held: bool| {
+        let mut cluster = cluster();
+        cluster["protocol"] = json!(protocol);
+        cluster["upgrade"] =
+            json!({"newest_protocol": 15, "rollback_possible": protocol < 15, "held": held});
+        upgrade::rollback_notice(&view(&cluster)).expect("a notice")
+    };
+    assert!(notice(14, true).ends_with("is possible until `qiang raft finalize-upgrade`"));
+    assert!(notice(14, false).contains("is possible until 10 s after all nodes are ready"));
+    assert!(notice(15, true).ends_with("is not possible"));
+    assert_eq!(upgrade::rollback_notice(&view(&cluster())), None);
 }
 
 #[test]

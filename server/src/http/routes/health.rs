@@ -188,6 +188,7 @@ mod tests {
             fault: None,
             groups: vec![group("0"), group("1"), group(META)],
             catching_up: qiang_engine::codec::Since(None),
+            certificate: qiang_engine::codec::Since(None),
         }
     }
 

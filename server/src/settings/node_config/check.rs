@@ -36,6 +36,7 @@ impl EffectiveConfig {
             redis,
             peer,
             discovery: _,
+            upgrade: _,
             storage,
             memory,
             runtime,

@@ -94,7 +94,8 @@ section! {
         /// on a node with tokens.
         gateway_authenticates: bool = false,
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
-        /// together with `tls_key` to enable TLS for clients. SIGHUP reloads both files.
+        /// together with `tls_key` to enable TLS for clients. Both files are reloaded when they
+        /// change, and on SIGHUP.
         tls_certificate: PathBuf = PathBuf::new(),
         /// A PEM file with the certificate's private key.
         tls_key: PathBuf = PathBuf::new(),
@@ -145,6 +146,7 @@ section! {
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
         /// together with `tls_key` and `tls_authority` to enable mutual TLS between nodes. It must
         /// be valid for the host in `advertise`, both as a server and as a client certificate.
+        /// All three files are reloaded when they change, and on SIGHUP.
         tls_certificate: PathBuf = PathBuf::new(),
         /// A PEM file with the certificate's private key.
         tls_key: PathBuf = PathBuf::new(),
@@ -167,6 +169,15 @@ section! {
         /// How many nodes must meet, all with empty data directories, to found a new cluster. Set
         /// it to the number of all nodes. With 0, this node never founds a cluster.
         expect: usize = 0,
+    }
+}
+
+section! {
+    /// Upgrades to a binary with a newer peer protocol.
+    UpgradeSection {
+        /// Whether the cluster keeps its old protocol until `qiang raft finalize-upgrade`, so that
+        /// a rollback stays possible. It is enough that one node has this setting.
+        hold: bool = false,
     }
 }
 
@@ -289,6 +300,8 @@ pub struct NodeConfig {
     pub peer: PeerSection,
     /// How nodes find each other.
     pub discovery: DiscoverySection,
+    /// Upgrades.
+    pub upgrade: UpgradeSection,
     /// The log on disk.
     pub storage: StorageSection,
     /// The memory budget.
@@ -300,12 +313,13 @@ pub struct NodeConfig {
 }
 
 /// Every section in the order of the printed file.
-const SECTIONS: [(&str, Docs); 9] = [
+const SECTIONS: [(&str, Docs); 10] = [
     ("node", NodeSection::DOCS),
     ("http", HttpSection::DOCS),
     ("redis", RedisSection::DOCS),
     ("peer", PeerSection::DOCS),
     ("discovery", DiscoverySection::DOCS),
+    ("upgrade", UpgradeSection::DOCS),
     ("storage", StorageSection::DOCS),
     ("memory", MemorySection::DOCS),
     ("runtime", RuntimeSection::DOCS),

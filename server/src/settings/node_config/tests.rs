@@ -1,6 +1,7 @@
 //! Precedence and validation of settings from the file, the environment and flags. The tests pass
 //! in the environment and never read the real one.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::effective::is_setting;
@@ -344,4 +345,33 @@ fn the_documented_file_is_the_defaults_as_printed() {
         documented, printed,
         "write it again: qiang serve --print-config > docs/node.toml"
     );
+}
+
+#[test]
+fn the_manual_lists_the_settings_that_each_release_rejects() {
+    let names = |table: toml::Table| {
+        let fields = table.into_iter().flat_map(|(section, fields)| {
+            let names = Vec::from_iter(fields.as_table().unwrap().keys().cloned());
+            names
+                .into_iter()
+                .map(move |name| format!("{section}.{name}"))
+        });
+        BTreeSet::from_iter(fields)
+    };
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
+    let manual = read("docs/operations/upgrade.md");
+    for release in ["b78fc2d", "5f2d23d"] {
+        let released = read(&format!("tests/upgrade/settings-{release}.toml"));
+        load(&released, &[], &[]).expect("released settings still work");
+        let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
+        let start = format!("| {release} | `");
+        let row = manual.lines().find(|line| line.starts_with(&start));
+        let listed = row.expect("a row").split('`').skip(1).step_by(2);
+        assert_eq!(
+            BTreeSet::from_iter(listed.map(str::to_owned)),
+            newer,
+            "{release}"
+        );
+    }
 }

@@ -241,6 +241,7 @@ impl Machine {
             shard_threads: 2,
             timing: self.timing,
             version: "simulated".to_owned(),
+            holds_upgrade: false,
             protocols,
             storage: storage(),
         };

@@ -223,6 +223,7 @@ impl HostProcess {
             shard_threads: 1,
             timing: Timing::default(),
             version: "simulated".to_owned(),
+            holds_upgrade: false,
             protocols: PROTOCOLS,
             storage: storage(),
         }

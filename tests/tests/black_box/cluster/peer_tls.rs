@@ -76,6 +76,43 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
 }
 
 #[test]
+fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
+    let (expired, renewed) = (TestCa::for_host("127.0.0.1", 2001), TestCa::new());
+    let mut cluster = Cluster::of_one(with_certificate(&expired, Node::builder()));
+    let node = cluster.node(1);
+    let expiry = r#"qiang_certificate_expiry_timestamp_seconds{certificate="peer"} 978307200"#;
+    let warning = "warning: the peer certificate of node 1 expired at 2001-01-01";
+    let is_reported = || {
+        let status = node.cli(&["raft", "status"]).stderr;
+        [
+            node.get("/metrics").text.contains(expiry),
+            status.contains(warning),
+        ]
+    };
+    let reload = |from: &TestCa, names: &[&str], logged: &str| {
+        for name in names {
+            std::fs::copy(from.file(name), expired.file(name)).expect("copied");
+        }
+        node.send_sighup();
+        wait_until(WITHIN, logged, || {
+            let log = node.log();
+            log.contains(logged).then_some(()).ok_or(log)
+        });
+    };
+    let (own, all) = (
+        ["node.pem", "node.key"],
+        ["node.pem", "node.key", "authority.pem"],
+    );
+    reload(&TestCa::for_host("other", 4000), &all, "not for 127.0.0.1");
+    reload(&renewed, &own, "the other nodes would reject it");
+    assert_eq!(is_reported(), [true, true]);
+    reload(&renewed, &all, "reloaded the certificate for peers");
+    assert_eq!(is_reported(), [false, false]);
+    cluster.add_with(with_certificate(&renewed, Node::builder().node_id(2, "a")));
+    cluster.settle();
+}
+
+#[test]
 fn an_unusable_certificate_stops_the_start_and_is_named() {
     let authority = TestCa::new();
     let key = authority.file("node.key");

@@ -93,6 +93,15 @@ fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
 }
 
 #[test]
+fn a_new_cluster_has_no_upgrade_to_hold_or_to_finalize() {
+    let node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").start();
+    let status = node.cli(&["raft", "status"]);
+    assert!(status.stderr.contains("is not possible"), "{status}");
+    let finalized = node.cli(&["raft", "finalize-upgrade", "-o", "json"]).json();
+    assert_eq!(finalized["protocol"], protocol(&node));
+}
+
+#[test]
 #[ignore = "needs a second binary; run ./dev upgrade"]
 fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;

@@ -12,6 +12,7 @@ pub(crate) enum ClusterRoute<'a> {
     Moves,
     Rebalance,
     Recover,
+    FinalizeUpgrade,
     Snapshot,
     Log,
 }
@@ -36,6 +37,7 @@ impl<'a> ClusterRoute<'a> {
             (Some("moves"), None, None, None) => Self::Moves,
             (Some("rebalance"), None, None, None) => Self::Rebalance,
             (Some("recover"), None, None, None) => Self::Recover,
+            (Some("finalize-upgrade"), None, None, None) => Self::FinalizeUpgrade,
             (Some("snapshot"), None, None, None) => Self::Snapshot,
             (Some("log"), None, None, None) => Self::Log,
             _ => return None,
@@ -54,6 +56,7 @@ impl<'a> ClusterRoute<'a> {
             Self::Moves => "cluster_moves",
             Self::Rebalance => "cluster_rebalance",
             Self::Recover => "cluster_recover",
+            Self::FinalizeUpgrade => "cluster_finalize_upgrade",
             Self::Snapshot => "cluster_snapshot",
             Self::Log => "cluster_log",
         }
@@ -70,6 +73,7 @@ impl<'a> ClusterRoute<'a> {
             | Self::ShardLeader(_)
             | Self::Rebalance
             | Self::Recover
+            | Self::FinalizeUpgrade
             | Self::Snapshot => "POST",
         }
     }
@@ -90,6 +94,7 @@ mod tests {
             ("/moves", ClusterRoute::Moves),
             ("/rebalance", ClusterRoute::Rebalance),
             ("/recover", ClusterRoute::Recover),
+            ("/finalize-upgrade", ClusterRoute::FinalizeUpgrade),
             ("/snapshot", ClusterRoute::Snapshot),
         ];
         for (rest, route) in cases {

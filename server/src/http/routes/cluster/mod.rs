@@ -22,7 +22,7 @@ use qiang_storage::node_number;
 use serde::Serialize;
 
 use self::bodies::{AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, check_address, check_dc};
-use self::view::{ClusterReport, NodeResponse};
+use self::view::{ClusterReport, NodeResponse, UpgradeJson};
 use crate::api::reply::response::{ApiResult, Reply};
 use crate::api::request::ApiRequest;
 use crate::api::request::json::check_no_body;
@@ -36,6 +36,12 @@ use crate::http::routes::health::META;
 #[derive(Debug, Serialize)]
 struct ChangeJson {
     revision: u64,
+}
+
+/// The response to a finalized upgrade.
+#[derive(Debug, Serialize)]
+struct ProtocolJson {
+    protocol: u16,
 }
 
 /// What a rebalance would move.
@@ -79,6 +85,7 @@ pub(crate) async fn dispatch(
         ClusterRoute::Moves => moves(context, query).await,
         ClusterRoute::Rebalance => rebalance(node, query, body).await,
         ClusterRoute::Recover => recover(node, query, body).await,
+        ClusterRoute::FinalizeUpgrade => finalize_upgrade(node, query, body).await,
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
@@ -107,7 +114,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let known = known.with_second_life(node.split_brain());
     let known = known.with_clocks(node.clock_offsets_ms());
     let known = known.with_memory(node.memory_full_by_node());
-    let known = known.with_protocol(node.protocol_version());
+    let known = known.with_protocol(node.protocol_version(), UpgradeJson::of(node));
     Ok(Reply::json(200, &known.to_json()))
 }
 
@@ -229,6 +236,15 @@ async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
         ),
     })?;
     Ok(Reply::json(200, &recovered))
+}
+
+async fn finalize_upgrade(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+    Query::parse(query)?.finish()?;
+    check_no_body(body)?;
+    match node.finalize_upgrade().await {
+        Ok(protocol) => Ok(Reply::json(200, &ProtocolJson { protocol })),
+        Err(response) => changed(Err(response)),
+    }
 }
 
 /// Applies a change to one node. Returns 404 if the cluster has no node with this number.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SplitBrain};
+use qiang_raft::{Cluster, Duty, Node, NodeInfo, NodeReport, SplitBrain};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -53,7 +53,33 @@ pub(super) struct ClusterReport {
     /// Whether each node's memory is full, as far as `told_by` knows.
     memory_full: BTreeMap<u64, bool>,
     protocol: u16,
+    upgrade: UpgradeJson,
     scope: Scope,
+}
+
+/// The state of an upgrade on the responding node.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(super) struct UpgradeJson {
+    newest_protocol: u16,
+    rollback_possible: bool,
+    held: bool,
+}
+
+impl UpgradeJson {
+    pub(super) fn of(node: &Node) -> Self {
+        UpgradeJson {
+            newest_protocol: node.newest_protocol(),
+            rollback_possible: node.is_rollback_possible(),
+            held: node.options().holds_upgrade,
+        }
+    }
+}
+
+/// The certificate of a node that expires first.
+#[derive(Debug, Serialize)]
+struct CertificateJson<'a> {
+    name: &'a str,
+    expires_at: Time,
 }
 
 /// A node on the other side of a split brain.
@@ -71,6 +97,7 @@ pub(super) struct ClusterJson<'a> {
     incarnation: u64,
     /// The peer protocol version that the responding node uses.
     protocol: u16,
+    upgrade: UpgradeJson,
     revision: u64,
     preferred_dc: &'a str,
     /// The responding node.
@@ -109,6 +136,7 @@ struct NodeJson<'a> {
     diverged: Option<&'a str>,
     clock_offset_ms: Option<i64>,
     memory_full: Option<bool>,
+    certificate: Option<CertificateJson<'a>>,
 }
 
 impl ClusterReport {
@@ -141,9 +169,13 @@ impl ClusterReport {
         }
     }
 
-    /// Adds the peer protocol version.
-    pub(super) fn with_protocol(self, protocol: u16) -> Self {
-        ClusterReport { protocol, ..self }
+    /// Adds the peer protocol version, and the state of an upgrade.
+    pub(super) fn with_protocol(self, protocol: u16, upgrade: UpgradeJson) -> Self {
+        ClusterReport {
+            protocol,
+            upgrade,
+            ..self
+        }
     }
 
     /// Builds the view from one node's local knowledge.
@@ -170,6 +202,7 @@ impl ClusterReport {
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             protocol: protocol::OLDEST,
+            upgrade: UpgradeJson::default(),
             scope,
         }
     }
@@ -197,6 +230,7 @@ impl ClusterReport {
             cluster_id: own.map_or("", |own| &own.cluster_id),
             incarnation: own.map_or(0, |own| own.incarnation),
             protocol: self.protocol,
+            upgrade: self.upgrade,
             revision: self.cluster.revision,
             preferred_dc: &self.cluster.preferred_dc,
             told_by: self.told_by,
@@ -232,6 +266,7 @@ impl ClusterReport {
             Some(_) => group.replicas.iter().any(|replica| replica.node == id),
             None => group.voters.contains(&id) || group.learners.contains(&id),
         };
+        let certificate = report.and_then(|report| report.certificate.0.as_ref());
         NodeJson {
             id,
             name: &info.name,
@@ -255,6 +290,10 @@ impl ClusterReport {
             diverged: report.and_then(NodeReport::divergence),
             clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
             memory_full: self.memory_full.get(&id).copied(),
+            certificate: certificate.map(|certificate| CertificateJson {
+                name: &certificate.name,
+                expires_at: Time(certificate.at),
+            }),
         }
     }
 

@@ -80,6 +80,7 @@ fn report(id: u64) -> NodeReport {
         fenced: None,
         groups,
         catching_up: qiang_engine::codec::Since(None),
+        certificate: qiang_engine::codec::Since(None),
     }
 }
 

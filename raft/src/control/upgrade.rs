@@ -1,0 +1,181 @@
+//! The switch to a newer protocol, which is the point of no return of an upgrade.
+//!
+//! Invariant: the cluster switches only if every node supports the protocol. Unless an operator
+//! finalizes the upgrade, every node must also have been ready for [`UPGRADE_DELAY`], and none may
+//! hold the upgrade.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use qiang_engine::protocol;
+use qiang_storage::node_number;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::cluster::state::MetaCommand;
+use crate::group::status::GroupStatus;
+use crate::node::Node;
+use crate::node::messages::{MetaRequest, MetaResponse};
+use crate::node::survey::REPORT_TIMEOUT;
+use crate::peer::rpc::{MessageKind, decode_response};
+
+/// How long the last upgraded node is ready before the cluster switches by itself.
+pub const UPGRADE_DELAY: Duration = Duration::from_secs(10);
+
+/// A node's response to [`MessageKind::Upgrade`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UpgradeReadiness {
+    /// Whether its settings hold the upgrade.
+    pub holds: bool,
+    /// The time since this process first became ready. `None` while it is not ready.
+    pub ready_for: Option<Duration>,
+}
+
+impl Node {
+    /// The newest protocol that this binary supports.
+    pub fn newest_protocol(&self) -> u16 {
+        self.groups().peers.credentials().newest_protocol()
+    }
+
+    /// Whether the cluster still uses the protocol of an older release. No release has the oldest
+    /// protocol: it follows an upgrade that has converted the data directory.
+    pub fn is_rollback_possible(&self) -> bool {
+        (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.protocol_version())
+    }
+
+    /// Switches the cluster to the newest protocol now, even if a node holds the upgrade. Returns
+    /// that protocol. Repeating it changes nothing.
+    pub async fn finalize_upgrade(&self) -> Result<u16, MetaResponse> {
+        if self.protocol_version() < self.newest_protocol() {
+            // An older leader would not understand the request.
+            let supported = self.survey_upgrade().await;
+            supported.map_err(MetaResponse::Refused)?;
+            let response = self.call_meta_leader(MetaRequest::FinalizeUpgrade).await;
+            if !matches!(response, MetaResponse::Done(_)) {
+                return Err(response);
+            }
+        }
+        Ok(self.newest_protocol())
+    }
+
+    /// On the meta leader: switches now, if every node supports the newest protocol.
+    pub(super) async fn handle_finalize_upgrade(&self) -> MetaResponse {
+        if let Some(elsewhere) = self.meta_redirect() {
+            return elsewhere;
+        }
+        match self.survey_upgrade().await {
+            Ok(_) => self.record_protocol(self.newest_protocol()).await,
+            Err(why) => MetaResponse::Refused(why),
+        }
+    }
+
+    /// On the meta leader: switches if that is due. Returns the time until the next check.
+    pub(super) async fn upgrade_if_due(&self) -> Duration {
+        self.record_active_protocol().await;
+        if self.protocol_version() == self.newest_protocol() {
+            return UPGRADE_DELAY;
+        }
+        // Each survey logs a line on the nodes that are too old, so it is not repeated often.
+        let nodes = self.survey_upgrade().await;
+        let wait = nodes.map_or(UPGRADE_DELAY, |nodes| time_until_switch(&nodes));
+        if wait.is_zero() {
+            self.record_protocol(self.newest_protocol()).await;
+        }
+        wait
+    }
+
+    /// On the meta leader: records the protocol that this node uses already. It may have come from
+    /// the founding, or from a handshake.
+    pub(super) async fn record_active_protocol(&self) {
+        let recorded = self.meta_state().borrow().protocol;
+        if self.protocol_version() > recorded.max(protocol::OLDEST) {
+            self.record_protocol(self.protocol_version()).await;
+        }
+    }
+
+    async fn record_protocol(&self, protocol: u16) -> MetaResponse {
+        let command = MetaCommand::SetProtocol { protocol };
+        let response = self.propose_meta(&command).await;
+        tracing::info!(protocol, ?response, "all nodes support a newer protocol");
+        response
+    }
+
+    /// The readiness of every node. Fails unless all of them support this node's newest protocol.
+    async fn survey_upgrade(&self) -> Result<Vec<UpgradeReadiness>, String> {
+        // Only a node that supports the protocol accepts these connections.
+        let ahead = &self.groups().peers.with_newest_protocol();
+        let cluster = self.cluster();
+        let calls = cluster.nodes.iter().map(|(id, member)| async move {
+            if *id == self.node_id() {
+                return Ok(self.upgrade_readiness());
+            }
+            let (address, kind) = (&member.info.peer_address, MessageKind::Upgrade as u8);
+            let why = match ahead.call_address(address, kind, &[], REPORT_TIMEOUT).await {
+                Ok((who, response)) if who.node_id == *id => match decode_response(Ok(response)) {
+                    Ok(readiness) => return Ok(readiness),
+                    Err(error) => error.to_string(),
+                },
+                Ok(_) => "another node has its address".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            Err(format!(
+                "node {} is not known to support protocol {} ({why}): start it with the new binary, or remove it",
+                node_number(*id),
+                self.newest_protocol()
+            ))
+        });
+        join_all(calls).await.into_iter().collect()
+    }
+
+    /// This node's readiness for the switch. The first call that finds it ready starts the delay.
+    pub(crate) fn upgrade_readiness(&self) -> UpgradeReadiness {
+        let report = self.report();
+        let serves = |group: &GroupStatus| group.has_quorum && (group.deciding || !group.leads);
+        let is_ready = report.can_commit()
+            && report.catching_up.0.is_none()
+            && !report.draining
+            && self.readiness_statuses().iter().all(serves);
+        let ready_since = || self.inner.ready_since.get_or_init(Instant::now);
+        UpgradeReadiness {
+            holds: self.options().holds_upgrade,
+            ready_for: is_ready.then(|| ready_since().elapsed()),
+        }
+    }
+
+    /// Starts the delay when this node has become ready during an upgrade.
+    pub(super) fn observe_readiness(&self) {
+        let is_upgrading = self.protocol_version() < self.newest_protocol();
+        if is_upgrading && self.inner.ready_since.get().is_none() {
+            self.upgrade_readiness();
+        }
+    }
+}
+
+/// How long to wait at least before these nodes may switch by themselves.
+fn time_until_switch(nodes: &[UpgradeReadiness]) -> Duration {
+    let wait = |node: &UpgradeReadiness| match node.ready_for {
+        Some(ready_for) if !node.holds => UPGRADE_DELAY.saturating_sub(ready_for),
+        _ => UPGRADE_DELAY,
+    };
+    nodes.iter().map(wait).max().unwrap_or(UPGRADE_DELAY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_counts_from_the_last_node_that_became_ready() {
+        let wait = |last: (bool, Option<u64>)| {
+            let nodes = [(false, Some(900)), last].map(|(holds, ready_s)| UpgradeReadiness {
+                holds,
+                ready_for: ready_s.map(Duration::from_secs),
+            });
+            time_until_switch(&nodes).as_secs()
+        };
+        assert_eq!(wait((false, None)), 10, "it only responds");
+        assert_eq!(wait((false, Some(3))), 7);
+        assert_eq!(wait((false, Some(10))), 0);
+        assert_eq!(wait((true, Some(900))), 10, "it holds the upgrade");
+    }
+}

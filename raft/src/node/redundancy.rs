@@ -1,0 +1,70 @@
+//! What could cost the cluster its redundancy: missing voters, their distribution over the data
+//! centres, and certificates that expire.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use qiang_engine::UnixMs;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use crate::group::status::members;
+use crate::log::group_id::SALES_GROUP;
+
+/// A voter that is silent for this long is missing. It outlasts a network stall.
+const MISSING_AFTER: Duration = Duration::from_secs(5);
+
+/// The voters of the sales group, as one node sees them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Redundancy {
+    /// The number of voters in each data centre that has a member.
+    pub voters_by_dc: BTreeMap<String, usize>,
+    /// The number of actual or planned voters that send no heartbeats.
+    pub missing_voters: usize,
+    /// Whether one of two data centres can commit alone.
+    pub has_majority_in_one_dc: bool,
+}
+
+/// When one of a node's certificates expires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateExpiry {
+    /// What the certificate is for.
+    pub name: String,
+    /// The end of its validity.
+    pub at: UnixMs,
+}
+
+/// Lists the certificates that the process currently uses.
+pub(crate) type CertificateSource = Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>;
+
+impl Node {
+    /// The redundancy of the cluster. It contacts no other node.
+    pub fn redundancy(&self) -> Redundancy {
+        let (cluster, groups) = (self.cluster(), self.groups());
+        let raft = groups.raft(SALES_GROUP);
+        let voters = raft.map_or_else(Vec::new, |raft| raft.with_metrics(members).0);
+        let expected: BTreeSet<u64> = voters.iter().chain(cluster.voters()).copied().collect();
+        let is_missing =
+            |id: &u64| *id != self.node_id() && groups.liveness.silent_for(*id) >= MISSING_AFTER;
+        let counts = cluster.voters_by_dc(&voters).into_iter();
+        Redundancy {
+            voters_by_dc: counts.map(|(dc, count)| (dc.to_owned(), count)).collect(),
+            missing_voters: expected.into_iter().filter(is_missing).count(),
+            has_majority_in_one_dc: cluster.dc_with_majority(&voters).is_some(),
+        }
+    }
+
+    /// Sets the source of [`Node::certificates`]. Only the first call has an effect.
+    pub fn report_certificates(
+        &self,
+        source: impl Fn() -> Vec<CertificateExpiry> + Send + Sync + 'static,
+    ) {
+        self.inner.certificates.get_or_init(|| Box::new(source));
+    }
+
+    /// The certificates that this node uses.
+    pub fn certificates(&self) -> Vec<CertificateExpiry> {
+        let source = self.inner.certificates.get();
+        source.map_or_else(Vec::new, |source| source())
+    }
+}

@@ -1,0 +1,40 @@
+//! An upgrade that is held, rolled back, and finalized.
+
+use qiang_engine::protocol::{NEWEST, OLDEST};
+use qiang_raft::{MetaResponse, StartMode};
+
+use crate::{Cluster, until};
+
+/// Restarts a node as a binary with this newest protocol.
+async fn restart(cluster: &mut Cluster, id: u64, newest: u16) {
+    cluster.stop(id).await;
+    cluster.protocols = OLDEST..=newest;
+    cluster.start(id, StartMode::Existing).await;
+    cluster.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_upgrade_can_be_rolled_back_until_it_is_finalized() {
+    let mut cluster = Cluster::knowing(OLDEST..=NEWEST - 1, 400, 2).await;
+    cluster.holds_upgrade = true;
+    restart(&mut cluster, 1, NEWEST).await;
+    restart(&mut cluster, 2, NEWEST).await;
+    cluster.create(2, "A", 1).await;
+    assert!(cluster.nodes[&2].is_rollback_possible());
+
+    restart(&mut cluster, 1, NEWEST - 1).await;
+    let refused = cluster.nodes[&2].finalize_upgrade().await;
+    let names_it = |why: &str| why.starts_with("node 1 is not known to support");
+    assert!(
+        matches!(&refused, Err(MetaResponse::Refused(why)) if names_it(why)),
+        "{refused:?}"
+    );
+
+    restart(&mut cluster, 1, NEWEST).await;
+    assert_eq!(cluster.nodes[&2].finalize_upgrade().await, Ok(NEWEST));
+    until("both nodes have switched", async || {
+        let is_late = cluster.nodes.values().any(|it| it.is_rollback_possible());
+        (!is_late).then_some(()).ok_or("not yet".to_owned())
+    })
+    .await;
+}

@@ -1,0 +1,69 @@
+//! Warnings about lost redundancy: the cluster sells, but one more failure may stop it or lose
+//! orders.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use qiang_raft::WITNESS_DC;
+
+use crate::client::{ClusterView, NodeView};
+use crate::program::terminal::printable;
+
+/// A certificate is reported this long before it expires. Automatic renewals come earlier.
+const EXPIRES_SOON: SignedDuration = SignedDuration::from_hours(14 * 24);
+
+/// The warnings of `qiang raft status`.
+pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
+    // To a node outside the cluster, all others look unreachable.
+    let is_member = view.outsider_warning().is_none();
+    let voters = view.nodes.iter().filter(|node| node.voter && is_member);
+    let missing = voters.filter(|node| node.is_absent()).map(|node| {
+        format!(
+            "voter {} is {}: restore or replace it before another node fails",
+            node.id,
+            printable(&node.state)
+        )
+    });
+    let majority = majority_in_one_dc(view, None).map(|dc| {
+        format!(
+            "data centre {dc} has a majority of the voters, so its loss can lose acknowledged grabs: add nodes in a second data centre"
+        )
+    });
+    let certificates = view.nodes.iter().filter_map(|node| expiry(node, now));
+    let all = missing.chain(majority).chain(certificates);
+    all.map(|warning| format!("warning: {warning}")).collect()
+}
+
+fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
+    let certificate = node.certificate.as_ref()?;
+    let at: Timestamp = certificate.expires_at.parse().ok()?;
+    let (name, verb) = (
+        &certificate.name,
+        if at < now { "expired" } else { "expires" },
+    );
+    (at.duration_since(now) < EXPIRES_SOON).then(|| {
+        format!(
+            "the {} certificate of node {} {verb} at {at}: renew it",
+            printable(name),
+            node.id
+        )
+    })
+}
+
+/// The data centre that can commit alone, in a cluster that has two or has lost one. With `removed`,
+/// the result is for the cluster without that node, after a spare node has taken its vote.
+pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Option<String> {
+    let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in &view.nodes {
+        let is_spare = |other: &NodeView| {
+            other.dc == node.dc && !other.voter && other.duty.as_deref() == Some("serves")
+        };
+        let keeps_seat = removed != Some(node.id) || view.nodes.iter().any(is_spare);
+        *voters.entry(&node.dc).or_default() += usize::from(node.voter && keeps_seat);
+    }
+    let total: usize = voters.values().sum();
+    voters.remove(WITNESS_DC);
+    let spans_two = voters.len() > 1 || view.incarnation > Some(1);
+    let majority = voters.into_iter().find(|(_, count)| 2 * count > total);
+    majority.filter(|_| spans_two).map(|(dc, _)| printable(dc))
+}

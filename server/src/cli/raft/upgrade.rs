@@ -1,0 +1,64 @@
+//! `qiang raft finalize-upgrade`, and the line of `qiang raft status` about a rollback.
+
+use qiang_raft::UPGRADE_DELAY;
+
+use super::wait::wait;
+use crate::cli::output::Output;
+use crate::cli::progress::{Progress, Stage};
+use crate::cli::values::Prompt;
+use crate::client::{Client, ClusterView};
+use crate::program::Failure;
+
+pub(super) async fn finalize(
+    prompt: Prompt,
+    client: &Client,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let view = ClusterView::fetch(client, true).await?;
+    let (Some(active), Some(upgrade)) = (view.protocol, view.upgrade) else {
+        return Err(Failure::Refused(format!(
+            "node {} runs an older binary: upgrade all nodes first",
+            view.told_by
+        )));
+    };
+    let newest = upgrade.newest_protocol;
+    if active < newest {
+        prompt.confirm(&format!(
+            "Switch the cluster from protocol {active} to {newest}? An older binary can then no longer \
+             open its data, so a rollback would lose everything since the last backup."
+        ))?;
+    }
+    let response = client.post("/v1/cluster/finalize-upgrade", None).await?;
+    let progress = Progress::new(format!("switching to protocol {newest}"), "nodes");
+    let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
+    wait(client, 0, progress, |view| {
+        Ok(Stage::of(has_switched(view), 1))
+    })
+    .await?;
+    if out.is_json() {
+        return out.json(response.text()?);
+    }
+    out.text(&format!("the cluster uses protocol {newest}"))
+}
+
+/// Whether a rollback is possible, and for how long. `None` if the responding node does not say.
+pub(super) fn rollback_notice(view: &ClusterView) -> Option<String> {
+    let (active, upgrade) = (view.protocol?, view.upgrade?);
+    if !upgrade.rollback_possible {
+        return Some(format!(
+            "protocol {active}: a rollback to a binary with an older protocol is not possible"
+        ));
+    }
+    let until = if upgrade.held {
+        "`qiang raft finalize-upgrade`".to_owned()
+    } else {
+        format!(
+            "{} s after all nodes are ready on the new binary, unless one has upgrade.hold",
+            UPGRADE_DELAY.as_secs()
+        )
+    };
+    Some(format!(
+        "protocol {active} of {}: a rollback is possible until {until}",
+        upgrade.newest_protocol
+    ))
+}
