@@ -108,7 +108,7 @@ run_mutants() {
 
 # Usage: check_mutants SEEDS [NAME...]. All mutants share one build, in which the variable MUTANT selects one.
 check_mutants() {
-    local seeds=$1 patches=("$simulated_mutants"/*.patch "$audited_mutants"/*.patch) patch name named_test
+    local seeds=$1 patches=("$simulated_mutants"/*.patch "$audited_mutants"/*.patch) patch name named_test options
     shift
     patch_tree "$simulated_mutants/switch.diff" "${patches[@]}"
     check mutants-compile patched_cargo build --workspace --bin simulate
@@ -122,23 +122,24 @@ check_mutants() {
         elif [[ $patch == "$audited_mutants"/* ]]; then
             check "$name" caught_by_audit "$name"
         else
-            check "$name" caught_by_simulation "$name" "$seeds"
+            read -ra options <<<"$(sed -n 's/^Options: //p' "$patch")"
+            check "$name" caught_by_simulation "$name" "$seeds" "${options[@]}"
         fi
     done
 }
 
-# Usage: caught_by_simulation MUTANT SEEDS. The seed that catches the mutant must pass without it.
+# Usage: caught_by_simulation MUTANT SEEDS [OPTION...]. The seed that catches the mutant must pass without it.
 caught_by_simulation() {
     patched_cargo build --workspace --bin simulate
-    local simulate=$patched/debug/simulate last_seed=$patched/$1.seed output seed violation
+    local simulate=("$patched/debug/simulate" "${@:3}") last_seed=$patched/$1.seed output seed violation
     # The seed that caught the mutant last time still does, unless the simulated code has changed.
-    if [[ ! -f $last_seed ]] || output=$(MUTANT=$1 "$simulate" --from "$(<"$last_seed")" --seeds 1); then
-        if output=$(MUTANT=$1 "$simulate" --seeds "$2" --fail-fast); then die "not caught in $2 seeds"; fi
+    if [[ ! -f $last_seed ]] || output=$(MUTANT=$1 "${simulate[@]}" --from "$(<"$last_seed")" --seeds 1); then
+        if output=$(MUTANT=$1 "${simulate[@]}" --seeds "$2" --fail-fast); then die "not caught in $2 seeds"; fi
     fi
     seed=$(sed -n '/^seed [0-9]*:/{s/^seed \([0-9]*\):.*/\1/p;q}' <<<"$output")
     violation=$(sed -n '/^violated: /{s///p;q}' <<<"$output")
     [[ -n $seed ]] || die "the simulation ended without a violation"
-    "$simulate" --from "$seed" --seeds 1 || die "seed $seed also fails without the mutant"
+    "${simulate[@]}" --from "$seed" --seeds 1 || die "seed $seed also fails without the mutant"
     echo "$seed" >"$last_seed"
     echo "seed $seed: $violation"
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use qiang_raft::backup::{RestoreOptions, fill};
+use qiang_raft::backup::{RestoreError, RestoreOptions, fill};
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
@@ -151,20 +151,7 @@ impl Machine {
             info: self.info(),
             storage: storage(),
         };
-        let filled = std::thread::scope(|scope| {
-            let filling = scope.spawn(|| fill(&store, backup, &options));
-            // The restore waits for disk syncs, and the simulated disk has no thread of its own.
-            while !filling.is_finished() {
-                while let Some(written) = store.simulated_write() {
-                    store.simulated_sync(&written);
-                }
-                std::thread::yield_now();
-            }
-            filling.join().expect("a restore does not panic")
-        });
-        store.close();
-        filled
-            .map(drop)
+        restore_into(store, backup, &options)
             .map_err(|error| format!("machine {}: {error}", self.id))
     }
 
@@ -303,6 +290,27 @@ impl Machine {
         self.disk
             .crash(|unsynced| Random.random_range(0..=unsynced));
     }
+}
+
+/// Restores a backup into an empty store, and closes the store.
+pub fn restore_into(
+    store: Store,
+    backup: &Path,
+    options: &RestoreOptions,
+) -> Result<(), RestoreError> {
+    let filled = std::thread::scope(|scope| {
+        let filling = scope.spawn(|| fill(&store, backup, options));
+        // The restore waits for disk syncs, and the simulated disk has no thread of its own.
+        while !filling.is_finished() {
+            while let Some(written) = store.simulated_write() {
+                store.simulated_sync(&written);
+            }
+            std::thread::yield_now();
+        }
+        filling.join().expect("a restore does not panic")
+    });
+    store.close();
+    filled.map(drop)
 }
 
 /// A correct wall clock for a run that started at `began`.

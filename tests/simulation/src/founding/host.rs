@@ -1,23 +1,24 @@
-//! A simulated machine that always starts with the same `--peers` and `--expect`, and has no node
-//! id.
+//! A simulated machine that finds its cluster through `--peers` and `--expect`.
 //!
 //! Invariant: every identity that discovery returns is checked against the run's first cluster id.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use qiang_raft::backup::RestoreOptions;
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
-    DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing, WaitingNode,
+    DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
+    WaitingNode,
 };
 use qiang_server::service::initial_policy;
 use qiang_storage::{Identity, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tokio::time::sleep;
 
-use crate::environment::machine::{Process, run_disk, storage};
+use crate::environment::machine::{Process, restore_into, run_disk, storage};
 use crate::environment::net::Net;
 use crate::trace::Trace;
 
@@ -35,10 +36,43 @@ pub struct Site {
     pub cluster_id: OnceLock<String>,
 }
 
+/// The settings in which hosts can differ.
+#[derive(Debug, Clone)]
+pub struct HostSettings {
+    pub dc: &'static str,
+    pub name: String,
+    /// `--node-id`.
+    pub node_number: Option<u64>,
+    /// Whether it has the site's `--peers`, or none.
+    pub has_peers: bool,
+}
+
+impl HostSettings {
+    /// The settings of a regular host with this number in the network.
+    pub fn of(number: u64) -> Self {
+        HostSettings {
+            dc: if number.is_multiple_of(2) { "b" } else { "a" },
+            name: format!("host-{number}"),
+            node_number: None,
+            has_peers: true,
+        }
+    }
+
+    fn info(&self, net: &Net, number: u64) -> NodeInfo {
+        NodeInfo {
+            peer_address: net.current_address(number),
+            http_address: format!("node-{number}:7400"),
+            dc: self.dc.to_owned(),
+            name: self.name.clone(),
+        }
+    }
+}
+
 /// A machine whose volume and address can change.
 pub struct Host {
     /// Its number in the network, which is not its node number.
     pub number: u64,
+    pub settings: HostSettings,
     site: Arc<Site>,
     /// How many volumes it has lost.
     volume: u32,
@@ -58,8 +92,13 @@ enum HostStage {
 
 impl Host {
     pub fn new(number: u64, site: &Arc<Site>) -> Self {
+        Host::with(number, site, HostSettings::of(number))
+    }
+
+    pub fn with(number: u64, site: &Arc<Site>, settings: HostSettings) -> Self {
         Host {
             number,
+            settings,
             site: site.clone(),
             volume: 0,
             disk: SimulatedDisk::new(),
@@ -69,9 +108,24 @@ impl Host {
     }
 
     fn dir(&self) -> PathBuf {
-        self.site
-            .home
-            .join(format!("{}-{}", self.number, self.volume))
+        self.site.home.join(format!(
+            "{}-{}-{}",
+            self.settings.name, self.number, self.volume
+        ))
+    }
+
+    /// Restores a backup onto its empty volume, as node 1 of a new cluster.
+    pub fn restore(&self, backup: &Path) -> Result<(), String> {
+        let options = RestoreOptions {
+            data_dir: self.dir(),
+            node_id: 1,
+            info: self.settings.info(&self.site.net, self.number),
+            storage: storage(),
+        };
+        let identity = Identity::new("restored", options.node_id, 1);
+        let store = Store::open_simulated(&options.data_dir, &self.disk, &identity, &storage());
+        let store = store.map_err(|error| error.to_string())?;
+        restore_into(store, backup, &options).map_err(|error| error.to_string())
     }
 
     /// The content of its file `founding`, which changes with every step of Paxos.
@@ -104,6 +158,7 @@ impl Host {
         let life = self.life.insert(SimProcess::default()).clone();
         let process = HostProcess {
             number: self.number,
+            settings: self.settings.clone(),
             site: self.site.clone(),
             dir: self.dir(),
             disk: self.disk.clone(),
@@ -149,6 +204,7 @@ impl Host {
 /// One process of a host. It does what `qiang serve` does.
 struct HostProcess {
     number: u64,
+    settings: HostSettings,
     site: Arc<Site>,
     dir: PathBuf,
     disk: SimulatedDisk,
@@ -168,7 +224,8 @@ impl HostProcess {
         let identity = if let Some(identity) = Identity::read(&self.dir)? {
             identity
         } else {
-            let waiting = WaitingNode::open(&options, None, &environment).await?;
+            let waiting =
+                WaitingNode::open(&options, self.settings.node_number, &environment).await?;
             net.listen_waiting(self.number, self.life.clone(), waiting.clone());
             *lock(&self.stage) = HostStage::Waiting(waiting.clone());
             let identity = waiting.wait().await;
@@ -186,7 +243,14 @@ impl HostProcess {
         sleep(Duration::from_millis(1)).await;
         environment.store = Some(store);
         options.node_id = node_number(identity.node_id);
-        let node = Node::start(options, initial_policy(), environment).await?;
+        let node = match Node::start(options, initial_policy(), environment).await {
+            Err(StartError::SourceCluster { evidence, .. }) => {
+                let (number, trace) = (self.number, &self.site.trace);
+                trace.note(format_args!("{number} refuses to start: {evidence}"));
+                return Ok(());
+            }
+            started => started?,
+        };
         net.listen(self.number, self.life.clone(), node.clone());
         *lock(&self.stage) = HostStage::Running(Process::serve(self.life.clone(), node));
         Ok(())
@@ -206,18 +270,16 @@ impl HostProcess {
     }
 
     fn options(&self) -> NodeOptions {
-        let number = self.number;
+        let mut discovery = self.site.discovery.clone();
+        if !self.settings.has_peers {
+            discovery.peers.clear();
+        }
         NodeOptions {
             node_id: 1,
-            info: NodeInfo {
-                peer_address: self.site.net.current_address(number),
-                http_address: format!("node-{number}:7400"),
-                dc: if number.is_multiple_of(2) { "b" } else { "a" }.to_owned(),
-                name: format!("host-{number}"),
-            },
+            info: self.settings.info(&self.site.net, self.number),
             data_dir: self.dir.clone(),
             start_mode: StartMode::Existing,
-            discovery: self.site.discovery.clone(),
+            discovery,
             snapshot_entries: 1_000,
             entries_kept: 100,
             shard_threads: 1,

@@ -1,11 +1,13 @@
 //! One random run of automatic founding. Three to seven empty hosts start in any order with the
 //! same settings, among crashes, partitions, late DNS and a lost volume. Then they must form one
-//! cluster, repair it without an operator, and found no other after losing most of their volumes.
+//! cluster, repair it without an operator, withstand an operator's mistake, and found no other
+//! after losing most of their volumes.
 //!
 //! Invariant: two clusters are never founded (`host.rs` checks it). The faults stay within the
 //! assumptions in docs/internals/decisions.md#automatic-founding.
 
 mod host;
+mod mistakes;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -119,6 +121,11 @@ impl Deployment {
             self.replace_one().await?;
         }
         self.check_all_have(&promotion).await?;
+        if Random.random_range(0..2) == 0 {
+            self.start_stray_node().await?;
+        } else {
+            self.restore_beside(&promotion).await?;
+        }
         self.lose_most_volumes().await;
         Ok(())
     }
@@ -319,7 +326,7 @@ mod tests {
     use crate::run_founding;
 
     /// The number of seeds. `simulate --founding` runs more.
-    const SEEDS: u64 = 30;
+    const SEEDS: u64 = 16;
 
     #[test]
     fn no_schedule_of_faults_founds_two_clusters() {

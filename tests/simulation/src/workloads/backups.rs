@@ -87,7 +87,7 @@ pub async fn of_settled(sim: &Arc<Sim>) -> Result<BackupContents, String> {
 }
 
 /// Takes a backup on one node.
-async fn take(process: &Process) -> Result<Vec<u8>, String> {
+pub async fn take(process: &Process) -> Result<Vec<u8>, String> {
     let node = process.node.clone();
     let taking = process.life.spawn(async move {
         let backup = node.begin_backup().await;

@@ -1,0 +1,154 @@
+//! An operator's mistakes beside a healthy cluster: a stray node in the wrong data centre, and a
+//! restore of a cluster that is still running.
+//!
+//! Invariant: the extra host is gone afterwards, and the cluster has its members again.
+
+use std::time::Duration;
+
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CallerLimits, Grab, sum_items};
+use qiang_engine::promotion::Channel;
+use qiang_engine::{Pin, PromotionId};
+use qiang_raft::runtime::Random;
+use qiang_storage::node_number;
+use rand::RngExt;
+use tokio::time::{Instant, sleep};
+
+use super::Deployment;
+use super::host::{Host, HostSettings};
+use crate::environment::machine::Process;
+use crate::workloads::backups;
+use crate::workloads::buyers::order_id;
+
+/// How long a stray node tries to join. A member can be replaced after 10 s without contact.
+const STRAY_RUNS_FOR: Duration = Duration::from_secs(13);
+
+/// How long buyers try a restored node after each start. It is longer than the node's probation.
+const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
+
+/// A restored node crashes within this time of its first start, so some crash on probation.
+const RESTORED_CRASHES_WITHIN_MS: u64 = 3_000;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How a restored node is connected to its source cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    /// It has the same `--peers` as the members.
+    ListsMembers,
+    /// It has the address of a member that is down, so the other members call it.
+    IsCalled,
+    /// It is a staging copy.
+    None,
+}
+
+impl Deployment {
+    /// While a member reboots, an empty node of the other data centre starts with that member's
+    /// name or node number. It must not take the member's place.
+    pub(super) async fn start_stray_node(&mut self) -> Result<(), String> {
+        let place = Random.random_range(0..self.hosts.len());
+        let rebooting = &mut self.hosts[place];
+        let process = rebooting.process().ok_or("a member does not run")?;
+        let (number, own) = (node_number(process.node.node_id()), &rebooting.settings);
+        let dc = own.dc;
+        let mut settings = HostSettings {
+            dc: if dc == "a" { "b" } else { "a" },
+            ..own.clone()
+        };
+        if Random.random_range(0..2) == 0 {
+            (settings.name, settings.node_number) = ("stray".to_owned(), Some(number));
+        }
+        self.site.trace.note(format_args!("a stray {settings:?}"));
+        rebooting.crash();
+        let mut stray = Host::with(self.free_number(), &self.site, settings);
+        stray.start();
+        sleep(STRAY_RUNS_FOR).await;
+        stray.crash();
+        for process in self.hosts.iter().filter_map(Host::process) {
+            let cluster = process.node.cluster();
+            let is = cluster.find(number).map(|id| &cluster.nodes[&id].info.dc);
+            if !is.as_ref().is_ok_and(|is| *is == dc) {
+                return Err(format!(
+                    "node {number} of data centre {dc} was replaced by a node of {is:?}"
+                ));
+            }
+        }
+        self.settle().await
+    }
+
+    /// Restores a backup while the cluster runs, and sells the promotion's only unit in the
+    /// cluster. The restored node must sell that unit too if, and only if, it has no contact.
+    pub(super) async fn restore_beside(&mut self, promotion: &PromotionId) -> Result<(), String> {
+        let place = Random.random_range(0..self.hosts.len());
+        let source = self.hosts[place].process().ok_or("a member does not run")?;
+        let backup = self.site.home.join("backup");
+        let file = backups::take(&source).await?;
+        std::fs::write(&backup, file).map_err(|error| error.to_string())?;
+        if !grab(source, promotion, "in the cluster").await {
+            return Err("the cluster does not sell".to_owned());
+        }
+        let contacts = [Contact::ListsMembers, Contact::IsCalled, Contact::None];
+        let contact = contacts[Random.random_range(0..contacts.len())];
+        self.site.trace.note(format_args!("a restore: {contact:?}"));
+        let number = if contact == Contact::IsCalled {
+            self.hosts[place].crash();
+            self.hosts[place].number
+        } else {
+            self.free_number()
+        };
+        let settings = HostSettings {
+            name: "restored".to_owned(),
+            has_peers: contact == Contact::ListsMembers,
+            ..HostSettings::of(number)
+        };
+        let mut restored = Host::with(number, &self.site, settings);
+        restored.restore(&backup)?;
+        let until_crash = Duration::from_millis(Random.random_range(0..RESTORED_CRASHES_WITHIN_MS));
+        let mut has_sold = sells_within(&mut restored, promotion, until_crash).await;
+        has_sold |= sells_within(&mut restored, promotion, RESTORED_RUNS_FOR).await;
+        match (contact, has_sold) {
+            (Contact::None, false) => Err("a staging copy does not sell".to_owned()),
+            (Contact::None, true) | (_, false) => self.settle().await,
+            (_, true) => Err(format!(
+                "oversold: a restored node ({contact:?}) sold a unit that its cluster had sold"
+            )),
+        }
+    }
+
+    /// A number in the network that no member has.
+    fn free_number(&self) -> u64 {
+        self.hosts.len() as u64 + 1
+    }
+}
+
+/// Runs a host for `duration`, while a buyer keeps sending a grab. Returns whether it was granted.
+async fn sells_within(host: &mut Host, promotion: &PromotionId, duration: Duration) -> bool {
+    let (until, mut grabs) = (Instant::now() + duration, Vec::new());
+    host.start();
+    while Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
+        grabs.extend(host.process().map(|it| grab(it, promotion, "beside it")));
+    }
+    host.crash();
+    sleep(POLL_INTERVAL).await;
+    futures::future::join_all(grabs).await.contains(&true)
+}
+
+/// Sends a grab at once. The future says whether it was granted.
+fn grab(
+    process: Process,
+    promotion: &PromotionId,
+    order: &str,
+) -> impl Future<Output = bool> + use<> {
+    let grab = Grab {
+        order_id: order_id(order),
+        pin: Pin::new("buyer").expect("an id"),
+        ip: [203, 0, 113, 9].into(),
+        channel: Channel::App,
+        items: sum_items([(promotion.clone(), 1)]).expect("one unit"),
+        caller_limits: CallerLimits::default(),
+        options: Since(None),
+    };
+    let response = process.life.clone().spawn(process.grab(grab));
+    async { matches!(response.await, Ok(Ok(_))) }
+}
