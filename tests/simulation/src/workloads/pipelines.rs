@@ -210,12 +210,12 @@ impl Client {
             },
             Request::Cancel(order) => {
                 // An open order's grab may still be in flight, so it is cancelled in advance.
-                let in_advance = self.open.contains(&order);
+                let in_advance = self.open.contains(&order).then_some(&self.promotion);
                 BatchRequest::Cancel(CancelOrder {
                     order_id: self.order_id(order),
                     reason: ReturnReason::User,
                     refund: true,
-                    promotion_ids: Vec::from_iter(in_advance.then(|| self.promotion.clone())),
+                    promotion_ids: in_advance.into_iter().cloned().collect(),
                     promotion_id: None,
                 })
             }
