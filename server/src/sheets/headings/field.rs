@@ -81,9 +81,9 @@ fields! {
     PerPin: "per_pin", Term("limits.per_pin", Limit("人|账号|用户|id")),
         "每人限购 每人限量 单人限购 每id限购 单id限购 每账号限购 账号限购 每用户限购 单用户限购 用户限购 \
         每人限購 限购每人 每人 peraccount perperson percustomer peruser perbuyer 限购 purchaselimit \
-        limit 个人限购 customerlimit customerpurchaselimit";
+        limit 每人限购量 限购量 个人限购 customerlimit customerpurchaselimit";
     PerOrder: "per_order", Term("limits.per_order", Limit("单|次|笔")),
-        "每单限购 单笔限购 单次限购 每次限购 订单限购 每單限購 限购每单 每单 orderlimit";
+        "每单限购 单笔限购 单次限购 每次限购 订单限购 每單限購 限购每单 每单 orderlimit 每单限购量";
     PerIp: "per_ip", Term("limits.per_ip", Limit("ip")), "每ip限购 单ip限购 ip限购 限购每ip 每ip iplimit";
     UnpaidPerPin: "unpaid_per_pin", Term("limits.unpaid_per_pin", Limit("人")), "未支付次数上限 unpaidperaccount";
     Ipv6Prefix: "ipv6_prefix", Term("limits.ipv6_prefix", Code(1, 128)), "ipv6前缀";
@@ -141,7 +141,7 @@ impl Name {
         let limits = ["limits", "limit", "max"].into_iter().filter_map(without);
         let limits = limits.filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
         // 每人限购数量
-        let counted = ["数量", "件数", "数", "量"].into_iter().filter_map(without);
+        let counted = ["数量", "件数", "数"].into_iter().filter_map(without);
         let counted = counted.filter(|rest| rest.ends_with("限购") && name.starts_with(rest));
         let mut names = [name.as_str()].into_iter().chain(limits).chain(counted);
         let (text, &(rank, field)) = names.find_map(|name| BY_TEXT.get_key_value(name))?;

@@ -29,7 +29,7 @@ const LIMITS: &str = "限购|purchaselimit|limit";
 const QUALIFIERS: [(&str, &str, Field); 6] = [
     (LIMITS, "每单|单笔|单次|每次|每笔|单|笔|次|order", Field::PerOrder),
     (LIMITS, "ip|每ip", Field::PerIp),
-    (LIMITS, "每人|人|账号|用户|id|person|customer|account|user|buyer", Field::PerPin),
+    (LIMITS, "每人|每人最多|人|账号|用户|id|person|customer|account|user|buyer", Field::PerPin),
     (PERIODS, "结束|截止|止|end", Field::End),
     (PERIODS, "开始|起|start", Field::Start),
     ("价格|price", "原价|日常|original|regular|list", Field::OriginalPrice),

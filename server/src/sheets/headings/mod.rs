@@ -146,8 +146,13 @@ impl<'a> Table<'a> {
                 values.split('|').any(|value| is_same(value, text)) != *is_negated
             })
         };
+        let holds = |row: &u32| self.holds_promotion(*row, &self.grid.rows[row]);
+        // Categories without any promotion are ids whose quantities are missing.
+        let has_any = self.rows.iter().any(holds);
+        let id = self.column(Field::Id).map_or(0, |column| column.at);
+        let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();
         let rows = self.rows.iter().copied();
-        let rows = rows.filter(|row| self.holds_promotion(*row, &self.grid.rows[row]));
+        let rows = rows.filter(|row| holds(row) || !has_any && has_id(row));
         (self.rows, self.filtered_rows) = rows.partition(passes);
         Ok(())
     }
@@ -158,7 +163,7 @@ impl<'a> Table<'a> {
             let is_ignored = self.ignores_note(&cell_name(*at, row), text);
             self.reads(*at) && !trimmed(text).is_empty() && !is_ignored
         });
-        let Some((_, first)) = read.next() else {
+        let Some((at, first)) = read.next() else {
             return false;
         };
         let text = normalized(first);
@@ -169,7 +174,9 @@ impl<'a> Table<'a> {
         let is_label = text.contains(':')
             && !quantity.is_some_and(|own| own != first && own.contains(char::is_numeric));
         // A category row may also have a row number.
-        let is_alone = cells.filled.len() <= 2 && read.next().is_none();
+        let names = [Field::Id, Field::Title].map(|field| Some(self.column(field)?.at));
+        let is_at_start = *at == 0 || names.contains(&Some(*at));
+        let is_alone = is_at_start && cells.filled.len() <= 2 && read.next().is_none();
         let is_note = is_prose && !number::is_numeric(first) && (is_label || is_alone);
         !is_note && cells.filled != self.grid.rows[&self.heading_row].filled
     }

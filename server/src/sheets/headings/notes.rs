@@ -20,7 +20,7 @@ use crate::sheets::preview::Row;
 const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are | is |prices|amounts|times";
 
 /// The endings of headings whose cells state a unit.
-const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|zone|discount";
+const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
 
 /// Names of time zones that qiang cannot apply.
 const OTHER_ZONES: &str = "pst|pdt|est|edt|cdt|mst|cet|cest|bst|jst|kst|ist|aest|pacific time|\

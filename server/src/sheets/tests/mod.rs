@@ -253,6 +253,10 @@ fn common_headings_are_known() {
         ),
     ];
     check("/starts_at", &starts);
+    check(
+        "/limits/per_pin",
+        &[("id,qty,每人限购量,每人限购\na,5,2,1", json!(1))],
+    );
     check("/quantity", &[("id,qty,RRP\na,5,99", json!(5))]);
     check(
         "/price/original_cents",

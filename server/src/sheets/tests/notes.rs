@@ -98,6 +98,7 @@ fn category_rows_and_signatures_are_notes_but_an_id_without_a_quantity_is_refuse
         assert_eq!(rows(&file)[1][1], "B3 missing", "{id}");
         assert_eq!(sheet(&file, &["!A3"]).unwrap().rows.len(), 1, "{id}");
     }
+    assert_eq!(rows("id,qty\nphone,\n")[0][1], "B2 missing");
     assert_eq!(rows("id,qty\n双11:手机,待定5\n")[0][1], "B2 not_a_number");
 }
 

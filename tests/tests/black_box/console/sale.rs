@@ -121,10 +121,10 @@ fn the_preview_has_times_and_money_as_the_file_means_them() {
     }
     page.upload(
         "tea.csv",
-        b"id,quantity,per order,sale price\ntea,5,2,\nrice,5,,19\n",
+        b"id,quantity,per order,list price\ntea,5,2,\nrice,5,,19\n",
     )
     .sees("Per order: 2")
-    .sees("A column is lacking: the two prices");
+    .sees("A column is missing: an original price needs a sale price");
     page.fill("Times in the file are in", "Peking")
         .sees("Time zone: Its time zone is not known");
 }

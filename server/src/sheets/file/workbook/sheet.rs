@@ -114,7 +114,7 @@ impl Book {
         style.strike =
             (is_partly_struck.then_some(Strike::Part)).or(is_struck.then_some(Strike::Whole));
         // XLSX escapes control characters in its own way.
-        let text = text.replace("_x000D_", "").replace("_x000A_", "\n");
+        let text = text.replace("_x000D_", "\r").replace("_x000A_", "\n");
         (text.replace("_x0009_", "\t").replace("_x005F_", "_"), style)
     }
 
