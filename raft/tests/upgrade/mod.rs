@@ -1,7 +1,7 @@
 //! An upgrade that is held, rolled back, and finalized.
 
 use qiang_engine::protocol::{NEWEST, OLDEST};
-use qiang_raft::{MetaResponse, StartMode};
+use qiang_raft::{MetaResponse, Node, StartMode};
 
 use crate::{Cluster, until};
 
@@ -33,7 +33,7 @@ async fn a_held_upgrade_can_be_rolled_back_until_it_is_finalized() {
     restart(&mut cluster, 1, NEWEST).await;
     assert_eq!(cluster.nodes[&2].finalize_upgrade().await, Ok(NEWEST));
     until("both nodes have switched", async || {
-        let is_late = cluster.nodes.values().any(|it| it.is_rollback_possible());
+        let is_late = cluster.nodes.values().any(Node::is_rollback_possible);
         (!is_late).then_some(()).ok_or("not yet".to_owned())
     })
     .await;

@@ -132,7 +132,8 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
     }
     let read = || {
         let paths: Vec<_> = paths.iter().map(|path| path.to_path_buf()).collect();
-        let read = move || Vec::from_iter(paths.iter().map(|path| std::fs::read(path).ok()));
+        let read =
+            move || -> Vec<_> { paths.iter().map(|path| std::fs::read(path).ok()).collect() };
         async { spawn_blocking(read).await.unwrap_or_default() }
     };
     let (mut loaded, mut last_result) = (read().await, Ok(()));

@@ -158,7 +158,7 @@ pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
         format!("Data centre {dc} will have a majority of the voters, so its loss can lose acknowledged grabs.")
     });
     let sentences = [Some(question), diverged, majority].into_iter().flatten();
-    Vec::from_iter(sentences).join(" ")
+    sentences.collect::<Vec<_>>().join(" ")
 }
 
 fn is_diverged(view: &ClusterView, node: u64) -> bool {

@@ -351,12 +351,12 @@ fn the_documented_file_is_the_defaults_as_printed() {
 fn the_manual_lists_the_settings_that_each_release_rejects() {
     let names = |table: toml::Table| {
         let fields = table.into_iter().flat_map(|(section, fields)| {
-            let names = Vec::from_iter(fields.as_table().unwrap().keys().cloned());
+            let names = fields.as_table().unwrap().clone();
             names
                 .into_iter()
-                .map(move |name| format!("{section}.{name}"))
+                .map(move |(name, _)| format!("{section}.{name}"))
         });
-        BTreeSet::from_iter(fields)
+        fields.collect::<BTreeSet<_>>()
     };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
@@ -369,7 +369,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
         let row = manual.lines().find(|line| line.starts_with(&start));
         let listed = row.expect("a row").split('`').skip(1).step_by(2);
         assert_eq!(
-            BTreeSet::from_iter(listed.map(str::to_owned)),
+            listed.map(str::to_owned).collect::<BTreeSet<_>>(),
             newer,
             "{release}"
         );
