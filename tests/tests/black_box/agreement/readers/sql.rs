@@ -111,6 +111,8 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
     for row in rows(sale, &columns, unpurged) {
         let name = format!("{} {}", text(&row["order_id"]), text(&row["promotion_id"]));
         let mut line = json!({"quantity": row["quantity"]});
+        let is_priced = row["unit_currency"].is_string();
+        let refunded = is_priced.then(|| number(&row["refunded_cents"]));
         // The API shows no price for the units that an order takes from a pool.
         if expected
             .get(&name)
@@ -120,7 +122,7 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
                 &mut line,
                 json!({
                     "price_cents": row["unit_price_cents"], "currency": row["unit_currency"],
-                    "added": row["additions"], "refunded_cents": row["refunded_cents"],
+                    "added": row["additions"], "refunded_cents": refunded,
                 }),
             );
         }
