@@ -6,6 +6,7 @@
 //!
 //! Invariant: every held unit belongs to an order. Whatever the tables cannot give is reported.
 
+mod dropped_lines;
 mod earlier;
 mod extras;
 mod orders;
@@ -91,6 +92,9 @@ pub(in crate::sink) fn read(
              set yours again with `qiang config set`"
                 .to_owned(),
         );
+    }
+    for rows in &mut orders {
+        dropped_lines::remove(&mut rows.lines, &promotions);
     }
     leave_out_incomplete(&mut orders, &promotions, &mut warnings);
     let mut state = Replica::new(usize::from(SHARDS), seed);
