@@ -1,7 +1,7 @@
 //! Maps the engine's refusals to the API's status codes and error codes.
 
 use qiang_engine::command::{Basis, Code};
-use qiang_engine::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use qiang_engine::limits::{ITEMS_MAX, ORDER_LINES_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::api::Problem;
@@ -258,7 +258,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         }
         Code::TooManyItems => {
             let what = format!(
-                "an order can have at most {ITEMS_MAX} promotions, including their pools, and at most {ITEMS_MAX} additions at different prices"
+                "an order can have at most {ITEMS_MAX} promotions, including their pools, at most {ORDER_LINES_MAX} including refunded ones, and at most {ITEMS_MAX} additions at different prices"
             );
             Problem::invalid("items", &what)
         }
