@@ -3,6 +3,7 @@
 //! Readers see an [`Order`]. Shards and records store it as one [`SubOrder`] for each shard of its
 //! promotions. `split` converts between the two.
 
+mod additions;
 mod encoding;
 mod extras;
 mod history;
@@ -14,6 +15,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+pub(crate) use self::additions::LineUnits;
 use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
 pub(crate) use self::whole::line_of;

@@ -177,12 +177,14 @@ impl Order {
         items.any(|item| item.promotion_id == *id || self.pools_of(item).any(|pool| pool == id))
     }
 
-    /// The units that exchanges added to an item, oldest first. Those of a pool are left out,
-    /// because they cannot be told from the units of its members.
+    /// The units that exchanges added to an item, oldest first.
     pub fn additions_to<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a Addition> {
         let (extras, id) = (self.extras(), &item.promotion_id);
         let additions = extras.additions.iter();
-        additions.filter(move |added| added.promotion_id == *id && !extras.is_pool(id))
+        let own = additions.filter(move |added| added.promotion_id == *id && extras.is_own(added));
+        // Earlier versions did not tell the buyer's own units of a pool from those of its members.
+        let units: u64 = own.clone().map(|added| u64::from(added.quantity)).sum();
+        own.filter(move |_| units <= u64::from(item.quantity))
     }
 
     /// The order as a response has it: with its position on a waiting list, and without its keys
@@ -193,7 +195,7 @@ impl Order {
             return self;
         };
         let mut additions = std::mem::take(&mut extras.additions);
-        additions.retain(|added| !extras.is_pool(&added.promotion_id));
+        additions.retain(|added| extras.is_own(added));
         let extras = OrderExtras {
             position: position(),
             additions,

@@ -143,3 +143,26 @@ fn older_nodes_decode_a_response_as_a_sub_order_with_the_buyers_items() {
     assert_eq!(older.lines(), order.items);
     assert_eq!(older.extras, order.extras);
 }
+
+#[test]
+fn units_of_a_pool_keep_their_prices_when_the_order_takes_a_member() {
+    let mut sale = SaleScript::new();
+    accept(&mut sale, "create X quantity=9 price=100");
+    accept(&mut sale, "create M quantity=9 pools=X price=7");
+    accept(&mut sale, "grab o ann 10.0.0.1 X:1; confirm o");
+    accept(&mut sale, "change X price=500; patch o take=X:2");
+    let steps = [
+        ("patch o take=M:2", (600, 0)),
+        ("patch o keep=M:1 refund", (600, 0)),
+        ("patch o keep=X:1 refund", (600, 500)),
+        ("patch o keep=X:0 refund", (600, 600)),
+        ("change X price=30; patch o take=X:1", (630, 600)),
+    ];
+    for (line, expected) in steps {
+        accept(&mut sale, line);
+        let id = "X".parse().unwrap();
+        let shard = sale.sequencer.replica().shard(shard_of(&id).shard_index());
+        let total = shard.promotion(&id).unwrap().revenue.totals()[0];
+        assert_eq!((total.paid.0, total.refunded.0), expected, "{line}");
+    }
+}

@@ -11,8 +11,8 @@ use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
-use crate::order::{Addition, Item, Order, OrderLine, OrderLines, OrderState, SubOrder, line_of};
-use crate::pool::{PoolLink, units_in};
+use crate::order::{Item, LineUnits, Order, OrderLine, OrderLines, OrderState, SubOrder, line_of};
+use crate::pool::{PoolLink, units_from, units_in};
 use crate::record::{FlowRecord, OrderReplaced};
 
 /// The lines that an order will have, including those of pools.
@@ -105,20 +105,22 @@ impl ShardSet<'_> {
             let added = wanted.quantity.saturating_sub(had);
             if added > 0 {
                 self.check_growth(&order, change, wanted, added, &mut extras.keys, now)?;
-                extras.additions.push(Addition {
-                    promotion_id: id.clone(),
-                    quantity: added,
-                    price: shard.price_now(id),
-                    at: now,
-                });
             }
             // A pool's withdrawn units cannot be reused for another member.
             let needed = (wanted.quantity).saturating_add(units_in(target.withdrawn, id));
             if needed > had {
                 self.check_stock(shard, number, needed - had, now)?;
             }
-            let released = had.saturating_sub(wanted.quantity);
-            release_additions(&mut extras.additions, id, released);
+            let pooled = units_from(&extras.pools, id, |member| units_in(target.lines, member));
+            let before = LineUnits {
+                all: had,
+                own: line_of(&original.items, id).map_or(0, |item| item.quantity),
+            };
+            let after = LineUnits {
+                all: wanted.quantity,
+                own: wanted.quantity.saturating_sub(pooled),
+            };
+            extras.note_exchange(id, (before, after), shard.price_now(id), now);
             let promotion = shard.promotion_at(number);
             if position == lines.len() {
                 lines.push(OrderLine {
@@ -130,7 +132,7 @@ impl ShardSet<'_> {
                 });
             }
             lines[position].quantity = wanted.quantity;
-            if had == 0 && added > 0 {
+            if before.all == 0 && after.all > 0 || before.own == 0 && after.own > 0 {
                 lines[position].price = shard.price_now(id);
             }
             if let (OrderState::Held, OrderState::Returned { reason, .. }) =
@@ -232,18 +234,4 @@ fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: Unix
         order.pay_by = pay_by;
     }
     order
-}
-
-/// Takes released units of a promotion from its additions, newest first.
-fn release_additions(additions: &mut Vec<Addition>, id: &PromotionId, mut units: u32) {
-    for added in additions
-        .iter_mut()
-        .rev()
-        .filter(|added| added.promotion_id == *id)
-    {
-        let released = added.quantity.min(units);
-        added.quantity -= released;
-        units -= released;
-    }
-    additions.retain(|added| added.quantity > 0);
 }

@@ -252,7 +252,9 @@ impl Model {
     /// The order as responses show it.
     fn shown(&self, order: &SubOrder) -> Order {
         let additions = self.notes[&order.order_id].additions.iter();
-        let is_requested = |added: &&Addition| !self.is_linked(order, &added.promotion_id);
+        let is_requested = |added: &&Addition| {
+            added.price.is_some() || !self.is_linked(order, &added.promotion_id)
+        };
         let extras = OrderExtras {
             position: self.position(order),
             additions: additions.filter(is_requested).cloned().collect(),

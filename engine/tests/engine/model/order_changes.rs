@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use qiang_engine::command::{CallerLimits, Code, Exchange, OrderChange};
 use qiang_engine::keys::RequestKey;
-use qiang_engine::order::{Addition, AsGranted, GrantedItem, Item, OrderState, SubOrder};
+use qiang_engine::order::{
+    Addition, AsGranted, GrantedItem, Item, OrderState, SubOrder, UnitPrice,
+};
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 
 use super::limits::Demand;
@@ -90,12 +92,12 @@ impl Model {
         notes.keys.extend(keys);
         if changed != order {
             if live(&changed) || !change.restock {
-                self.note_additions(&changed, &moves, now);
+                self.note_additions(&changed, &moves, &by_item, now);
             }
-            self.set_prices(
-                &mut changed,
-                after.keys().filter(|id| !before.contains_key(id)),
-            );
+            let [own_before, own_after] = [&order, &changed].map(requested);
+            let new_lines = after.keys().filter(|id| !before.contains_key(id));
+            let new_items = own_after.keys().filter(|id| !own_before.contains_key(id));
+            self.set_prices(&mut changed, new_lines.chain(new_items));
             keep_first_grant(&mut changed, order);
             self.store(changed);
         }
@@ -166,30 +168,44 @@ impl Model {
         Ok(keys)
     }
 
-    /// Notes the added units with today's price. The newest units are released first.
-    fn note_additions(&mut self, order: &SubOrder, moves: &BTreeMap<PromotionId, i64>, at: UnixMs) {
-        for (id, units) in moves {
-            let (mut quantity, price) = (u32::try_from(units.abs()).unwrap(), self.price(id));
+    /// Notes the added units with today's price. The newest units are released first. What members
+    /// take from a pool has no price. `by_item` is the change of the buyer's own units.
+    fn note_additions(
+        &mut self,
+        order: &SubOrder,
+        moves: &BTreeMap<PromotionId, i64>,
+        by_item: &BTreeMap<PromotionId, i64>,
+        at: UnixMs,
+    ) {
+        for id in self.promotions_of(order) {
+            let [all, own] = [moves, by_item].map(|of| of.get(&id).copied().unwrap_or_default());
+            let (price, is_pool) = (self.price(&id), self.is_linked(order, &id));
             let additions = &mut self.notes.get_mut(&order.order_id).unwrap().additions;
-            if *units > 0 {
-                additions.push(Addition {
-                    promotion_id: id.clone(),
-                    quantity,
-                    price,
-                    at,
-                });
-                continue;
-            }
-            for added in additions
-                .iter_mut()
-                .rev()
-                .filter(|added| added.promotion_id == *id)
+            // One element for each unit, with the number of its addition.
+            let mut units: Vec<(usize, Option<UnitPrice>, UnixMs)> = Vec::new();
+            for (number, added) in additions
+                .extract_if(.., |added| added.promotion_id == id)
+                .enumerate()
             {
-                let released = quantity.min(added.quantity);
-                added.quantity -= released;
-                quantity -= released;
+                units.extend((0..added.quantity).map(|_| (number, added.price, added.at)));
             }
-            additions.retain(|added| added.quantity > 0);
+            for _ in (own..0).filter(|_| is_pool) {
+                if let Some(unit) = units.iter_mut().rfind(|unit| unit.1.is_some()) {
+                    unit.1 = None;
+                }
+            }
+            for _ in all..0 {
+                if let Some(newest) = units.iter().rposition(|unit| !is_pool || unit.1.is_none()) {
+                    units.remove(newest);
+                }
+            }
+            units.extend((0..all).map(|unit| (usize::MAX, price.filter(|_| unit < own), at)));
+            additions.extend(units.chunk_by(|a, b| a == b).map(|same| Addition {
+                promotion_id: id.clone(),
+                quantity: u32::try_from(same.len()).unwrap(),
+                price: same[0].1,
+                at: same[0].2,
+            }));
         }
     }
 

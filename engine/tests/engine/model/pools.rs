@@ -75,8 +75,7 @@ impl Model {
         }
     }
 
-    /// Whether one of the order's items has this pool. Responses show no additions to such a pool,
-    /// even if the buyer requested its units directly.
+    /// Whether one of the order's items has this pool.
     pub(super) fn is_linked(&self, order: &SubOrder, pool: &PromotionId) -> bool {
         let mut items = order.items.iter();
         items.any(|item| self.pools_of(&item.promotion_id).contains(pool))

@@ -237,10 +237,10 @@ fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32
 
 fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a> {
     let (released, taken) = moved_units(item, order);
-    // As in an order, a pool shows no additions, because they include those of its members.
-    let additions = (order.extras.as_deref())
-        .filter(|extras| !extras.is_pool(&item.promotion_id))
-        .map_or(&[][..], |extras| &extras.additions);
+    let additions = order.extras.iter().flat_map(|extras| {
+        let additions = extras.additions.iter();
+        additions.filter(|added| added.promotion_id == item.promotion_id && extras.is_own(added))
+    });
     EventItemJson {
         promotion_id: &item.promotion_id,
         quantity: item.quantity,
@@ -248,6 +248,6 @@ fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a
         taken,
         price_cents: item.price.map(|price| price.cents),
         currency: item.price.as_ref().map(UnitPrice::currency),
-        added: AdditionJson::list(additions, &item.promotion_id),
+        added: additions.map(AdditionJson::from).collect(),
     }
 }

@@ -63,6 +63,7 @@ pub(super) struct LineJson<'a> {
 impl<'a> LineJson<'a> {
     pub(super) fn new(line: &OrderLine, extras: &'a OrderExtras) -> Self {
         let id = &line.promotion_id;
+        let added = (extras.additions.iter()).filter(|added| added.promotion_id == *id);
         LineJson {
             promotion_id: id.clone(),
             quantity: line.quantity,
@@ -71,7 +72,7 @@ impl<'a> LineJson<'a> {
             price_cents: line.price.map(|price| price.cents),
             currency: line.price.map(|price| price.currency().to_owned()),
             refunded_cents: None,
-            added: AdditionJson::list(&extras.additions, id),
+            added: added.map(AdditionJson::from).collect(),
             counts_as_unpaid: extras.abandoned.contains(id),
         }
     }

@@ -67,14 +67,6 @@ pub(super) struct AdditionJson<'a> {
     at: Time,
 }
 
-impl<'a> AdditionJson<'a> {
-    /// The additions to the line of one promotion.
-    pub(super) fn list(additions: &'a [Addition], id: &PromotionId) -> Vec<Self> {
-        let own = additions.iter().filter(|added| added.promotion_id == *id);
-        own.map(Self::from).collect()
-    }
-}
-
 impl<'a> From<&'a Addition> for AdditionJson<'a> {
     fn from(added: &'a Addition) -> Self {
         AdditionJson {
