@@ -29,7 +29,7 @@ pub(super) async fn finalize(
         ))?;
     }
     let response = client.post("/v1/cluster/finalize-upgrade", None).await?;
-    let progress = Progress::new(format!("switching to protocol {newest}"), "nodes");
+    let progress = Progress::new(format!("switching to protocol {newest}"), "steps");
     let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
     wait(client, 0, progress, |view| {
         Ok(Stage::of(has_switched(view), 1))
