@@ -157,7 +157,9 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
 fn a_node_of_another_data_centre_does_not_replace_a_member() {
     let _permit = ClusterPermit::acquire();
     let mut nodes = prepare(&["a", "a", "a"], 3, |node| node);
-    nodes.iter_mut().for_each(|node| node.launch(false));
+    for node in &mut nodes {
+        node.launch(false);
+    }
     let ids = wait_for_cluster(&nodes);
     let stray = Node::builder().node_id(ids[2].as_u64().expect("an id"), "b");
     let mut stray = stray.flags(&["--peers", &peers_of(&nodes)]).prepare();
@@ -172,7 +174,9 @@ fn a_node_of_another_data_centre_does_not_replace_a_member() {
 fn recovery_counts_an_emptied_node_as_lost_and_then_admits_it() {
     let _permit = ClusterPermit::acquire();
     let mut nodes = prepare(&["a", "b"], 2, |node| node);
-    nodes.iter_mut().for_each(|node| node.launch(false));
+    for node in &mut nodes {
+        node.launch(false);
+    }
     wait_for_cluster(&nodes);
     nodes[1].promotion("A").quantity(1).create();
     let history = |node: &Node| node.get("/v1/changes?limit=1").expect(200)["history"].clone();
