@@ -291,15 +291,14 @@ fn every_call_off_that_has_an_effect_has_one_event() {
     );
     let entry = ChangeSet::decode(&entry).unwrap();
     let records = &entry.sections[0].records;
-    records
-        .iter()
-        .for_each(|record| shard.apply(record).unwrap());
+    for record in records {
+        shard.apply(record).unwrap();
+    }
     let ended = shard.promotion(&promotion_id("A")).unwrap();
     assert_eq!((ended.closed.is_some(), ended.version), (true, 2));
-    records
-        .iter()
-        .rev()
-        .for_each(|record| shard.revert(record).unwrap());
+    for record in records.iter().rev() {
+        shard.revert(record).unwrap();
+    }
     assert_eq!(shard.digest(), open);
     leader.decide(&[refund("x")]);
     assert_eq!(leader.decide(&[call_off(true)]), None);
