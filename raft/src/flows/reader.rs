@@ -120,6 +120,15 @@ pub(crate) fn next_entry(cursor: u64) -> u64 {
     (cursor.saturating_add(1) >> POSITION_BITS).max(FIRST_ENTRY)
 }
 
+/// Whether a reader at the cursor `after` has read the flow at this position of its entry.
+///
+/// Older cursors name an entry's last record by its actual position. The cursor just below a
+/// flow's own is never such a cursor, and reads that flow again.
+fn is_read(flow: &Flow, position: u64, after: u64) -> bool {
+    let older_cursor = flow.index << POSITION_BITS | position;
+    flow.cursor <= after || (older_cursor <= after && after + 1 != flow.cursor)
+}
+
 /// The result of reading one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
@@ -253,8 +262,9 @@ impl FlowReader {
                     let records = ChangeSet::records_of(shard_index, &change_set)
                         .map_err(|error| storage(error.to_string()))?;
                     let known = flows.len();
-                    let all = flows_of(self.shard, next, records);
-                    let later = all.skip_while(|flow| flow.cursor <= after);
+                    let all = flows_of(self.shard, next, records).zip(0_u64..);
+                    let later = all.skip_while(|(flow, position)| is_read(flow, *position, after));
+                    let later = later.map(|(flow, _)| flow);
                     flows.extend(later.filter(|flow| wanted(&flow.record)));
                     bytes += if flows.len() > known {
                         change_set.len()

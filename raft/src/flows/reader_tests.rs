@@ -102,6 +102,8 @@ fn a_read_resumes_within_an_entry_and_after_it() {
         (all[2..].to_vec(), None)
     );
     assert_eq!(test_log.read(cursor(2, LAST), 10), (vec![], None));
+    let just_below = cursor(1, LAST - 1);
+    assert_eq!(test_log.read(just_below, 10), (all[1..].to_vec(), None));
     // Older cursors used the last record's actual position.
     assert_eq!(test_log.read(cursor(1, 1), 10), (all[2..].to_vec(), None));
     assert_eq!(test_log.read(cursor(2, 0), 10), (vec![], None));
