@@ -152,7 +152,7 @@ fn choose_sheet(
     let best = best.ok_or(SheetError::Empty)?;
     let fit = |at: usize| scores[at].map_or(Fit::Incomplete, |(fit, ..)| fit);
     let rivals = (0..names.len()).filter(|at| fit(*at) == fit(best) && fit(best) > Fit::Incomplete);
-    match Vec::from_iter(rivals.map(|at| names[at].clone())) {
+    match rivals.map(|at| names[at].clone()).collect::<Vec<_>>() {
         rivals if rivals.len() > 1 => Err(SheetError::SeveralSheets(rivals)),
         _ => Ok(best),
     }

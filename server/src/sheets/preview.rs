@@ -33,6 +33,9 @@ pub(crate) struct Row {
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub(crate) cell_warnings: Vec<Warning>,
+    /// Neither the file nor the user states the currency of its price.
+    #[serde(skip)]
+    pub(crate) has_default_currency: bool,
 }
 
 /// The result of importing a row.
@@ -98,9 +101,16 @@ impl fmt::Display for Unread {
 }
 
 impl Row {
-    /// Records a node's result. For a dry run, it also fills in the warnings.
+    /// Records a node's result. For a dry run, it also fills in the warnings, and refuses a change
+    /// to a currency that is only the default.
     pub(crate) fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         (self.outcome, self.changes) = (outcome, changes);
+        let mut fields = self.changes.iter();
+        let converts = fields.any(|own| own["field"] == "price.currency" && !own["old"].is_null());
+        if converts && self.has_default_currency && outcome == Outcome::Changed {
+            let detail = "the promotion is not in CNY, and the row states no currency: state one";
+            return self.refuse("unclear_currency", detail);
+        }
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
             self.warnings = Warning::of_changes(promotion, &self.changes, now);
             self.warnings.append(&mut self.cell_warnings);

@@ -38,6 +38,7 @@ const BOUNDS: FileBounds = FileBounds {
 
 /// The arguments of `promo import`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ImportArgs {
     /// XLSX or CSV with one promotion per row, or JSON as for `POST /v1/promotions`; - for stdin
     file: PathBuf,
@@ -292,26 +293,29 @@ async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Fa
         .collect::<Vec<_>>()
         .join("\n");
     let mut valid = valid.into_iter();
+    // The changes that a node would accept, but that their rows refuse.
+    let mut withheld = 0;
     let note = |result: &LineResult, _: &str| {
         let surplus =
             || Failure::Server(format!("{} sent more results than rows", client.server()));
         let row = valid.next().ok_or_else(surplus)?;
-        match result.outcome {
-            Some(outcome) => row.record(outcome, result.changes.clone(), Timestamp::now()),
-            None => {
-                let detail = result.detail.as_deref().unwrap_or_default();
-                row.refuse(result.code.as_deref().unwrap_or_default(), detail);
-                // The preview showed this row as valid, so the refusal must be reported here.
-                if !mode.dry_run {
-                    print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
-                }
+        if let Some(outcome) = result.outcome {
+            row.record(outcome, result.changes.clone(), Timestamp::now());
+            withheld += u64::from(row.outcome == Outcome::Refused);
+        } else {
+            let detail = result.detail.as_deref().unwrap_or_default();
+            row.refuse(result.code.as_deref().unwrap_or_default(), detail);
+            // The preview showed this row as valid, so the refusal must be reported here.
+            if !mode.dry_run {
+                print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
             }
         }
         Ok(())
     };
     let mut tally = lines::send(text.as_bytes(), mode, client, note).await?;
     tally.there_already += there_already;
-    tally.refused += refused;
+    tally.updated -= withheld;
+    tally.refused += refused + withheld;
     Ok(tally)
 }
 

@@ -95,7 +95,8 @@ impl Table<'_> {
         layout.missing = missing.map(Field::name).collect();
         if !layout.missing.is_empty() {
             let cells = self.grid.rows[&self.first_row].filled.iter();
-            let found = shortened(&Vec::from_iter(cells.map(|(_, text)| &**text)).join(", "));
+            let texts: Vec<&str> = cells.map(|(_, text)| text.as_str()).collect();
+            let found = shortened(&texts.join(", "));
             return Err(SheetError::HeadingsMissing(layout, self.first_row, found));
         }
         ties.first().map_or(Ok(()), |tie| {

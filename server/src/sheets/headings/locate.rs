@@ -104,7 +104,7 @@ impl Candidate {
             let is_indented = first_column(cells) > first_column(&grid.rows[&self.row]);
             (cells.filled.len() > 1 || is_indented) && !has_values(cells)
         });
-        let mut rows = Vec::from_iter(self.row - u32::from(group.is_some())..=self.row);
+        let mut rows: Vec<u32> = (self.row - u32::from(group.is_some())..=self.row).collect();
         rows.extend(continued.map(|(row, _)| *row));
         let last = rows[rows.len() - 1];
         // A stray cell in a row of its own is a note, not a column. A CSV line with more fields

@@ -100,6 +100,7 @@ impl<'a> Table<'a> {
         let is_export = has("added|追加数") && has("remaining|剩余数");
         let is_report = |own: &&Heading| own.meaning.is_none() && write::is_heading(&own.text);
         let reports = headings.iter().filter(|own| is_export && is_report(own));
+        let below = grid.rows.range(heading_row + 1..);
         let mut table = Table {
             grid,
             options,
@@ -109,7 +110,7 @@ impl<'a> Table<'a> {
             headings,
             columns: Vec::new(),
             fill_down: Vec::new(),
-            rows: Vec::from_iter(grid.rows.range(heading_row + 1..).map(|(row, _)| *row)),
+            rows: below.map(|(row, _)| *row).collect(),
             filtered_rows: Vec::new(),
             encoding,
         };

@@ -86,7 +86,7 @@ impl<'a> Applied<'a> {
         let zone = || time::zone(phrase).ok();
         // Names such as Japan are time zones too, but not in a title.
         if mentions(phrase, "utc|gmt|/|北京时间|东八区|beijing time") && zone().is_some() {
-            return self.lacks_zone(zone());
+            return self.lacks_zone(zone().as_ref());
         } else if is_one_of(phrase, OTHER_ZONES) {
             return self.lacks_zone(None);
         }
@@ -97,7 +97,8 @@ impl<'a> Applied<'a> {
         let price = unit_of(Field::Price).filter(|_| is_money);
         let quantity = unit_of(Field::Quantity).filter(|_| is_count);
         let factor = if is_count { count.factor } else { money.factor };
-        let factors = Vec::from_iter(price.into_iter().chain(quantity).map(|unit| unit.factor));
+        let units = price.into_iter().chain(quantity);
+        let factors: Vec<Option<u64>> = units.map(|unit| unit.factor).collect();
         let is_absent = |codes: &&str| !self.currencies.iter().any(|own| is_one_of(own, codes));
         is_one_of(phrase, OTHER_UNITS)
             || factor.is_some() && !factors.is_empty() && !factors.contains(&factor)
@@ -106,7 +107,7 @@ impl<'a> Applied<'a> {
     }
 
     /// Whether times are read in the default zone, and that is not the `stated` one.
-    fn lacks_zone(&self, stated: Option<TimeZone>) -> bool {
+    fn lacks_zone(&self, stated: Option<&TimeZone>) -> bool {
         let mut columns = self.table.columns.iter().map(|column| &column.meaning);
         let needs_default = self.table.column(Field::Zone).is_none()
             && columns.any(|own| own.field.measure() == Some(Measure::Time) && own.unit.is_empty());
@@ -114,10 +115,11 @@ impl<'a> Applied<'a> {
         let instants = [1_800_000_000, 1_815_000_000].map(|at| Timestamp::constant(at, 0));
         let offsets = |zone: &TimeZone| instants.map(|at| zone.to_offset(at));
         let default = self.table.options.time_zone.as_ref().map(offsets);
-        needs_default && default.is_some() && default != stated.as_ref().map(offsets)
+        needs_default && default.is_some() && default != stated.map(offsets)
     }
 
     /// Whether no row has the discount. `8折`, `0.8` and `20%` all describe a fall from 10 to 8.
+    #[expect(clippy::cast_sign_loss, reason = "negative figures are ruled out")]
     fn lacks_discount(&self, figure: f64) -> bool {
         let paid = [figure * 100.0, figure * 10.0, figure];
         let mut percentages = paid.into_iter().chain([100.0 - figure, 100.0 - paid[0]]);
@@ -139,9 +141,9 @@ fn discount(text: &str) -> Option<f64> {
         let value = "零一二三四五六七八九".chars().position(|own| own == c);
         value.map_or(c, |value| char::from(b'0' + value as u8))
     };
-    let plain = String::from_iter(text.chars().map(digit)).replace("折扣", " discount");
+    let plain: String = text.chars().map(digit).collect();
     let plain = plain.replace("半价", "5折").replace("half price", "5折");
-    let plain = plain.replace("折叠", " ") + " ";
+    let plain = plain.replace("折扣", " discount").replace("折叠", " ") + " ";
     let is_other = |c: char| !c.is_ascii_digit() && c != '.';
     let before = |word| {
         let (start, _) = plain.split_once(word)?;

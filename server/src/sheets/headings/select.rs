@@ -156,7 +156,8 @@ impl Table<'_> {
         let found = self.find(name, test);
         if found.is_empty() {
             let label = |own: &Heading| format!("{} ({})", column_letters(own.at), own.text);
-            let list = Vec::from_iter(self.headings.iter().map(label)).join(", ");
+            let labels: Vec<String> = self.headings.iter().map(label).collect();
+            let list = labels.join(", ");
             let reason = format!("the table has no column {name:?}; its columns are {list}");
             return Err(SheetError::InvalidMapping(flag, reason));
         }

@@ -21,8 +21,9 @@ impl RowReader<'_> {
         let currency = self
             .read(Field::Currency, |cell, _| money::currency(cell))
             .or_else(|| self.table.options.currency.clone())
-            .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)))
-            .unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
+            .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)));
+        self.row.has_default_currency = currency.is_none();
+        let currency = currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
         let parse = |cell: &str, unit: &Unit| money::cents_in_column(cell, unit, &currency);
         let [original, sale] = both.map(|field| self.read(field, parse));
         self.set(Field::OriginalPrice, "price.original_cents", original);

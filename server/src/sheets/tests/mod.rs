@@ -88,7 +88,13 @@ fn unread_of(sheet: &Sheet) -> Vec<String> {
         let cell = unread.cell.as_deref().unwrap_or("-");
         format!("{cell} {}", json!(unread)["text"].as_str().unwrap())
     };
-    let row = |row: &Row| Vec::from_iter(row.unread.iter().map(describe)).join(", ");
+    let row = |row: &Row| {
+        row.unread
+            .iter()
+            .map(describe)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     sheet.rows.iter().map(row).collect()
 }
 

@@ -108,3 +108,16 @@ fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
         "{twice}"
     );
 }
+
+#[test]
+fn a_correction_does_not_move_a_price_to_the_default_currency() {
+    let node = Node::start();
+    let file = saved(&node, "id,qty,price\nA,5,49\n");
+    node.cli(&["promo", "import", &file, "--currency", "USD"])
+        .ok();
+    let unstated = node.cli(&["promo", "import", &file, "--update"]);
+    unstated.fails_naming(1, &["states no currency", "0 updated", "1 refused"]);
+    assert_eq!(node.promotion_by_id("A").view()["price"]["currency"], "USD");
+    let stated = node.cli(&["promo", "import", &file, "--update", "--currency", "EUR"]);
+    stated.fails_naming(0, &["1 updated"]);
+}

@@ -152,8 +152,11 @@ impl Section {
         };
         let bound = condition.trim_start_matches(['<', '>', '=']);
         let operator = &condition[..condition.len() - bound.len()];
-        let order = bound.trim().parse().map(|bound| number.total_cmp(&bound));
-        order.is_ok_and(|order| operator.contains(['<', '=', '>'][(order as i8 + 1) as usize]))
+        match bound.trim().parse::<f64>() {
+            Ok(bound) if number < bound => operator.contains('<'),
+            Ok(bound) if number > bound => operator.contains('>'),
+            other => other.is_ok() && operator.contains('='),
+        }
     }
 
     fn show(&self, value: &str, number: f64) -> (Shown, bool) {
