@@ -75,7 +75,7 @@ fn one_limit_is_changed_and_the_others_stay() {
         (&Value::Null, &json!(500))
     );
     sale.merge(&json!({"price": {"promotion_cents": 5}}))
-        .invalid_field("price.original_cents");
+        .invalid_field("price.currency");
     let version = sale.number("version");
     let stale = json!({"title": "late", "expected_version": version - 1});
     sale.merge(&stale).refused(409, "version_conflict");
