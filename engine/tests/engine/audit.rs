@@ -139,7 +139,7 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
 
 #[test]
 fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
-    let mut leader = Leader::with_promotions(protocol::NEWEST);
+    let mut leader = Leader::with_promotions(protocol::FAIR_SALES);
     let mut follower = leader.sequencer.replica().clone();
     let change_set = leader.decide(&commands()).unwrap();
     assert_eq!(golden("change_set_with_audit", &change_set), change_set);
@@ -189,7 +189,7 @@ fn a_name_changes_no_record_and_is_not_written_before_its_protocol() {
     };
     let old = decide(BEFORE_DETAILS, &commands());
     assert_eq!(old, decide(BEFORE_DETAILS, &plain));
-    let new = decide(protocol::NEWEST, &commands());
+    let new = decide(protocol::FAIR_SALES, &commands());
     assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);
 }
 

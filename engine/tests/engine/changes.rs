@@ -344,7 +344,7 @@ fn summary(change_set: &[u8]) -> Vec<String> {
 /// Cursors number the events, so their order must never change.
 #[test]
 fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
-    let change_set = mixed_change_set(protocol::NEWEST);
+    let change_set = mixed_change_set(protocol::FAIR_SALES);
     let bytes = golden("change_set_with_details", &change_set);
     assert_eq!((bytes[0], &bytes[..]), (3, &change_set[..]));
     let expected = [
@@ -365,7 +365,7 @@ fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
 fn details_are_not_written_before_their_protocol_and_change_no_record() {
     let (old, new) = (
         mixed_change_set(BEFORE_DETAILS),
-        mixed_change_set(protocol::NEWEST),
+        mixed_change_set(protocol::FAIR_SALES),
     );
     assert_eq!(old[0], 2);
     assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);

@@ -3,7 +3,8 @@
 use qiang_engine::command::{Code, Grab, PromotionChange};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Channel, Channels, Terms};
-use qiang_engine::{Command, FlowRecord, Replica, codec, protocol};
+use qiang_engine::shard::DecisionContext;
+use qiang_engine::{Command, FlowRecord, Replica, UnixMs, codec, protocol};
 
 use crate::records::golden;
 use crate::support::{DrivenShard, grab, order_id, promotion_id};
@@ -32,6 +33,14 @@ fn grab_on(name: &str) -> Command {
         channel: channel(name),
         ..grab(name, "alice", "203.0.113.9", &[("A", 1)])
     })
+}
+
+/// The context of the protocol that added declared channels.
+fn with_fair_sales(now: u64) -> DecisionContext {
+    DecisionContext {
+        protocol_version: protocol::FAIR_SALES,
+        ..DecisionContext::at(UnixMs(now))
+    }
 }
 
 #[test]
@@ -67,8 +76,9 @@ fn an_order_keeps_its_declared_channel_through_a_snapshot_and_a_revert() {
 fn records_with_declared_channels_are_stored_as_they_were_written() {
     let mut driven = DrivenShard::new(1);
     let channels = Channels::by_default(&["kiosk", "box-office"].map(channel));
-    driven.at(1, &create(channels)).unwrap();
-    driven.at(2, &grab_on("box-office")).unwrap();
+    for (now, command) in [(1, create(channels)), (2, grab_on("box-office"))] {
+        driven.execute(&command, &with_fair_sales(now)).unwrap();
+    }
     let names = ["promotion_created_with_channels", "granted_on_channel"];
     for (name, record) in names.into_iter().zip(&driven.records) {
         let bytes = golden(name, &codec::encode(record));
@@ -90,7 +100,7 @@ fn only_declared_channels_need_the_new_protocol() {
         let mut driven = DrivenShard::new(1);
         for command in [create(set_of(&[name])), change, grab_on(name)] {
             assert_eq!(command.min_protocol_version(), needed, "{command:?}");
-            driven.at(1, &command).unwrap();
+            driven.execute(&command, &with_fair_sales(1)).unwrap();
         }
         for record in &driven.records[..2] {
             assert_eq!(record.min_protocol_version(), needed, "{record:?}");

@@ -336,6 +336,7 @@ fn a_snapshot_with_an_erased_buyer_loads_as_it_was_written() {
     ] {
         let context = DecisionContext {
             log_index: 7,
+            protocol_version: protocol::FAIR_SALES,
             ..DecisionContext::at(UnixMs(1_000))
         };
         driven.execute(&command, &context).unwrap();

@@ -3,7 +3,7 @@
 use qiang_engine::change::events_in;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{ChangeSet, Replica};
+use qiang_engine::{ChangeSet, Replica, protocol};
 
 use crate::records::golden;
 use crate::sale_script::SaleScript;
@@ -27,6 +27,7 @@ const BATCH: &str = "\
 #[test]
 fn a_log_entry_of_a_fair_sale_is_encoded_and_replayed_as_it_was_written() {
     let mut sale = SaleScript::new();
+    sale.protocol_version = protocol::FAIR_SALES;
     let commands = BATCH.split(';').map(|line| ScriptLine::of(line).command());
     let (results, entry) = sale.batch(commands.collect());
     assert!(results.iter().all(Result::is_ok), "{results:?}");

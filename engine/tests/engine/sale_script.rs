@@ -15,7 +15,7 @@ use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, Retention};
-use qiang_engine::{ChangeSet, Command, Replica, UnixMs};
+use qiang_engine::{ChangeSet, Command, Replica, UnixMs, protocol};
 
 use crate::script::{self, BEGINNING, ScriptLine};
 use crate::transcripts::Script;
@@ -25,6 +25,7 @@ pub struct SaleScript {
     pub sequencer: Sequencer<usize>,
     follower: Replica,
     pub now: UnixMs,
+    pub protocol_version: u16,
     index: u64,
 }
 
@@ -38,6 +39,7 @@ impl SaleScript {
             sequencer,
             follower: Replica::new(shards, 2),
             now: BEGINNING,
+            protocol_version: protocol::NEWEST,
             index: 1,
         }
     }
@@ -45,7 +47,10 @@ impl SaleScript {
     /// Decides and commits one batch. Returns the results and the log entry.
     pub fn batch(&mut self, commands: Vec<Command>) -> (Vec<CommandResult>, Option<Bytes>) {
         let sequencer = &mut self.sequencer;
-        sequencer.begin_batch(DecisionContext::at(self.now));
+        sequencer.begin_batch(DecisionContext {
+            protocol_version: self.protocol_version,
+            ..DecisionContext::at(self.now)
+        });
         for (position, command) in commands.into_iter().enumerate() {
             let shard = match &command {
                 Command::CreatePromotion { promotion_id, .. }
