@@ -27,6 +27,10 @@ use crate::record::{CallOff, FlowRecord, PromotionChanged};
 
 /// One decision, as readers of the change feed see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all events concern orders"
+)]
 pub enum ChangeEvent {
     /// An order joined a waiting list, or was granted, paid, changed or returned.
     Order(OrderEvent),

@@ -104,7 +104,10 @@ impl ShardSet<'_> {
         });
         match state {
             OrderState::Confirmed { .. } => count.confirmed += units,
-            OrderState::Returned { reason, .. } if reason == ReturnReason::Expired => {
+            OrderState::Returned {
+                reason: ReturnReason::Expired,
+                ..
+            } => {
                 count.returned_unpaid += units;
             }
             OrderState::Returned { .. } => count.returned_unpaid += units.saturating_sub(bought),

@@ -11,7 +11,7 @@ use qiang_engine::promotion::{Price, Promotion, Terms};
 use qiang_engine::protocol::{EXACT_MONEY, FAIR_SALES};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::{DecisionContext, Retention};
-use qiang_engine::{ChangeSet, Command, FlowRecord, Refusal, Replica, UnixMs};
+use qiang_engine::{ChangeSet, Command, FlowRecord, Refusal, Replica, Shard, UnixMs};
 
 use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
@@ -179,7 +179,7 @@ fn no_amount_is_stored_before_the_switch() {
     cluster.run(&[cancel("1")]);
     assert_eq!(cluster.promotion("A").revenue, Revenue::default());
     assert_eq!(cluster.revenue("A"), (vec![], true));
-    let mut orders = cluster.follower.shards().flat_map(|shard| shard.orders());
+    let mut orders = cluster.follower.shards().flat_map(Shard::orders);
     assert_eq!(orders.next().unwrap().refund, None);
 }
 

@@ -80,7 +80,9 @@ pub(in crate::sink) fn read(
     database.execute("COMMIT")?;
     if position.pending.is_some() || !position.has_money {
         // The new cluster counts the revenue from the orders instead.
-        promotions.values_mut().for_each(|row| row.revenue = None);
+        for row in promotions.values_mut() {
+            row.revenue = None;
+        }
     }
     let config = position
         .config
