@@ -198,18 +198,18 @@ fn earlier_payments_are_counted_at_their_own_prices_and_later_ones_are_added() {
 
 #[test]
 fn a_pool_is_counted_without_the_units_of_its_members() {
-    assert_ne!(shard_of(&promotion_id("A")), shard_of(&promotion_id("B")));
-    let mut cluster = Cluster::before_upgrade(&[create("A", 100, &[]), create("B", 7, &["A"])]);
-    cluster.run(&[grab("1", &[("B", 3)]), grab("2", &[("B", 2), ("A", 1)])]);
+    assert_ne!(shard_of(&promotion_id("A")), shard_of(&promotion_id("C")));
+    let mut cluster = Cluster::before_upgrade(&[create("A", 100, &[]), create("C", 7, &["A"])]);
+    cluster.run(&[grab("1", &[("C", 3)]), grab("2", &[("C", 2), ("A", 1)])]);
     cluster.run(&[
         confirm("1"),
         confirm("2"),
-        grab("3", &[("B", 1)]),
+        grab("3", &[("C", 1)]),
         cancel("3"),
     ]);
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(100, 0)], false));
-    assert_eq!(cluster.revenue("B"), (vec![(35, 0)], false));
+    assert_eq!(cluster.revenue("C"), (vec![(35, 0)], false));
 }
 
 #[test]
