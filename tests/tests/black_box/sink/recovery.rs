@@ -36,6 +36,12 @@ pub(super) fn rebuild(database: &Database) -> RebuiltNode {
     made.ok();
     let mut node = Node::builder().data_dir(&data_dir).prepare();
     node.restart();
+    // If the tables had no usable revenue, the node counts it soon after its start.
+    wait_until(WITHIN, "the revenue is counted", || {
+        let mut lines = whole_state(&node).into_iter();
+        let uncounted = lines.find(|line| line.contains("\"revenue_counted\":false"));
+        uncounted.map_or(Ok(()), Err)
+    });
     RebuiltNode {
         node,
         report: made.stderr,
