@@ -13,7 +13,9 @@ const READER: &str = "flows";
 pub fn check(sale: &Sale, state: &State, report: &mut Report) {
     let flows = sale.flows();
     let mut counters = ById::new();
-    flows.iter().for_each(|flow| count(flow, &mut counters));
+    for flow in &flows {
+        count(flow, &mut counters);
+    }
     report.compare_shown(READER, "promotions", &state.promotions, &counters);
     for (shard, found) in (0..).zip(sale.node.all_flows()) {
         let is_change = |flow: &&Value| flow["shard"] == shard && flow["type"] != "checkpoint";

@@ -227,8 +227,9 @@ impl Replay {
         };
         let promotion = self.promotions.get_mut(id).expect("it was created");
         add(promotion, falls, -units);
-        rise.iter()
-            .for_each(|counter| add(promotion, counter, units));
+        for counter in rise {
+            add(promotion, counter, units);
+        }
     }
 }
 

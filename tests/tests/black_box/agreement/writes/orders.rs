@@ -148,11 +148,8 @@ pub fn cancel(step: &mut Step<'_>) -> Option<Response> {
 }
 
 pub fn cancel_in_advance(step: &mut Step<'_>) -> Option<Response> {
-    let (ids, id) = (
-        step.pick_several(&step.popular(|_| true), 2),
-        step.new_order_id(),
-    );
-    let cancel = json!({"reason": "downstream", "promotion_ids": ids});
+    let (promotion_id, id) = (step.pick(&step.popular(|_| true))?, step.new_order_id());
+    let cancel = json!({"reason": "downstream", "promotion_ids": [promotion_id]});
     Some(step.sale.node.order(&id).cancel_with(&cancel))
 }
 

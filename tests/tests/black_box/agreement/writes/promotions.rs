@@ -136,6 +136,7 @@ fn has_pending_draw(promotion: &Value) -> bool {
     promotion["draw"].is_object() && promotion["draw"]["seed"].is_null()
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "every write has this signature")]
 pub fn create(step: &mut Step<'_>) -> Option<Response> {
     let id = step.promotion_id();
     let quantity = if is_pool(&id) {
