@@ -55,7 +55,7 @@ impl Step<'_> {
         self.items(count, |promotion| promotion["state"] == "active")
     }
 
-    fn new_grab(&mut self, items: &[Value]) -> Value {
+    pub(super) fn new_grab(&mut self, items: &[Value]) -> Value {
         let buyer = self.random.below(PINS.len() as u64) as usize;
         let mut grab = grab_body(&self.new_order_id(), buyer, items);
         grab["channel"] = json!(self.pick(&["app", "app", "web", "kiosk"]));

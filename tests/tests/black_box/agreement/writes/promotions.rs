@@ -202,8 +202,28 @@ pub fn import_correction(step: &mut Step<'_>) -> Option<Response> {
     )
 }
 
+/// Creates a draw with more entries than units.
+fn open_draw(step: &mut Step<'_>) -> Value {
+    let id = format!("draw-{}", step.sale.ids.promotions.len());
+    step.sale.ids.promotions.push(id.clone());
+    let body = json!({
+        "promotion_id": id, "quantity": 3, "price": price(step), "waiting_list": {"max": 30},
+        "draw": {"at": step.sale.time_in(after_stretches(0))},
+        "payment_timeout_ms": after_stretches(0),
+    });
+    let promotion = step.sale.node.post("/v1/promotions", &body).expect(201);
+    for _ in 0..5 {
+        let mut entry = step.new_grab(&[json!({"promotion_id": id, "quantity": 1})]);
+        entry["wait"] = json!(true);
+        step.sale.node.post("/v1/grabs", &entry).expect(202);
+    }
+    promotion
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "every write has this signature")]
 pub fn draw_now(step: &mut Step<'_>) -> Option<Response> {
-    let promotion = step.pick_promotion(|it| is_open(it) && has_pending_draw(it))?;
+    let pending = step.pick_promotion(|it| is_open(it) && has_pending_draw(it));
+    let promotion = pending.unwrap_or_else(|| open_draw(step));
     Some(step.patch(
         &promotion,
         &json!({"draw": {"at": step.sale.time_in(-1000)}}),
