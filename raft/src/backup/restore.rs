@@ -153,8 +153,8 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     })
 }
 
-/// Like [`restore`], for a state of `origin` in memory and the cuts of the sales log and the meta group.
-/// Returns the new cluster's id.
+/// Like [`restore`], for a state of `origin` in memory and the cuts of the sales log and the meta
+/// group. Returns the new cluster's id.
 pub(super) fn restore_state(
     origin: &Origin,
     replica: &mut Replica,

@@ -1,5 +1,5 @@
-//! The file `restored-from`, which marks a data directory as restored or rebuilt. It holds the id of
-//! the source cluster as one line of text. The line is empty if the id is unknown.
+//! The file `restored-from`, which marks a data directory as restored or rebuilt. It holds the id
+//! of the source cluster as one line of text. The line is empty if the id is unknown.
 //!
 //! Invariant: the file is durable before the directory can be started.
 

@@ -125,7 +125,8 @@ impl HttpFlowReader {
             .client
             .get_waiting(&with_query("/v1/flows", &parameters), wait)
             .await?;
-        // A response without the id, such as a gateway's, must not turn off the check for a restore.
+        // A response without the id, such as a gateway's, must not turn off the check for a
+        // restore.
         self.history = response.history.clone().or(self.history.take());
         let mut page = FlowPage {
             text: response.text()?.to_owned(),

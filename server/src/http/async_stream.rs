@@ -29,8 +29,8 @@ impl AsyncStream {
         self.0.try_map_socket(|socket| socket.0.into_std())
     }
 
-    /// Makes closing the socket reset the connection, unless it was shut down first. The kernel also
-    /// does that if the process dies.
+    /// Makes closing the socket reset the connection, unless it was shut down first. The kernel
+    /// also does that if the process dies.
     pub(super) fn reset_unless_shut_down(&self) {
         self.set_linger(Some(Duration::ZERO));
     }

@@ -181,7 +181,8 @@ async fn serve_requests(
                 response = respond(context, request, tracker, token_cache) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
-            // In HTTP/1.0, which many proxies use, a normal close marks a streamed body as complete.
+            // In HTTP/1.0, which many proxies use, a normal close marks a streamed body as
+            // complete.
             if lacks_chunks && response.body().size_hint().exact().is_none() {
                 socket.with_stream(AsyncStream::reset_unless_shut_down);
             }

@@ -1,5 +1,6 @@
 //! Reloads the tokens and the certificates of a running node. SIGHUP reloads all of them. A
-//! certificate is also reloaded when its files change, because nobody signals an unattended renewal.
+//! certificate is also reloaded when its files change, because nobody signals an unattended
+//! renewal.
 //!
 //! Invariant: each is reloaded by itself. If one is unusable, its previous version stays in use.
 

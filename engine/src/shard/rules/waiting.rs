@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - A list's claim is at least the units that serving it now would take.
-//! - When a list is removed or closed, all its entries are returned. That takes several batches too,
-//!   and the change cannot be undone until they are done.
+//! - When a list is removed or closed, all its entries are returned. That takes several batches
+//!   too, and the change cannot be undone until they are done.
 
 use super::checks::reject;
 use super::close_order::Closing;

@@ -81,7 +81,8 @@ pub(crate) enum RaftCommand {
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
-    /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a rollback
+    /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a
+    /// rollback
     #[command(after_help = "Example:\n  qiang raft finalize-upgrade\n\n\
         It is refused unless every node responds and runs the new binary.")]
     FinalizeUpgrade,

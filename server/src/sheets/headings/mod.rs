@@ -1,8 +1,8 @@
 //! Works out what each column and row of a table is.
 //!
 //! `locate` finds the heading rows, `meaning` parses a heading with the names in `field`, and
-//! `select` chooses a column for each field, following the user's `mapping`. `notes` checks the text
-//! that is not read for a unit that is not applied. `layout` is the report.
+//! `select` chooses a column for each field, following the user's `mapping`. `notes` checks the
+//! text that is not read for a unit that is not applied. `layout` is the report.
 //!
 //! Invariant: every cell with content is read, or is reported as unread, or is left out because the
 //! user said so.

@@ -44,8 +44,8 @@ fn examples(language: &str, comment: &str) -> Vec<(String, String)> {
     code.map(|code| (code.to_owned(), printed(code))).collect()
 }
 
-/// Runs the examples against the Redis port `port`. They run in the repository root, because they load the Lua
-/// script from there.
+/// Runs the examples against the Redis port `port`. They run in the repository root, because they
+/// load the Lua script from there.
 #[track_caller]
 fn try_examples(port: &str, language: &str, comment: &str, run_code: impl Fn(&str) -> Run) {
     let examples = examples(language, comment);

@@ -1,5 +1,5 @@
-//! The flows: their units and amounts add up to the counters and the revenue, both views of them have the same flows, and
-//! `qiang flows verify` accepts them.
+//! The flows: their units and amounts add up to the counters and the revenue, both views of them
+//! have the same flows, and `qiang flows verify` accepts them.
 
 use serde_json::{Value, json};
 
