@@ -211,24 +211,14 @@ fn a_rebuild_during_a_load_keeps_waiting_and_exchanged_orders() {
         "UPDATE promotions SET counted_from = (SELECT feed_cursor FROM sink_state); \
          UPDATE sink_state SET pending_copy = 'all_orders'",
     );
-    // After such a rebuild, the leader first counts the revenue from the orders.
-    let assert_is_restored = |rebuilt: &Node| {
-        let state = wait_until(WITHIN, "the revenue is counted", || {
-            let state = whole_state(rebuilt);
-            let is_counted = |line: &String| !line.contains(r#""revenue_counted":false"#);
-            let is_ready = state.iter().all(is_counted);
-            is_ready.then_some(state).ok_or("not yet".to_owned())
-        });
-        assert_eq!(state, whole_state(&node));
-    };
     let rebuilt = rebuild(&database);
-    assert_is_restored(&rebuilt.node);
+    assert_eq!(whole_state(&rebuilt.node), whole_state(&node));
     let warning = "does not store waiting lists";
     assert!(rebuilt.report.contains(warning), "{}", rebuilt.report);
 
     // The rebuild reads the flows in pages, so it may see a grant without the exchange.
     database.query("DELETE FROM flows WHERE type = 'order_exchanged'");
-    assert_is_restored(&rebuild(&database).node);
+    assert_eq!(whole_state(&rebuild(&database).node), whole_state(&node));
 }
 
 #[test]
