@@ -24,8 +24,8 @@ pub(crate) struct AddArgs {
     /// The data centre it was started with
     #[arg(long, value_name = "NAME")]
     dc: String,
-    /// Add it as a learner, which receives only cluster metadata until it is added without this
-    /// flag
+    /// Add it as a learner, which receives all data but does not vote until it is added without
+    /// this flag
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
