@@ -1,9 +1,9 @@
 //! Whether a promotion is on sale. Grabs, early refusals and product pages share this rule.
 //!
-//! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores what depends
-//! on the buyer or lasts only a moment: purchase limits, rate limits, and the units that waiting
-//! entries claim during a large release. It also cannot see the units of a pool that are kept for
-//! the strict list of another member.
+//! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores purchase
+//! limits and rate limits, which depend on the buyer or last only a moment. It also ignores units
+//! that are kept for waiting entries in two cases: during a large release, and when another member
+//! of a pool has a strict waiting list.
 
 use crate::command::Code;
 use crate::ids::UnixMs;
@@ -11,7 +11,7 @@ use crate::promotion::{Channel, Promotion, PromotionState};
 
 impl Promotion {
     /// The first check of a grab: the promotion must be on sale on this channel at `now`. Before
-    /// its draw, it accepts only a buyer who waits.
+    /// its draw, the promotion accepts only grabs with `wait`.
     #[inline]
     pub(crate) fn check_on_sale(
         &self,
@@ -40,9 +40,9 @@ impl Promotion {
 /// What a new buyer can do with a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Availability {
-    /// Why a grab that does not wait is rejected. `None` if it is granted.
+    /// Why a grab without `wait` would be rejected. `None` if it would be granted.
     pub rejection: Option<Code>,
-    /// Whether a grab that waits can join the waiting list or enter the draw.
+    /// Whether a grab with `wait` can join the waiting list or enter the draw.
     pub is_list_open: bool,
 }
 
@@ -71,7 +71,7 @@ impl Availability {
             })
         };
         let list = promotion.terms.waiting_list;
-        // The first entry of a strict list would have been served if any units were spare.
+        // A strict list that has entries keeps all free units for its first entry.
         let is_kept = waiting > 0 && list.is_some_and(|list| list.strict);
         let sold_out = is_kept.then_some(Code::SoldOut { remaining: 0 });
         Availability {

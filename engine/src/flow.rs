@@ -16,6 +16,6 @@ pub struct Flow {
     /// Index of its log entry.
     pub index: u64,
     pub record: FlowRecord,
-    /// The money that it moved.
+    /// The payments and refunds that this change caused.
     pub booking: Since<15, Box<Booking>>,
 }

@@ -1,7 +1,8 @@
 //! Cuts a change set between two requests, for a restore to a cursor inside a log entry.
 //!
-//! Most requests have one event. A change of an order that does not restock its units also has a
-//! *withdrawal* for each of their promotions, and events of other requests may come in between.
+//! Most requests have one event. A request that releases units without restocking them has more:
+//! one *withdrawal* for each promotion, which takes those units off sale. Events of other requests
+//! may come between them.
 //!
 //! Invariant: a cut change set has all the records of a request, or none.
 
@@ -15,7 +16,7 @@ use crate::details::OrderDetails;
 use crate::ids::{PromotionId, ShardIndex};
 use crate::record::FlowRecord;
 
-/// The position of the last event of an entry, in a cursor.
+/// The position that a cursor gives to the last event of an entry.
 const LAST: u16 = u16::MAX;
 
 /// For each event of an encoded change set, the position of the first event of its request.
@@ -59,25 +60,27 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
     Ok(ChangeSet::of(change_set_id, prev_id, &records))
 }
 
-/// Follows the decisions of a change set. On each shard, a request's withdrawals come directly
-/// after its record about the order.
+/// Assigns the decisions of a change set to their requests. On each shard, a request's withdrawals
+/// come directly after its record about the order.
 #[derive(Default)]
 struct Requests {
     /// The number of events so far.
     events: usize,
-    /// By shard: the start of its latest request, and the withdrawals that may still follow.
+    /// For each shard: the position of its latest request's first event, and the withdrawals that
+    /// may still follow.
     latest: BTreeMap<ShardIndex, (usize, Vec<Withdrawal>)>,
 }
 
 struct Withdrawal {
     promotion_id: PromotionId,
-    /// `None` for an exchange, whose record has only the balance of released and taken units.
+    /// `None` for an exchange, whose record has only the difference between the released and the
+    /// taken units.
     units: Option<u32>,
 }
 
 impl Requests {
-    /// Takes the next decision, and returns the position of the first event of its request.
-    /// Bookkeeping belongs to the event after it.
+    /// Takes the next decision, and returns the position of the first event of its request. A
+    /// decision without an event, such as a purge, counts as part of the next event.
     fn start_of(&mut self, decision: &[&StoredRecord]) -> usize {
         let position = self.events;
         self.events += usize::from(ChangeEvent::of(decision).is_some());
@@ -119,7 +122,7 @@ impl Requests {
     }
 }
 
-/// The withdrawals that may follow a record whose units are not restocked.
+/// The withdrawals that follow a record if its released units are not restocked.
 fn withdrawals_after(record: &FlowRecord) -> Vec<Withdrawal> {
     let of = |promotion_id: &PromotionId, units| Withdrawal {
         promotion_id: promotion_id.clone(),

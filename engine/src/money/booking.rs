@@ -1,4 +1,5 @@
-//! The money that one decision about an order moves, and what the order remembers of it.
+//! Bookings: the payments and refunds of one decision about an order. Also the refund totals that
+//! an order stores.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -6,35 +7,36 @@ use smallvec::SmallVec;
 use super::{Cents, Currency, Total};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 
-/// The money that a decision moves on one shard. It directly follows the record that pays, returns
-/// or changes the sub-order.
+/// The payments and refunds of a decision on one shard. In the log, a booking directly follows the
+/// record that confirms, returns or changes the sub-order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Booking {
     pub order_id: OrderId,
-    /// What is added to the revenue of this shard's promotions.
+    /// The amounts to add to the revenue of this shard's promotions.
     pub amounts: SmallVec<[Amount; 1]>,
     /// The sub-order's refund afterwards, if the decision changes it.
     pub refund: Option<Box<Refund>>,
     pub at: UnixMs,
 }
 
-/// What a decision pays and refunds for one promotion, in one currency.
+/// The payment and the refund of a decision, for one promotion, in one currency.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
     pub promotion_id: PromotionId,
     pub total: Total,
 }
 
-/// What an order remembers of its refunds.
+/// The refund totals that an order stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refund {
-    /// The time of payment, once the order is returned and its state no longer has it.
+    /// The time of payment. It is set only for a returned order, whose state no longer holds that
+    /// time.
     pub confirmed_at: Option<UnixMs>,
-    /// The sum of all refunds, sorted by promotion and currency. None is zero.
+    /// The sum of the refunds for each promotion and currency, sorted by both. No sum is zero.
     pub amounts: SmallVec<[RefundedAmount; 1]>,
 }
 
-/// What an order got back for one promotion, in one currency.
+/// The total that was refunded to an order for one promotion, in one currency.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefundedAmount {
     pub promotion_id: PromotionId,
@@ -59,7 +61,7 @@ impl Booking {
         Some(refund)
     }
 
-    /// The number of order items that take as many bytes.
+    /// The booking's size, counted in order items, for the size limit of a log entry.
     pub(crate) fn item_count(&self) -> usize {
         self.amounts.len()
             + self
@@ -74,7 +76,8 @@ impl Refund {
         self.confirmed_at.is_none() && self.amounts.is_empty()
     }
 
-    /// The value for an order's `refund`: `None` if there was no refund.
+    /// Converts it to the value of an order's `refund` field, which is `None` if there was no
+    /// refund.
     pub fn boxed(self) -> Option<Box<Self>> {
         (!self.is_empty()).then(|| Box::new(self))
     }

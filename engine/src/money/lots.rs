@@ -1,7 +1,8 @@
-//! Values an order: its items, divided by the prices at which their units were granted.
+//! Computes the value of an order. Each item is split into *lots*: units that were granted at the
+//! same price.
 //!
-//! Invariant: a lot has only units that the buyer asked for. What members take from a pool is in
-//! no lot, so it is never paid twice.
+//! Invariant: a lot has only units that the buyer requested. The units that an item also takes from
+//! its pools are in no lot, so nothing is paid twice.
 
 use smallvec::SmallVec;
 
@@ -18,7 +19,8 @@ pub(crate) struct Lot<'a> {
 }
 
 impl Order {
-    /// For each item, the units of its grab and those of each exchange. None is empty.
+    /// The lots of all items: one for the units of the grab, and one for each exchange. No lot is
+    /// empty.
     pub(crate) fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
         let lots = self.items.iter().flat_map(move |item| {
             let lot = |price, quantity| Lot {
@@ -54,8 +56,8 @@ impl Total {
     }
 }
 
-/// What a buyer pays and gets back when the paid units change from those of the order `before` to
-/// those of `after`. `None` stands for an order that is not paid.
+/// The payments and refunds that result when an order changes from `before` to `after`. `None`
+/// stands for an order that is not paid.
 pub(crate) fn amounts_between(
     before: Option<&Order>,
     after: Option<&Order>,

@@ -1,11 +1,12 @@
-//! Money: what an order has paid and got back, and the revenue of a promotion.
+//! Money: the payments and refunds of an order, and the revenue of a promotion.
 //!
-//! A shard cannot derive these amounts from its own records. It does not know which of its units a
-//! member took from a pool, and its snapshot may lack old prices. So the leader computes them from
-//! the whole order, and writes a [`Booking`] after the record that moved the units.
+//! A shard cannot derive these amounts from its own records. A pool's shard does not know which
+//! units were bought through a member, and a snapshot may lack old prices. So the leader computes
+//! them from the whole order, and writes a [`Booking`] after the record that moved the units.
 //!
 //! Invariant: only the records of [`crate::protocol::EXACT_MONEY`] change an amount. Every replica
-//! therefore has the same amounts, and none before the cluster has switched to that protocol.
+//! therefore has the same amounts. There are no amounts until the cluster has switched to that
+//! protocol.
 //!
 //! The order of the fields is the stored format (see [`crate::codec`]).
 

@@ -7,7 +7,7 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::Promotion;
 use crate::protocol;
 
-/// What the buyers of a promotion have paid and got back.
+/// The payments and refunds of all buyers of a promotion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revenue {
     /// One total for each currency in which money has moved, sorted by currency.
@@ -29,16 +29,18 @@ pub struct Total {
 /// Which payments a [`Revenue`] includes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Coverage {
-    /// The promotion is older than the bookings, and its earlier orders are not counted yet.
+    /// The promotion was created before the cluster wrote bookings, and its orders from that time
+    /// are not counted yet.
     #[default]
     Uncounted,
     /// All of them.
     Complete,
-    /// Some payments from before the bookings may be missing.
+    /// Some payments from before the cluster wrote bookings may be missing.
     Incomplete,
 }
 
-/// The leader has counted the orders of a promotion that is older than the bookings.
+/// The record that sets a promotion's revenue, once the leader has counted its orders from before
+/// the cluster wrote bookings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevenueCounted {
     pub promotion_id: PromotionId,
@@ -92,7 +94,7 @@ impl Revenue {
         }
     }
 
-    /// Whether the promotion's orders from before the bookings were counted, if it had any.
+    /// False until the orders from before the cluster wrote bookings have been counted.
     pub fn is_counted(&self) -> bool {
         self.coverage != Coverage::Uncounted
     }

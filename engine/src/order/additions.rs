@@ -1,8 +1,8 @@
-//! Keeps an order's additions in step with an exchange. They give added units their price, and
-//! their time for the limits per period.
+//! Updates an order's *additions* in an exchange. An addition records the price of added units, and
+//! the time from which they count for limits per period.
 //!
-//! Invariant: on the line of a pool, only the buyer's own units have a price. The units that
-//! members take from it have none.
+//! Invariant: on the line of a pool, only the units that the buyer requested directly (the buyer's
+//! *own* units) have a price. The units that members take from the pool have none.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,8 @@ use crate::ids::{PromotionId, UnixMs};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LineUnits {
     pub(crate) all: u32,
-    /// Those that the buyer asked for. They are fewer only on the line of a pool.
+    /// The units that the buyer requested directly. This is less than `all` only on the line of a
+    /// pool.
     pub(crate) own: u32,
 }
 
@@ -30,7 +31,8 @@ impl PricedUnits {
         }
     }
 
-    /// Takes the first `units`. Those that the queue lacks get the price `otherwise`.
+    /// Removes and returns the first `units`. If the queue has too few, the rest get the price
+    /// `otherwise`.
     pub(crate) fn take(&mut self, mut units: u32, otherwise: Option<UnitPrice>) -> Self {
         let mut taken = PricedUnits::default();
         for (left, price) in &mut self.0 {
@@ -74,12 +76,13 @@ impl Order {
 }
 
 impl OrderExtras {
-    /// Whether the buyer asked for these units, as opposed to a member that took them from a pool.
+    /// Whether the buyer requested these units directly. False for units that a member took from
+    /// its pool.
     pub fn is_own(&self, added: &Addition) -> bool {
         added.price.is_some() || !self.is_pool(&added.promotion_id)
     }
 
-    /// Notes that an exchange changes a line from `before` to `after`. The buyer's new units cost
+    /// Records that an exchange changes a line from `before` to `after`. The buyer's new units cost
     /// `prices`. The newest units are released first.
     pub(crate) fn note_exchange(
         &mut self,
@@ -118,8 +121,9 @@ impl OrderExtras {
         self.additions.retain(|added| added.quantity > 0);
     }
 
-    /// Takes the price from the newest `released` of a pool's `own` units. They keep their time,
-    /// because a member may take them over.
+    /// Releases `released` of the buyer's `own` units of a pool, newest first, by removing their
+    /// price. They keep their time, because the same exchange may give them to a member of the
+    /// pool.
     fn release_own_units(&mut self, pool: &PromotionId, own: u32, released: u32) {
         let is_priced = |added: &Addition| added.promotion_id == *pool && added.price.is_some();
         let priced = self.additions.iter().filter(|added| is_priced(added));

@@ -1,5 +1,5 @@
-//! Keeps what an order remembers of its exchanges within bounds, so that it can be changed any
-//! number of times.
+//! Limits the size of an order's exchange history, so that the order can be changed any number of
+//! times.
 //!
 //! Invariant: the order keeps its units, their prices, its original grant and its shards.
 
@@ -43,8 +43,9 @@ impl Order {
     }
 }
 
-/// Merges the oldest two consecutive additions to one line that have the same price. They keep the
-/// later time, so a limit per period never counts too few units. Returns whether there were any.
+/// Finds the oldest two consecutive additions with the same line and price, and merges them. The
+/// result has the later time, so a limit per period never counts too few units. Returns whether it
+/// found such a pair.
 fn merge_oldest(additions: &mut Vec<Addition>) -> bool {
     for position in 0..additions.len() {
         let (earlier, later) = additions.split_at_mut(position + 1);

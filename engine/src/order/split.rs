@@ -66,8 +66,8 @@ impl Order {
         order
     }
 
-    /// The sub-order for each shard, starting with the first. `link` is the link that the first
-    /// sub-order has had so far.
+    /// The sub-order for each shard, starting with the first. `link` is the first sub-order's
+    /// current link to the others.
     pub(crate) fn split(
         &self,
         shard_of: impl Fn(&PromotionId) -> ShardIndex,

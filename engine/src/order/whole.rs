@@ -65,7 +65,7 @@ impl OrderLine {
 }
 
 impl Order {
-    /// An order that has these [lines](Order::lines). It has no buyer yet, and was never granted.
+    /// Creates an order with these [lines](Order::lines), without a buyer or a grant.
     pub fn new(
         order_id: OrderId,
         state: OrderState,
@@ -89,8 +89,9 @@ impl Order {
         order
     }
 
-    /// What the order takes from the stock of each promotion. The line of a pool includes the units
-    /// of its members. A response has no such lines, so there they equal the items.
+    /// The units that the order takes from each promotion's stock. The line of a pool includes the
+    /// units of its members. An order in a response has no pool lines, so its lines equal its
+    /// items.
     pub fn lines(&self) -> &[OrderLine] {
         if self.lines_with_pools.is_empty() {
             &self.items
@@ -177,12 +178,13 @@ impl Order {
         let (extras, id) = (self.extras(), &item.promotion_id);
         let additions = extras.additions.iter();
         let own = additions.filter(move |added| added.promotion_id == *id && extras.is_own(added));
-        // Earlier versions did not tell the buyer's own units of a pool from those of its members.
+        // Earlier versions did not distinguish units that were bought directly from a pool from
+        // those that its members took.
         let units: u64 = own.clone().map(|added| u64::from(added.quantity)).sum();
         own.filter(move |_| units <= u64::from(item.quantity))
     }
 
-    /// The order as a response has it: with its position on a waiting list, and without its keys
+    /// Prepares the order for a response. Adds its position on a waiting list, and removes its keys
     /// and the lines of its pools.
     #[must_use]
     pub(crate) fn into_response(mut self, position: impl FnOnce() -> Option<u32>) -> Self {
@@ -207,8 +209,8 @@ pub(crate) fn line_of<'a>(lines: &'a [OrderLine], id: &PromotionId) -> Option<&'
     lines.iter().find(|line| line.promotion_id == *id)
 }
 
-/// The buyer's own part of a line. `None` if the line only serves as a pool. The first line always
-/// stays an item, because it identifies the order.
+/// The part of a line that the buyer requested directly. `None` if the line only serves as a pool.
+/// The first line always stays an item, because it identifies the order.
 fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<OrderLine> {
     let id = &line.promotion_id;
     let own = |units: fn(&OrderLine) -> u32| {

@@ -58,7 +58,7 @@ fn an_order_can_change_its_seat_any_number_of_times() {
         );
     }
     accept(&mut sale, "grab o ann 10.0.0.1 s0:1");
-    // The second round takes seats again whose lines were dropped.
+    // The second round takes the same seats again, after their lines were dropped.
     for step in 1..150 {
         let (from, to) = ((step - 1) % 100, step % 100);
         let change = format!("patch o keep=s{from}:0 take=s{to}:1");

@@ -1,5 +1,5 @@
-//! Reads committed entries from the local log, and from other nodes where that has a gap. Other
-//! nodes send their entries as they do for backfill, so they may run an older version.
+//! Reads committed entries from the local log, and from other nodes where the local log has a gap.
+//! It uses the backfill request, which older versions support too.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
 //! Suspends the sales of a restored cluster while any of its nodes is in contact with a member of
-//! the source cluster. Heartbeats carry each node's own sighting to the leader.
+//! the source cluster. Each node reports such a contact to the leader in its heartbeats.
 //!
 //! One member is enough. It may belong to a majority that this cluster cannot reach, and a forced
 //! recovery lets it sell alone.
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use crate::lease::liveness::SourceMember;
 use crate::node::Node;
 
-/// How long a member of the source cluster counts as running after it was last seen. It outlasts a
-/// survey of unreachable addresses.
+/// How long a member of the source cluster counts as running after it was last seen. This is longer
+/// than a survey takes when some addresses are unreachable.
 const SOURCE_SEEN_FOR: Duration = Duration::from_secs(10);
 
 impl Node {
@@ -41,7 +41,7 @@ impl Node {
         self.own_source_member().or_else(reported)
     }
 
-    /// Why the cluster refuses all commands, and what to do, if it does.
+    /// While sales are suspended: a message with the reason and what to do.
     pub fn suspension(&self) -> Option<String> {
         let SourceMember { identity, address } = self.source_member()?;
         let (number, cluster) = (node_number(identity.node_id), identity.cluster_id);

@@ -19,13 +19,13 @@ use crate::node::messages::{MetaRequest, MetaResponse};
 use crate::node::survey::REPORT_TIMEOUT;
 use crate::peer::rpc::{MessageKind, decode_response};
 
-/// How long the last upgraded node is ready before the cluster switches by itself.
+/// How long the last upgraded node must be ready before the cluster switches by itself.
 pub const UPGRADE_DELAY: Duration = Duration::from_secs(10);
 
 /// A node's response to [`MessageKind::Upgrade`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UpgradeReadiness {
-    /// Whether its settings hold the upgrade.
+    /// Whether the node has the setting `upgrade.hold`.
     pub holds: bool,
     /// The time since this process first became ready. `None` while it is not ready.
     pub ready_for: Option<Duration>,
@@ -37,8 +37,9 @@ impl Node {
         self.groups().peers.credentials().newest_protocol()
     }
 
-    /// Whether the cluster still uses the protocol of an older release. No release has the oldest
-    /// protocol: it follows an upgrade that has converted the data directory.
+    /// Whether the cluster still uses the protocol of an older release. The oldest protocol does
+    /// not count, because no release has it as its newest. A cluster uses it only after an upgrade
+    /// that converted the data directory.
     pub fn is_rollback_possible(&self) -> bool {
         (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.protocol_version())
     }
@@ -84,8 +85,8 @@ impl Node {
         wait
     }
 
-    /// On the meta leader: records the protocol that this node uses already. It may have come from
-    /// the founding, or from a handshake.
+    /// On the meta leader: stores the protocol that this node already uses in the replicated state.
+    /// The node may have adopted it at the founding, or in a handshake.
     pub(super) async fn record_active_protocol(&self) {
         let recorded = self.meta_state().borrow().protocol;
         if self.protocol_version() > recorded.max(protocol::OLDEST) {
@@ -151,7 +152,7 @@ impl Node {
     }
 }
 
-/// How long to wait at least before these nodes may switch by themselves.
+/// The minimum time until these nodes may switch protocols automatically.
 fn time_until_switch(nodes: &[UpgradeReadiness]) -> Duration {
     let wait = |node: &UpgradeReadiness| match node.ready_for {
         Some(ready_for) if !node.holds => UPGRADE_DELAY.saturating_sub(ready_for),

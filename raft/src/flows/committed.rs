@@ -12,7 +12,7 @@ use super::error::FlowError;
 use crate::group::shard_group::ShardGroup;
 use crate::log::types::change_set_in;
 
-/// The sales log or a legacy log, as far as it was applied when this value was created.
+/// The entries of the sales log or a legacy log that were applied when this value was created.
 #[derive(Clone)]
 pub(crate) struct CommittedLog {
     group: Arc<ShardGroup>,

@@ -21,8 +21,8 @@ const SCAN_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub struct ExpiryScan {
     next: u64,
-    /// Describes the entries after the last expired one whose timestamps are in the future. The
-    /// scan has skipped them. Holds their first index and their earliest timestamp.
+    /// After the last expired entry, the scan may have skipped entries with timestamps in the
+    /// future. This is their first index and their earliest timestamp.
     ahead: Option<(u64, UnixMs)>,
 }
 

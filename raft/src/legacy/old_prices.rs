@@ -2,8 +2,8 @@
 //!
 //! A replay of the log gives every order its price. Without this step, an order would have a price
 //! only on the nodes that had not yet taken a snapshot of it. Later versions copied such orders
-//! into their own snapshots, so the step runs at every start until the revenue is counted from
-//! them.
+//! into their own snapshots. So the step runs at every start, until the revenue of those orders has
+//! been counted.
 //!
 //! Invariant: a snapshot is replaced atomically, and only by one with the same digests.
 

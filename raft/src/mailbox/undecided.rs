@@ -2,7 +2,7 @@
 //! reflect them yet, so an early refusal may overtake only those that cannot affect it.
 //!
 //! Commands are numbered from 1 in queue order, and are decided in that order. So tracking a
-//! command takes one store when it is queued, and nothing when it is decided.
+//! command costs one atomic store when it is queued, and nothing when it is decided.
 //!
 //! Invariant: a refusal never overtakes a command that may free stock, change a promotion or join
 //! a waiting list. Nor does it overtake an earlier attempt of its grab, which may still be granted.
@@ -20,13 +20,14 @@ const BUCKETS_LOG2: u32 = 15;
 pub(super) struct Undecided {
     /// Held while commands are numbered and queued, so that the numbers are in queue order.
     queueing: Mutex<()>,
-    /// The number of the last command that was queued, taken by the sequencer, and decided.
+    /// Three command numbers: the last one queued, the last one taken by the sequencer, and the
+    /// last one decided.
     queued: AtomicU64,
     taken: AtomicU64,
     decided: AtomicU64,
     /// The number of the last command that no refusal may overtake.
     last_change: AtomicU64,
-    /// The number of the last grab, by the bucket of its order id.
+    /// For each bucket of order ids, the number of its last grab.
     last_grabs: Box<[AtomicU64]>,
 }
 
@@ -40,7 +41,8 @@ enum HoldsBack<'a> {
 
 fn holds_back(command: &Command) -> HoldsBack<'_> {
     match command.inner() {
-        // An entry counts towards the limits of a sold-out promotion, and of its pools.
+        // This grab may join a waiting list. It then counts towards the limits of the sold-out
+        // promotion and of its pools.
         Command::Grab(grab) if grab.waits() => HoldsBack::All,
         Command::Grab(grab) => HoldsBack::Order(&grab.order_id),
         Command::Confirm { .. } => HoldsBack::Nothing,

@@ -11,7 +11,7 @@ use super::Node;
 use crate::group::status::members;
 use crate::log::group_id::SALES_GROUP;
 
-/// A voter that is silent for this long is missing. It outlasts a network stall.
+/// A voter that is silent for this long is missing. This is longer than a network stall.
 const MISSING_AFTER: Duration = Duration::from_secs(5);
 
 /// The voters of the sales group, as one node sees them.

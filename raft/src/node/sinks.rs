@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use super::Node;
 
-/// A further sink replaces the one that has been silent for longest.
+/// The most sinks that a node tracks. Beyond that, a new sink replaces the one that has been silent
+/// for longest.
 const SINKS_MAX: usize = 64;
 
 /// A sink that is silent for this long was probably removed on purpose.
@@ -54,8 +55,8 @@ impl KnownSinks {
 }
 
 impl Node {
-    /// Records that a sink last made progress `stalled_ms` ago. `None` if its process has made none
-    /// yet, so that a sink that keeps restarting does not look healthy.
+    /// Records that a sink last made progress `stalled_ms` ago. It is `None` if the sink has made
+    /// no progress since it started. A sink that keeps restarting therefore does not look healthy.
     pub fn record_sink(&self, name: String, stalled_ms: Option<u64>) {
         let now = self.now();
         self.known_sinks().record(name, stalled_ms, now);

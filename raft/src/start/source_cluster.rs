@@ -1,13 +1,14 @@
 //! Keeps a restored or rebuilt cluster from selling beside its source cluster, which has the same
-//! stock. The source shows itself when its members call a node, or respond at a listed peer
+//! stock. A node detects the source if one of its members connects, or responds at a listed peer
 //! address. A node contacts no other address, so a staging copy does not find its source.
 //!
 //! A node that is alone in its cluster [halts](super::second_cluster). A cluster that has grown may
 //! have newer orders than its source, so it [suspends](crate::control::suspension) its sales
 //! instead, for as long as the contact lasts.
 //!
-//! Invariant: after each start, a node of a restored cluster decides nothing until it has surveyed
-//! its peers and has waited for calls, or follows a leader that has done so.
+//! Invariant: after each start, a node of a restored cluster is on *probation* and decides nothing.
+//! The probation ends once the node has surveyed its peers and waited for calls, or follows a
+//! leader that has done so.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -41,8 +42,8 @@ pub(super) fn begin_probation(shards: &ShardGroup) {
 }
 
 impl Node {
-    /// Spawns the task that looks for the source cluster, and ends the probation if there is one.
-    /// `known` is the desired state on disk. Call it before the reconciler starts.
+    /// Spawns the task that looks for the source cluster, and that ends the probation. `known` is
+    /// the desired state on disk. Call it before the reconciler starts.
     pub(super) fn watch_for_source(&self, known: &Cluster) {
         let known_source = known.restored_from.0.clone();
         // No other node may get a vote or the leadership during the probation.
@@ -93,7 +94,8 @@ struct SourceWatch {
     node: Node,
     /// Empty if any other cluster may be the source.
     source_id: String,
-    /// From the disk. The applied state may lack the other members after a start.
+    /// Whether the state on disk has no other member. The applied state cannot show this, because
+    /// it may be incomplete after a start.
     was_alone: bool,
     calls: ForeignCalls,
     started_at: Instant,
@@ -142,8 +144,9 @@ impl SourceWatch {
         self.node.end_change(SALES_GROUP);
     }
 
-    /// Surveys the peers once, and waits for calls meanwhile and for at least `duration`. A node
-    /// that is alone also counts other clusters, which may be earlier restores of the same source.
+    /// Surveys the peers once. Listens for calls during the survey, and for at least `duration`. A
+    /// node that is alone reports any other cluster, which may be an earlier restore of the same
+    /// source.
     async fn look_for(&mut self, duration: Duration) -> Option<Sighting> {
         let (node, source_id, started_at) = (&self.node, &self.source_id, self.started_at);
         let is_alone = self.is_alone();

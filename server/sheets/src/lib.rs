@@ -6,7 +6,7 @@
 //! times. `preview` and `warnings` are what the user sees of a row. `write` is the export.
 //!
 //! Invariant: a cell that is read is understood completely, or its row is refused. Content that is
-//! not read gets a warning with a sample, and is not judged.
+//! not read gets a warning with a sample, and is not interpreted.
 
 pub mod cell;
 mod error;
@@ -36,7 +36,7 @@ use file::{FileBounds, Grid, Opened};
 use headings::{Fit, Scorer, Table};
 use warnings::Warning;
 
-/// What the user adds to a file.
+/// The user's options for reading a file.
 #[derive(Debug, Clone)]
 pub struct SheetOptions {
     /// The zone of times that do not name one.
@@ -91,7 +91,7 @@ pub struct Sheet {
     pub layout: Layout,
     /// Sorted by row number.
     pub rows: Vec<Row>,
-    /// What to save, to read the next file with these headings without a warning.
+    /// The mapping to save. With it, the next file with these headings causes no warning.
     #[serde(skip)]
     pub mapping: Mapping,
 }

@@ -101,8 +101,8 @@ impl fmt::Display for Unread {
 }
 
 impl Row {
-    /// Records a node's result. For a dry run, it also fills in the warnings, and refuses a change
-    /// to a currency that is only the default.
+    /// Records a node's result. For a dry run, it also fills in the warnings, and refuses to
+    /// replace a promotion's currency with the default one.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         (self.outcome, self.changes) = (outcome, changes);
         let mut fields = self.changes.iter();

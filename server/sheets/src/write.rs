@@ -30,7 +30,7 @@ enum Source {
 /// The English heading, the Chinese heading, and the source of the cells.
 type ExportColumn = (&'static str, &'static str, Source);
 
-/// The columns that only report, each group with the term that it follows. So all columns keep
+/// The columns that an import ignores. Each group is placed after a fixed term, so all columns keep
 /// their positions when a term is added.
 const REPORTS: [(Field, &[ExportColumn]); 2] = [(Field::Kind, COUNTERS), (Field::RatePerIp, SALES)];
 
@@ -72,7 +72,7 @@ const ORDERS: &[ExportColumn] = &[
     ("joined_at", "加入候补时间", Time),
 ];
 
-/// Whether the export of promotions has a column with this heading that only reports.
+/// Whether this is the heading of an exported column that an import ignores.
 pub(super) fn is_report(text: &str) -> bool {
     let mut columns = COUNTERS.iter().chain(SALES);
     columns.any(|(english, chinese, _)| [*english, *chinese].contains(&text))

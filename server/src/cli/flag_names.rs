@@ -25,7 +25,8 @@ const RENAMED: [(&str, &[&str]); 10] = [
     ("original_cents", &["original-price"]),
 ];
 
-/// Advice in the words of the API, the flag that follows it, and the words in front of that flag.
+/// Each entry has a piece of advice in the API's words, the flag that replaces it, and the words to
+/// put before that flag.
 const ADVICE: [(&str, &str, &str); 3] = [
     ("send \"refund\": true", "refund", "add "),
     ("?promotion_id=", "promotion", ""),
@@ -54,7 +55,7 @@ pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsStrin
         matches,
         arguments,
     };
-    // The fields of a JSON file are the user's own words.
+    // The user wrote the field names in a JSON file, so they are not replaced.
     if call
         .argument(&["file"])
         .is_some_and(|file| call.is_given(file))
@@ -90,7 +91,7 @@ impl Call<'_> {
         for piece in rest.split_inclusive(' ') {
             let word = piece.trim_end_matches([' ', ',', ':', ';']);
             let is_typed = |argument: &OsString| argument.to_string_lossy().contains(word);
-            // A field such as `title` cannot be told from an ordinary word.
+            // A field such as `title` cannot be distinguished from an ordinary word.
             let is_field = word.contains('_') && !self.arguments.iter().any(is_typed);
             let name = self.name_of(word).filter(|_| is_field);
             out.push_str(name.as_deref().unwrap_or(word));

@@ -1,4 +1,4 @@
-//! The revenue of promotions that are older than the bookings, through an upgrade.
+//! How an upgrade counts the revenue of promotions from before the cluster wrote bookings.
 //!
 //! After every entry, a follower starts again from a snapshot, and must still equal the leader.
 
@@ -48,7 +48,7 @@ impl Cluster {
         assert!(results.iter().all(Result::is_ok), "{results:?}");
     }
 
-    /// Has the log refuse a batch, then decides it again and commits it.
+    /// Decides a batch and makes the log refuse it. Then decides the batch again and commits it.
     fn batch(&mut self, commands: &[Command]) -> Vec<CommandResult> {
         if let Some(refused) = self.leader.propose(commands, self.context, self.retention) {
             self.leader.refuse(&refused);

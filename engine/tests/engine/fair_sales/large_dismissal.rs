@@ -1,5 +1,5 @@
-//! A list whose entries take several log entries to return. Undoing the cause in between must not
-//! leave the back of the list waiting after its front is gone.
+//! Closing a waiting list that is too long to return in one log entry. If the list is reopened
+//! meanwhile, the remaining orders must still be returned.
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CommandResult, ExtraTermsChange, GrabOptions, PromotionChange};

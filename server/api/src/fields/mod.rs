@@ -35,9 +35,10 @@ pub struct Spec {
     /// The Chinese heading in an export. The English one is the name.
     pub chinese_heading: &'static str,
     /// The other headings that an import accepts: in lower case, without punctuation, and separated
-    /// by spaces. If two columns name one field, the heading that is listed first is read: 活动库存
-    /// rather than the warehouse's 库存. The export's headings come first unless they are listed.
-    /// A duration lists its name followed by `ms`, which is its heading in an export.
+    /// by spaces. If two columns name one field, the import reads the one whose heading is listed
+    /// first. For example, it prefers 活动库存 to the warehouse's 库存. The export's headings rank
+    /// first, unless this list gives them a position. A duration must list its name followed by
+    /// `ms`, because an export uses that heading.
     pub other_headings: &'static str,
 }
 
@@ -54,7 +55,7 @@ pub enum Form {
     Channels,
     /// A purchase limit, with the words that a cell may use for its scope, as in `2件/人`.
     Limit(&'static str),
-    /// A number from the first bound to the second.
+    /// A number between these inclusive bounds.
     Count(u64, u64),
     /// Like a count, but it cannot have a unit.
     Code(u64, u64),
@@ -136,8 +137,9 @@ impl Field {
     }
 }
 
-/// Turns a null price, list size or draw time into the removal of its whole object. If another
-/// field of that object has a value, the body contradicts itself, and is left for a node to reject.
+/// If the price, the list size or the draw time is null, sets the whole enclosing object to null.
+/// If another field of that object has a value, the body is contradictory. It then stays unchanged,
+/// and the node rejects it.
 pub fn collapse_removals(body: &mut Value) {
     for field in [Field::Price, Field::WaitingList, Field::DrawAt] {
         let (object, name) = field.spec().path.split_once('.').expect("these are nested");

@@ -32,7 +32,7 @@ impl Offer {
 
     /// Whether creating this offer after `earlier` would be a retry.
     pub fn repeats(&self, earlier: &Offer) -> bool {
-        // Every offer has a seed of its own.
+        // The draw's seed differs in every request, so it is not compared.
         let without_seed = |offer: &Offer| {
             let terms = Terms {
                 draw: None,

@@ -2,7 +2,8 @@
 //! certificate is also reloaded when its files change, because nobody signals an unattended
 //! renewal.
 //!
-//! Invariant: each is reloaded by itself. If one is unusable, its previous version stays in use.
+//! Invariant: the tokens and each certificate are reloaded independently. If one is unusable, its
+//! previous version stays in use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -105,7 +106,7 @@ impl Reloadable {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let expiry = |der: &[u8]| Some(Certificate::read(der)?.not_after());
         let tls = self.peer_tls.as_ref();
-        // During a change of the CA, the file also holds the old one, which may expire.
+        // During a change of the CA, the file also holds the old CA, whose expiry does not matter.
         let authorities = tls.into_iter().flat_map(Tls::authorities);
         let all = [
             ("client", self.auth.certificate_expiry()),

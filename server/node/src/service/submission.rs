@@ -1,8 +1,8 @@
 //! The commands that a thread reads in one event-loop iteration, from all connections and both
 //! protocols. They are submitted together, with one callback.
 //!
-//! Invariant: the commands reach the sequencer in the order in which they were read. What one
-//! connection adds in one iteration is never divided between two submissions.
+//! Invariant: the commands reach the sequencer in the order in which they were read. The commands
+//! of one connection in one iteration are always in the same submission.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
@@ -17,9 +17,9 @@ use super::sale::{CommandKind, SaleResults};
 /// are then decided while the rest are read.
 const COMMANDS_FULL: usize = 256;
 
-/// After this many grabs in a row were not refused early, a sale is running, and the check would
-/// only slow down its grabs. Then a submission checks its first grab and one in
-/// [`CHECK_ONE_IN`], until one is refused.
+/// If this many grabs in a row were not refused early, stock is selling, and the check only costs
+/// time. A submission then checks only its first grab and one in [`CHECK_ONE_IN`], until a grab is
+/// refused.
 const UNREFUSED_GRABS_MAX: u64 = 64;
 const CHECK_ONE_IN: u64 = 32;
 

@@ -17,7 +17,7 @@ use super::restore::numbered;
 use super::{cursor_after, cursor_text, time_text};
 use crate::program::Failure;
 
-/// A call-off, and the unrelated changes that a restore to before it discards.
+/// A call-off, and the unrelated later changes that are lost if it is undone.
 #[derive(Debug)]
 pub struct ArchivedCallOff {
     pub series: u64,

@@ -13,7 +13,8 @@ use super::catalog::{ArchiveSeries, BaseFile, unusable};
 use super::resume::Tail;
 use crate::program::Failure;
 
-/// The latest series of `all` whose sales the cluster of `series` began without, if there is one.
+/// If the cluster of `series` started empty although an earlier series in `all` has sales, returns
+/// the latest such series.
 pub(super) fn abandoned_before<'a>(
     all: &'a [ArchiveSeries],
     series: &ArchiveSeries,
@@ -53,8 +54,8 @@ fn end_of_sales(series: &ArchiveSeries) -> Option<UnixMs> {
     (!is_empty).then_some(tail.complete_until)
 }
 
-/// Whether a series began with a promotion that was created at or before `end`. A later base
-/// backup stands in for a damaged one.
+/// Whether a series began with a promotion that was created at or before `end`. If the first base
+/// backup is damaged, a later one is used.
 fn began_with_sales_until(series: &ArchiveSeries, end: UnixMs) -> Result<bool, Failure> {
     let mut problem = series.no_base();
     for base in &series.bases {

@@ -18,7 +18,8 @@ const PAGE: u64 = 1000;
 pub struct FlowFilter {
     pub promotion_id: Option<String>,
     pub order_id: Option<String>,
-    /// The node refuses if its change feed has another id. Defaults to that of the first response.
+    /// The expected history id. A node with another id refuses the request. It defaults to the id
+    /// in the first response.
     pub history: Option<String>,
 }
 
@@ -115,7 +116,7 @@ impl HttpFlowReader {
         (last.is_some() || page.scanned_to.is_none()).then_some(page)
     }
 
-    /// Sends a request. A filtered one lets the node stop at its scan limit.
+    /// Sends a request. If it has a filter, it allows the node to stop at its scan limit.
     async fn get(&self, path: &str, wait: Duration) -> Result<ClientResponse, Failure> {
         if self.filter.promotion_id.is_some() || self.filter.order_id.is_some() {
             let partial = format!("{path}&partial=true");

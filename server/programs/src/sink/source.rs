@@ -94,8 +94,8 @@ async fn read_shard(
     }
 }
 
-/// Returns the next page and a reader after it. The caller's reader stays where it is, so a page
-/// with an unreadable flow is requested again.
+/// Returns the next page, and a reader that is positioned after that page. The caller's reader
+/// stays where it is, so a page with an unreadable flow is requested again.
 async fn read_page(
     client: &Client,
     mut reader: HttpFlowReader,

@@ -29,10 +29,10 @@ pub(crate) enum Fit {
 /// How well a heading row fits, how many of its headings are known, and how many cells it has.
 pub(crate) type Score = (Fit, usize, usize);
 
-/// [`score`] with the user's assignments.
+/// A function that calls [`score`] with the user's column assignments.
 pub(crate) type Scorer<'a> = &'a dyn Fn(&Grid) -> Score;
 
-/// The score of the best heading row. It chooses among separators, and among sheets.
+/// The score of the best heading row. It is used to choose a CSV separator or a sheet.
 pub(crate) fn score(grid: &Grid, mapped: &[Assignment]) -> Score {
     Candidate::find(grid, mapped).map_or((Fit::Incomplete, 0, 0), |found| found.score)
 }

@@ -21,7 +21,7 @@ pub struct Mapping {
     pub filters: Vec<String>,
     /// Columns in which an empty cell has the value of the cell above it.
     pub fill_down: Vec<String>,
-    /// The command line uses these two where its flags are absent.
+    /// The time zone and the currency. The command line uses them unless a flag is given.
     pub time_zone: Option<String>,
     pub currency: Option<String>,
 }

@@ -135,7 +135,8 @@ impl<'a> Table<'a> {
             })
         };
         let holds = |row: &u32| self.holds_promotion(*row, &self.grid.rows[row]);
-        // Categories without any promotion are ids whose quantities are missing.
+        // If no row holds a promotion, the rows that look like categories are ids without
+        // quantities.
         let has_any = self.rows.iter().any(holds);
         let id = self.column(Field::Id).map_or(0, |column| column.at);
         let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();

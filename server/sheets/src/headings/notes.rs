@@ -1,8 +1,8 @@
-//! Checks whether text that is not read states a unit, currency, discount or time zone that the
-//! table is not read with.
+//! Checks unread text for a unit, currency, discount or time zone that differs from those that the
+//! import uses.
 //!
-//! Free text is never applied, and it counts only if a whole phrase of it is a unit. The rows are
-//! scanned once, because every row can be a note.
+//! Free text never changes how the table is read. It stops an import only if a whole phrase in it
+//! is a unit. The rows are scanned once, because every row can be a note.
 
 use std::collections::HashSet;
 
@@ -36,7 +36,7 @@ const TIME_WORDS: &str = "time|timezone|zone|date|hour|start|end|schedule|all|ev
 /// one price.
 const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|second";
 
-/// The units, currencies and discounts that a table is read with.
+/// The units, currencies and discounts that the import uses for a table.
 pub(super) struct Applied<'a> {
     table: &'a Table<'a>,
     currencies: HashSet<&'a str>,

@@ -50,8 +50,8 @@ impl RowReader<'_> {
         Ok(())
     }
 
-    /// The time in the column of `clock`, on the date in its own column. The second time is the end
-    /// of a period, if the cell `may_end` too.
+    /// Reads the time from the column `clock`, and its date from the matching date column. With
+    /// `may_end`, the cell may hold a period, whose end is the second result.
     fn written(&mut self, clock: Field, may_end: bool) -> (FieldAndTime, FieldAndTime) {
         let field = self.given(clock).map_or(clock.day(), |_| clock);
         let day = self.given(clock.day()).filter(|_| field != clock.day());
@@ -73,9 +73,9 @@ impl RowReader<'_> {
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    /// The time from which a date without a year is the next one. For an existing promotion, it is
-    /// the time of its first import, so that a repeated import reads the same date. An update may
-    /// move a start that lies ahead, but never into the past.
+    /// A date without a year means its next occurrence after this time. For an existing promotion,
+    /// this is the time of its first import, so that a repeated import reads the same date. An
+    /// update may move a start that lies ahead, but never into the past.
     fn today(&self) -> Timestamp {
         let options = self.table.options;
         let known = (self.row.promotion_id.as_ref()).and_then(|id| options.existing.get(id));

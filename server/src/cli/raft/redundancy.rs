@@ -65,8 +65,8 @@ fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
 }
 
 /// The data centre that can commit alone, in a cluster that has two or has lost one. With
-/// `removed`, the result is for the cluster without that node, after a spare node has taken its
-/// vote.
+/// `removed`, the result is for the cluster without that node, after a learner has replaced it as a
+/// voter.
 pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Option<String> {
     let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
     for node in &view.nodes {

@@ -1,8 +1,8 @@
 //! Overwrites the rows of erased buyers.
 //!
 //! An `orders_erased` flow names the orders that the cluster still has. The tables also keep purged
-//! orders and all flows, which `buyer_index` finds by the hash in the `pin_erased` flow that
-//! follows.
+//! orders and all flows. A `pin_erased` flow follows with the account's hash, by which
+//! `buyer_index` finds those rows.
 //!
 //! Invariant: an erasure changes only rows from before its log entry. The account may buy again.
 
@@ -33,8 +33,8 @@ pub(super) struct BatchBuyers {
 }
 
 impl Changes {
-    /// Applies a flow of an erasure, or a flow that the node has redacted. Of any other flow, it
-    /// notes the account for later erasures.
+    /// Applies a flow of an erasure, or a flow that the node has redacted. For any other flow, it
+    /// indexes the account for later erasures.
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
         let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
         self.buyers.named.extend(named);

@@ -167,7 +167,7 @@ impl PromotionRow {
             }
             _ => return Self::default(),
         }
-        // Each column is read by itself, so that one unreadable field cannot empty the others.
+        // Each column is read separately, so that one unreadable field cannot empty the others.
         let text = |name: &str| terms[name].as_str();
         let price = Price::deserialize(&terms["price"]).ok();
         PromotionRow {

@@ -1,7 +1,7 @@
 //! The checks before `--reconcile` changes the tables, which may be the only copy of the orders.
 //!
-//! Invariant: without `--force`, the tables follow only a cluster that continues their sales, and
-//! lose an order only after a backup has it.
+//! Invariant: without `--force`, the tables are reconciled only with a cluster that has one of
+//! their promotions. No order is removed until a backup contains it.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -85,7 +85,8 @@ impl SqlSession<'_> {
         Ok(())
     }
 
-    /// The name determines the content, so a session that was interrupted need not write it again.
+    /// Writes the backup unless it exists. The name determines the content, so the file of an
+    /// interrupted run can be reused.
     fn write_backup_once(&self, path: &Path) -> Result<(), Failure> {
         if path.exists() {
             return Ok(());

@@ -3,7 +3,7 @@
 //! Invariant: each column is defined only here. The schema, the statement parameters and the check
 //! of existing tables are all derived from these definitions.
 //!
-//! A later column needs a name that no other table has, because users join the tables and select
+//! A new column needs a name that no other table has, because users join the tables and select
 //! columns without naming their table.
 
 use super::columns::{ColumnValue, TableRow, next_value};
@@ -169,7 +169,8 @@ table! {
         /// `NAME=HASH` for each limited key, with spaces between them.
         key_hashes: Option<String> = later(LongText),
         /// Whether the order's return counts towards `unpaid_per_pin` like an expiry. It is false
-        /// for an offer from a waiting list, which does not even count if it expires.
+        /// for an order that was served with a waiting list's own payment timeout. Such an order
+        /// does not count even if it expires.
         counts_as_unpaid: Option<bool> = later(Flag),
         /// The sum of the refunds in `unit_currency`, if there are any.
         refunded_cents: Option<u64> = later(Number),
@@ -201,7 +202,7 @@ table! {
         closed_at: Option<String> = may(Time),
         created_at: Option<String> = is(Time),
         terms: Option<String> = is(LongText),
-        /// The counters included all flows up to this cursor when the row was written whole.
+        /// When the whole row was last written, its counters included all flows up to this cursor.
         counted_from: u64 = is(Number),
         version: Option<u64> = later(Number),
         created_terms: Option<String> = later(LongText),
@@ -246,7 +247,8 @@ table! {
         only_promotion_id: Option<String> = may(Id),
         /// `buyer_index` is complete if this equals `feed_cursor`.
         indexed_cursor: Option<u64> = later(Number),
-        /// Equals `feed_cursor`, unless a sink that stores no money has written since.
+        /// Equals `feed_cursor`, unless an older sink, which stores no revenue, has written to the
+        /// tables since.
         revenue_cursor: Option<u64> = later(Number),
     }
 }

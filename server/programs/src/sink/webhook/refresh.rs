@@ -12,10 +12,12 @@ use crate::sink::change_source::as_flow;
 use crate::sink::feed::Feed;
 use crate::sink::flow::SinkFlow;
 
-/// A line that is older than this is read again before its first attempt too.
+/// A line is always read again before a retry. If it is older than this, it is also read again
+/// before its first delivery attempt.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// The flows that one request reads: about what a fast receiver takes within [`FRESH_FOR`].
+/// The number of flows that one request reads. A fast receiver accepts about this many within
+/// [`FRESH_FOR`].
 const PAGE_FLOWS: u64 = 1000;
 
 /// Reads from the feed of one sink.
@@ -35,8 +37,8 @@ impl Refresher {
         }
     }
 
-    /// Replaces the first of the consecutive `flows`, and others that the same page has. Waits
-    /// until a node responds.
+    /// Reads one page from the first of the consecutive `flows`, and replaces those that the page
+    /// contains. Waits until a node responds.
     pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) {
         let first = &flows[0];
         let Ok(page) = until_responds(|| self.read_from(first)).await else {

@@ -98,9 +98,9 @@ impl Written {
         Ok(self)
     }
 
-    /// Gives an end that is only a time of day the `date` of its `start`, if both have the same
-    /// offset. In `晚上8点-10点`, the end also takes the part of the day from the start. In
-    /// `晚上10点-2点`, it is on the next day.
+    /// If this end is only a time of day, it gets the `date` of its `start`, provided that both
+    /// have the same offset. In `晚上8点-10点`, the end also takes the part of the day from the
+    /// start. In `晚上10点-2点`, it is on the next day.
     pub fn follow(&mut self, start: &Self, date: Date) {
         let (None, Some(clock), true) = (self.day, self.clock, self.offset == start.offset) else {
             return;

@@ -60,8 +60,8 @@ impl Archive {
         Ok(Archive(parts))
     }
 
-    /// Visits the elements of the part whose path ends with `path`, each with the name of the child
-    /// of the root that it belongs to. Returns whether there is such a part.
+    /// Visits the elements of the part whose path ends with `path`. Each comes with the name of its
+    /// top-level section. Returns whether the part exists.
     pub(super) fn walk(
         &self,
         path: &str,

@@ -2,7 +2,7 @@
 //! have typed, with the formatting that changes its meaning. This file reads what all sheets share,
 //! and `sheet` reads their cells.
 //!
-//! Invariant: everything that is kept is charged to a budget, whatever sizes the file declares.
+//! Invariant: all retained data counts against a memory budget, whatever sizes the file declares.
 
 mod archive;
 mod number_format;
@@ -31,7 +31,8 @@ struct Book {
     sheets: Vec<[String; 3]>,
     /// The file was saved without calculating its formulas.
     is_stale: bool,
-    /// The spreadsheet is asked to calculate them when it opens the file. Libraries set this.
+    /// The file requests a recalculation when it is opened. Libraries that write workbooks set
+    /// this.
     is_calculated_on_load: bool,
     /// The day from which dates count, if it is not the usual one.
     epoch: Option<Date>,

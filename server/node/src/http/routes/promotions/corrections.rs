@@ -1,8 +1,9 @@
 //! An import with `update=true`: creates the new promotions, and corrects those that exist.
 //!
-//! Invariant: a correction is one command, which applies only to the version that it was compared
-//! with. It states the imported quantity and never a number of units to add. So a retry, a crash or
-//! a concurrent change of the stock can neither apply it twice nor lose the other change.
+//! Invariant: a correction is one command, which applies only if the promotion still has the
+//! version that the import read. It states the imported quantity and never a number of units to
+//! add. So a retry, a crash or a concurrent change of the stock can neither apply it twice nor lose
+//! the other change.
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::FieldChange;
@@ -20,7 +21,7 @@ use super::merge_patch::merged;
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
 
-/// How often a promotion is compared again if another request changes it at the same time.
+/// The most attempts to correct a promotion that other requests keep changing.
 const ATTEMPTS_MAX: usize = 8;
 
 /// Returns one result for each offer. `bodies` has the JSON of each offer, which shows the fields
@@ -159,7 +160,7 @@ fn has_original_price(promotion: &Value) -> bool {
 
 /// Merges the fields of `body` into a promotion. Absent fields keep their values.
 fn corrected(mut old: Value, body: &Value) -> Value {
-    // The keys are one list, so a key that is no longer listed loses its limit.
+    // `per_key` is replaced as a whole, so a key that is no longer listed loses its limit.
     if body["limits"].get("per_key").is_some() {
         old["limits"]["per_key"] = Value::Null;
     }

@@ -1,12 +1,14 @@
-//! An order with many exchanges drops its oldest emptied lines, but their rows stay in the tables.
-//! The cluster may then purge their promotions, although the order is still live.
+//! Removes the rows of order lines that the cluster has dropped. An order with many exchanges drops
+//! its oldest emptied lines, but their rows stay in the tables. The cluster may then purge their
+//! promotions, although the order is still live.
 //!
 //! Invariant: no row with units, with granted units or with a refund is removed.
 
 use super::PromotionRows;
 use crate::sink::sql::tables::{LineRow, PromotionRow};
 
-/// Removes the emptied lines of an order whose promotion is purged, or whose pool has no line.
+/// Removes an emptied line if its promotion was purged, or if the order has no line for one of that
+/// promotion's pools.
 pub(super) fn remove(lines: &mut Vec<LineRow>, promotions: &PromotionRows) {
     if !lines.iter().any(is_emptied) {
         return;
