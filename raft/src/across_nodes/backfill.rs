@@ -28,8 +28,8 @@ use crate::runtime::{blocking, capacity};
 /// How often a node checks its logs for gaps.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Delay before retrying a gap that no node could fill. Flows that retention has deleted on all
-/// other nodes remain a gap here until local retention reaches them.
+/// Delay before retrying a gap that no node could fill. If retention has deleted the flows on all
+/// other nodes, the gap remains until this node's retention passes it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bytes of entries per request. The page is small so that it does not delay other syncs.
@@ -169,7 +169,8 @@ impl Node {
         let log = self.store().log(group).map_err(error_text)?;
         let shards = self.groups().shard_group(group);
         let committed = match shards {
-            // The applied index may date from before the group's log was cleared.
+            // Also limit by the log's committed index: the applied index may be outdated if the log
+            // was cleared.
             Some(shards) => {
                 let committed = log.committed().map_or(0, |(index, _)| index);
                 committed.min(*shards.applied.borrow())
@@ -194,8 +195,9 @@ impl Node {
         blocking(inspect).await.map_err(error_text)?
     }
 
-    /// Returns the nodes in `leaving` that can leave the group now. A node can leave if it has no
-    /// flows that a remaining voter still lacks. A majority of those voters must respond.
+    /// Returns the nodes in `leaving` that can leave the group now. A node must stay while it has
+    /// flows that a remaining voter lacks. No node can leave unless a majority of the remaining
+    /// voters respond.
     pub(crate) async fn removable_nodes(
         &self,
         cluster: &Cluster,

@@ -62,7 +62,8 @@ impl Node {
         for node in self.candidate_nodes() {
             let ranges = self.fetch_log_ranges(node, log.log.group()).await;
             let runs = ranges.map(|ranges| ranges.runs);
-            // A node that has just started does not send entries that it has not applied yet.
+            // A node that has the entry but did not send it counts as unreachable. It may have just
+            // started, and not applied the entry yet.
             let lacks_it = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));
             match runs.filter(lacks_it) {
                 Some(runs) => {

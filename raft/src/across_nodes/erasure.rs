@@ -1,7 +1,7 @@
 //! Makes an erasure take effect for the readers of flows and changes on every node.
 //!
-//! Invariant: a node that has restarted serves no older log entry until it has replayed the
-//! erasures that it knew to be committed.
+//! Invariant: after a restart, a node serves no earlier log entry until it has replayed all
+//! erasures that were known to be committed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -36,8 +36,9 @@ impl Node {
         is_done().then_some(()).ok_or(FlowError::Unavailable)
     }
 
-    /// Waits until this node redacts an account up to the log index `through`. Returns false if the
-    /// deadline passes first. Then waits briefly for all other reachable nodes.
+    /// Waits until this node redacts the account `hash` in all entries up to the index `through`.
+    /// Then waits briefly for the other reachable nodes. Returns false if this node does not get
+    /// there before the deadline.
     pub async fn wait_for_erasure(&self, hash: PinHash, through: u64, deadline: Instant) -> bool {
         let shards = &self.groups().shards;
         let mut applied = shards.applied.subscribe();
@@ -47,7 +48,8 @@ impl Node {
         if !is_done() {
             return false;
         }
-        // The list is published just before the applied index, and the erasure follows `through`.
+        // The applied index may not include the erasure yet, because the erased accounts are
+        // published first. The erasure's index is at least `through + 1`.
         let index = (through + 1).max(*shards.applied.borrow());
         let others = self.other_nodes().into_iter();
         let others = join_all(others.map(|node| self.wait_for_node(node, index)));

@@ -52,8 +52,8 @@ impl Node {
         let _ = timeout_at(deadline, wait).await;
     }
 
-    /// Reads some entries, starting with the one in which a reader at the cursor `after` continues.
-    /// Cursor 0 starts at the oldest entry that any reachable node has.
+    /// Reads some entries for a reader at the cursor `after`, starting with the first entry that it
+    /// has not read completely. Cursor 0 starts at the oldest entry that any reachable node has.
     pub async fn feed_chunk(&self, after: u64) -> Result<FeedChunk, FlowError> {
         self.feed_end()?;
         let current = self.committed_log();
@@ -126,8 +126,8 @@ impl Node {
         Ok(FeedChunk { entries, next })
     }
 
-    /// How the shards are spread over logs at `index`, and the logs that have an entry there: at
-    /// least one.
+    /// Returns how the shards were spread over logs at `index`, and the logs that have an entry at
+    /// that index. There is always at least one such log.
     fn logs_at(
         &self,
         index: u64,

@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Reads a shard's flows. Cursor 0 starts at the oldest flow that any reachable node has. Fails
-    /// if `known` is another history.
+    /// if `known`, the history id that the client expects, is not the current one.
     pub async fn flow_page(
         &self,
         known: Option<&str>,
@@ -132,7 +132,8 @@ impl Node {
             },
             ..query
         };
-        // A short page would look like the end of the feed.
+        // Read the rest from another node, because a client would take a short page for the end of
+        // the feed.
         let later = self.remote_flows(rest).await;
         // Retention may have passed the index at which the legacy logs were merged.
         let own = || reader.start(before(gap)).err();

@@ -55,7 +55,7 @@ impl Node {
     }
 
     /// Reads a promotion from the local read view, and never contacts another node. Also returns a
-    /// log index: the promotion includes at least the changes up to it.
+    /// log index. The promotion includes at least all changes up to that index.
     pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(PromotionView, u64)> {
         let group = &self.groups().shards;
         let before = group.read_view_index.load(Ordering::Acquire);

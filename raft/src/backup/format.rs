@@ -308,7 +308,7 @@ impl<R: Read> Reader<R> {
         &self.header
     }
 
-    /// Advances to the next group, whose state subsequent reads return. After the last group it
+    /// Advances to the next group, so that further reads return its state. After the last group,
     /// verifies the end of the file and returns `None`. Unread data of the previous group is
     /// skipped, but still verified.
     ///

@@ -71,7 +71,8 @@ impl Contents {
             .logs()
     }
 
-    /// The cut from which the single sales log continues: past the cuts of all shard logs.
+    /// The cut after which the single sales log continues: the highest index and term of all shard
+    /// logs.
     fn last_cut(&self, of_shards: Cut) -> Cut {
         let cuts = || {
             self.header

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A segment holds only committed entries of one history, and starts exactly after the requested
 //!   position.
-//! - A segment has a `current_at` only if it reaches the end that the leaders' logs had at that
-//!   time.
+//! - A segment has a `current_at` only if it includes everything that the logs of both groups'
+//!   leaders held at that time.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Node {
         let entries = entries.map_err(|failure| match failure {
             ReadFailure::Failed(error) => error,
             ReadFailure::Missing(missing) => match missing.unreachable {
-                // `Forgotten` would make the archiver end its series.
+                // Do not return `Forgotten` here: the archiver would end its series of segments.
                 Some(node) => FlowError::NodeUnreachable { node, oldest: None },
                 None => FlowError::Forgotten {
                     oldest: before(missing.resumes_at),
@@ -115,8 +115,8 @@ impl Node {
         entries.collect()
     }
 
-    /// Waits until this node has applied every entry that the leaders have in their logs now, also
-    /// the uncommitted ones. Returns whether it has.
+    /// Waits until this node has applied every entry that is now in the log of either group's
+    /// leader, including uncommitted entries. Returns whether it succeeded.
     async fn reach_leaders(&self) -> bool {
         let statuses = self.group_statuses();
         for group in GROUPS {

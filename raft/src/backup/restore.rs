@@ -132,8 +132,8 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     })
 }
 
-/// Like [`restore`], for a state of the cluster `source_id` in memory, and the cuts of the sales
-/// log and the meta group. Returns the new cluster's id.
+/// Like [`restore`], but from state in memory instead of a file. `source_id` is the id of the
+/// cluster that the state comes from. Returns the new cluster's id.
 pub(super) fn restore_state(
     source_id: &str,
     replica: &mut Replica,
@@ -178,7 +178,8 @@ pub fn fill(
     Ok(contents)
 }
 
-/// Creates the data directory of a new cluster, whose store `fill` fills. Returns the cluster's id.
+/// Creates the data directory of a new cluster, and calls `fill` to write its store. Returns the
+/// cluster's id.
 fn create(
     options: &RestoreOptions,
     fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
@@ -314,8 +315,8 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
-        // The new cluster has no older node. With an older protocol, its first decisions would
-        // lack facts, such as the buyers of the orders that expire at once.
+        // The new cluster has no older node. With an older protocol, its first records would lack
+        // some fields, such as the buyers of orders that expire right after the restore.
         protocol: protocol::NEWEST,
         audit: state.audit.clone(),
     }
@@ -344,8 +345,8 @@ impl<'a> GroupStart<'a> {
         }
     }
 
-    /// Writes the snapshot, a log that follows it with one membership entry for the new node, and
-    /// the matching vote.
+    /// Writes the snapshot, one membership entry after it, and the matching vote. The membership
+    /// contains only the new node.
     fn write(
         &self,
         store: &Store,

@@ -1,7 +1,7 @@
 //! Point-in-time restore: loads a backup, and applies the segments after it up to a target.
 //!
-//! Invariant: the change sets go through the engine's own replay, and the state always lies between
-//! two requests.
+//! Invariant: the change sets are applied by the engine's own replay code. The state never includes
+//! only a part of a request.
 
 use std::io::Read;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub enum RestoreTarget {
     Time(UnixMs),
     /// The change with this cursor of the change feed, and the rest of its request.
     Cursor(u64),
-    /// The last change before the request that made the change with this cursor.
+    /// Like `Cursor`, but stops just before the request that made the change with this cursor.
     Before(u64),
 }
 
@@ -42,7 +42,7 @@ pub enum RestoreTarget {
 pub struct BaseSummary {
     /// The origin and time of the backup.
     pub header: Header,
-    /// The position that the first segment after it must include.
+    /// The backup's position. The first segment after the backup must include this position.
     pub position: LogPosition,
     /// The change set that the next change set must follow.
     pub last_change_set: ChangeSetId,
@@ -121,7 +121,8 @@ pub struct RestoredPoint {
     /// The time of the last included decision, or else of the backup.
     pub at: UnixMs,
     pub config_version: u64,
-    /// Whether the next version is missing, so that it may have been in effect at the target.
+    /// Whether the archive lacks the version after `config_version`. That version may have been in
+    /// effect at the target.
     pub is_config_uncertain: bool,
     pub promotions: usize,
     pub held_orders: usize,
@@ -223,9 +224,9 @@ impl RollForward {
             }
             change_sets.extend(change_set.map(|change_set| (index, change_set)));
             self.cursor = cursor;
-            // If an entry is restored only in part, the old and the new history differ in it. A
-            // sink looks for lost flows from the start of the new feed, so that start must be
-            // before the entry.
+            // If an entry is restored only in part, it differs between the old and the new history.
+            // The cut must then stay before that entry, because a sink looks for lost flows only
+            // from the start of the new feed.
             if cursor == *cursors_of(index).end() {
                 (self.cut.index, self.cut.term, self.cut.leader) =
                     (index, entry.term, entry.leader);
@@ -271,9 +272,9 @@ impl RollForward {
         })
     }
 
-    /// Removes the versions of the configuration that were written after the target. The two Raft
-    /// groups have no common order, so the time decides. Returns whether the next version is
-    /// missing.
+    /// Removes the configuration versions that were written after the target. They are compared by
+    /// time, because the two Raft groups have no common order. Returns whether a version is missing
+    /// between the last kept one and the first removed one.
     fn drop_later_configs(&mut self) -> bool {
         let until = match self.target {
             RestoreTarget::End => UnixMs(u64::MAX),
@@ -291,7 +292,8 @@ impl RollForward {
     }
 }
 
-/// Where the request starts that made the first event at or after `cursor`, in the entry `index`.
+/// Finds the first event at or after `cursor` in the entry `index`. Returns the cursor at which
+/// that event's request starts.
 fn request_cursor(index: u64, change_set: Option<&[u8]>, cursor: u64) -> Result<u64, DecodeError> {
     let first = *cursors_of(index).start();
     let starts = change_set.map_or(Ok(Vec::new()), request_starts)?;
@@ -300,8 +302,9 @@ fn request_cursor(index: u64, change_set: Option<&[u8]>, cursor: u64) -> Result<
     Ok(first + start.map_or(0, |start| *start as u64))
 }
 
-/// The requests of a change set that have an event up to the cursor `last`, and the cursor of the
-/// last such event. `None` if there is none. `last` lies before the end of the change set's entry.
+/// Cuts a change set after the request of the event at the cursor `last`. Returns the kept part and
+/// the cursor of that event, or `None` if nothing is kept. `last` must be before the end of the
+/// change set's entry.
 fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, DecodeError> {
     // The entry's last event has the cursor of the entry's end, so it is never included.
     let Some(highest) = request_starts(change_set)?.len().checked_sub(2) else {

@@ -7,8 +7,8 @@
 //! ```
 //! Integers are little-endian. The checksum is the CRC-32C of everything before it.
 //!
-//! Invariant: a segment omits the change sets that replicas skip. So every change set in it follows
-//! the change set before it, and a change set that does not is from another log.
+//! Invariant: a segment omits the change sets that replicas skip. So each of its change sets names
+//! the previous one as its predecessor. A change set that names another is from another log.
 
 use bytes::Bytes;
 use qiang_engine::change::events_in;
@@ -63,7 +63,7 @@ pub struct Segment {
     pub after: LogPosition,
     /// The protocol of the cluster, which a reader of the change sets must support.
     pub protocol: u16,
-    /// Set if the segment reaches the end of the leader's log: the time at which it did.
+    /// The time at which the segment reached the end of the leader's log. `None` if it did not.
     pub current_at: Option<UnixMs>,
     /// The versions of the configuration after `after`, oldest first.
     pub configs: Vec<ConfigVersion>,
@@ -88,8 +88,8 @@ impl Segment {
         later.filter_map(|(index, entry)| Some((index, entry.change_set.as_ref()?)))
     }
 
-    /// Checks that each change set after the log index `after` follows the change set before it,
-    /// starting with `previous` if that is known. Returns the id of the last change set.
+    /// Checks that the change sets after the log index `after` form a chain. The first must follow
+    /// `previous`, if that is given. Returns the id of the last change set.
     ///
     /// # Errors
     /// A change set belongs to another log, or cannot be read.

@@ -95,8 +95,8 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
     }
 }
 
-/// A backup that is ready to be written. Its files are open, and the last entry to include from
-/// each group (the cut) is chosen. So its content is fixed, however late it is written.
+/// A backup that is ready to be written. Its input files are open, and each group's cut (the last
+/// entry to include) is chosen. So its content is fixed, however late it is written.
 pub struct Backup {
     header: Header,
     history: String,

@@ -6,8 +6,8 @@
 //! of this process. An origin changes only when the clock is set.
 //!
 //! Invariant: the time is within [`CLOCK_TOLERANCE_MS`] of the median of all known clocks,
-//! including the local one. With an even number of clocks, the median is the point between the two
-//! middle clocks that is nearest to the local clock.
+//! including the local one. With an even number of clocks, any time between the two middle clocks
+//! could be the median. The one nearest to the local clock is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use crate::runtime::Clock;
 
 /// How long a jump of the wall clock must persist before it is accepted, unless a majority of
-/// clocks confirms it. This outlasts a brief mistake of an operator or a time service. It is still
-/// short, because the jump is correct after a machine was suspended.
+/// clocks confirms it. This outlasts a brief mistake of an operator or a time service. It is not
+/// longer, because a jump can be correct, as when a suspended machine resumes.
 pub const CLOCK_JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(10);
 
 /// How long another node's clock reading stays fresh. This outlasts a restart or pause of that
@@ -95,9 +95,9 @@ impl AgreedTime {
         self.0.wall.now()
     }
 
-    /// Records that another node's clock read `reported` at some moment since `requested_at`. It
-    /// assumes the moment that gives the smallest skew, so a slow response never makes a clock look
-    /// wrong.
+    /// Records that another node's clock read `reported` at some moment between `requested_at` and
+    /// now. The moment that gives the smallest skew is assumed, so a slow response never makes a
+    /// clock look wrong.
     pub fn record(&self, node: u64, reported: UnixMs, requested_at: Instant) {
         let at = Instant::now();
         let origin_if = |moment| reported.0.cast_signed().saturating_sub(self.age_ms(moment));

@@ -1,5 +1,5 @@
-//! Steady time, the clock for retention. It decides when this node deletes flows and, as the
-//! leader, orders.
+//! Steady time, the clock for retention. It determines when this node deletes old flows, and when
+//! it purges old orders as the leader.
 //!
 //! Invariant: steady time never runs faster than the monotonic clock. So even if the wall clock
 //! jumps or is wrong for weeks, at most one day's worth of data expires per day. Steady time pauses

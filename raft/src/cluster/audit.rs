@@ -1,7 +1,8 @@
 //! The meta group's part of the audit trail: the changes of the configuration and of the cluster
 //! that clients requested. Changes that the nodes make by themselves are not recorded.
 //!
-//! Invariant: an entry is added by the same log entry as its change, and only if that takes effect.
+//! Invariant: a change and its audit entry come from the same log entry. A change that does not
+//! take effect gets no audit entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

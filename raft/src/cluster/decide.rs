@@ -12,8 +12,8 @@ use crate::cluster::member::{Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Move, plan};
 
 impl Cluster {
-    /// The first revision of a cluster that these nodes found together. The data centre of the
-    /// lowest number is preferred.
+    /// The first revision of a cluster with these founding nodes. The preferred data centre is that
+    /// of the node with the lowest number, ignoring witnesses.
     pub(crate) fn founded_by(nodes: &BTreeMap<u64, NodeInfo>) -> Self {
         let first = nodes.values().find(|info| info.dc != WITNESS_DC);
         let mut cluster = Cluster {
@@ -69,7 +69,8 @@ impl Cluster {
                     if *learner { Duty::Spare } else { Duty::Serves },
                 );
                 next.replan();
-                // Only an operator can request a replacement in another data centre.
+                // A replacement from another data centre must not let one data centre commit alone.
+                // That takes an explicit removal by an operator.
                 if let Some(former) = former.filter(|_| next.is_less_spread_than(self)) {
                     self.check_same_dc(former, info)?;
                 }
@@ -181,8 +182,8 @@ impl Cluster {
     }
 
     /// If the plan moves the leadership from `before` to an unreachable node, chooses the best
-    /// reachable voter instead. A change of the preferred data centre stays within that data
-    /// centre.
+    /// reachable voter instead. For a `PreferDc` change, only voters of the preferred data centre
+    /// are considered.
     fn avoid_unreachable_leader(
         &mut self,
         change: &ClusterChange,

@@ -32,8 +32,8 @@ pub struct Cluster {
     pub placement: Placement,
     /// The latest history (change feed id) that was started because committed entries were lost.
     pub history: Since<14, HistoryChange>,
-    /// The id of the cluster whose stock this one got by a restore. It is empty after a rebuild
-    /// from SQL tables, which do not record it.
+    /// If this cluster was restored: the id of the source cluster. The id is empty after a rebuild
+    /// from SQL tables, because they do not record it.
     pub restored_from: Since<15, String>,
 }
 
@@ -151,7 +151,7 @@ pub enum ClusterRefusal {
 }
 
 impl Cluster {
-    /// Whether `change` adds a node that is a member already, with the requested role.
+    /// Whether `change` adds a node that is already a member and already has the requested role.
     pub(crate) fn has_added(&self, change: &ClusterChange) -> bool {
         let ClusterChange::Add {
             node_id, learner, ..
@@ -184,7 +184,7 @@ impl Cluster {
     }
 
     /// In a cluster with two data centres: the one that has a majority of `voters` by itself, if
-    /// any. It acknowledges grabs that the other data centre does not have.
+    /// any. That data centre can acknowledge a grab before the other one has stored it.
     pub fn dc_with_majority(&self, voters: &[u64]) -> Option<&str> {
         let mut counts = self.voters_by_dc(voters);
         counts.remove(WITNESS_DC);

@@ -1,5 +1,5 @@
-//! The record of a new history (change feed id), which the cluster starts when it finds that it has
-//! lost committed entries. The cursors of those entries now name other flows.
+//! The record of a new history (change feed id). The cluster starts one when it finds that it has
+//! lost committed entries, because the cursors of those entries now name other flows.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,9 @@ pub struct HistoryChange {
     pub(crate) id: String,
     /// The ids that it replaces, oldest first.
     pub(crate) replaces: Vec<String>,
-    /// The term, leader and index of an entry that only the surviving log has. A node takes the new
-    /// id once it has committed this entry, so a node with the lost entries never does.
+    /// The term, leader and index of an entry that only the surviving log has. A node adopts the
+    /// new id once it has committed this entry. So a node that still has the lost entries never
+    /// adopts it.
     pub(crate) entry: (u64, u64, u64),
 }
 

@@ -13,8 +13,7 @@
 //! - The lease proves that no other leader has committed anything newer.
 //! - A grab goes to the sequencer if a shard may already know its order id, pin or IP address, even
 //!   from an uncommitted change.
-//! - A refusal overtakes only those undecided commands that cannot affect it, and whose results it
-//!   cannot change.
+//! - A refusal may overtake a queued command only if neither can change the other's result.
 
 use std::sync::atomic::Ordering;
 
@@ -44,8 +43,9 @@ pub struct EarlyResponder {
 
 impl EarlyResponder {
     /// Answers a command at once if the result is certain. `None` means that the command must go to
-    /// the sequencer. `sent_to` is the shard that it is addressed to, if any. `unsubmitted` are
-    /// the earlier commands that the caller will still queue. Only a refusal checks them.
+    /// the sequencer. `sent_to` is the shard that the command is addressed to, if any.
+    /// `unsubmitted` are earlier commands that the caller has not queued yet. They matter only for
+    /// a refusal.
     pub fn answer(
         &self,
         group: &ShardGroup,
@@ -121,8 +121,9 @@ impl EarlyResponder {
                 if overtaken > refused.overtakes_max || !may_overtake(&grab.order_id, unsubmitted) {
                     return None;
                 }
-                // Check the lease after reading the view, for the `term` that was read before the
-                // view. A valid lease then proves that no other node was leader in between.
+                // The order matters: `term` was read first, then the view, and the lease is checked
+                // last. A valid lease for `term` then proves that no other node was leader in
+                // between.
                 if !group.is_confirmed_leader(term, self.lease.get()) {
                     return None;
                 }

@@ -54,8 +54,8 @@ impl Router {
         result
     }
 
-    /// A leader that runs an older version looks for a promotion on shard 0 unless the read is
-    /// addressed to its shard. So the reads that found nothing are repeated with their shards.
+    /// Repeats the reads that found no promotion, each addressed to its own shard. Without that
+    /// address, a leader of an older version looks only on shard 0.
     async fn repeat_missed_reads(
         &self,
         target: Target,
@@ -103,7 +103,8 @@ impl Router {
             Target::Leader(leader) => (leader, 0),
             Target::Relay(node) => (node, RELAY_FLAG),
         };
-        // An older leader could not decode such a command. The server refuses it before this.
+        // Never send a command that an older leader cannot decode. Normally the server has already
+        // refused it.
         let active = self.groups.peers.credentials().active_protocol();
         let is_too_new = |command: &Command| command.min_protocol_version() > active;
         if active < protocol::NEWEST && commands.iter().any(is_too_new) {
@@ -133,9 +134,10 @@ impl Router {
 
     /// Waits for the response until the deadline, or until another node has replaced the leader.
     ///
-    /// A frozen leader's connection stays open for seconds, although its successor is selling. A
-    /// leader that is alive responds at once when it is replaced, and a definite result is better
-    /// than an unknown outcome. So the new leader must be seen in two consecutive checks.
+    /// The connection to a frozen leader stays open for seconds, while its successor is already
+    /// selling. A live leader, however, responds as soon as it is replaced, and its result is
+    /// better than an unknown outcome. To give it time, the new leader must be seen in two
+    /// consecutive checks.
     async fn await_response(
         &self,
         mut call: Call,

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::mailbox::command_list::{CommandResult, PerCommand};
 
-/// Added to the shard number by a node that cannot reach the leader, to request a relay. Older
-/// nodes treat the result as an unknown shard and respond with `NotLeader`.
+/// Added to the shard number to request a relay, when the sender cannot reach the leader. Older
+/// nodes treat the sum as an unknown shard and respond with `NotLeader`.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
 /// A special shard number: the leader routes each command in the request to its own shard.

@@ -99,7 +99,7 @@ impl ReadView {
         view
     }
 
-    /// The smallest remainder of a promotion's pools, if it has any.
+    /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.
     pub(crate) fn pool_remaining(&self, promotion: &Promotion) -> Option<u64> {
         let remaining = |pool| self.with_promotion(pool, |pool| pool.counters().remaining);
         let pools = promotion.terms.pools.iter();

@@ -128,8 +128,9 @@ impl<'a> RetryState<'a> {
         self.unknown[position] && !self.commands[position].is_read()
     }
 
-    /// Ends the retries of the writes that a later command has overtaken. A grab is still retried
-    /// after later grabs, because grabs are independent. A read is too, because it changes nothing.
+    /// Fails each unresolved write that a later command has overtaken. A grab is still retried if
+    /// only other grabs have overtaken it, because grabs are independent. An overtaken read changes
+    /// nothing, so it is always retried.
     pub fn fail_overtaken(&mut self) {
         let (mut any_decided, mut other_decided) = (false, false);
         for position in (0..self.commands.len()).rev() {

@@ -32,8 +32,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A forwarded list is no longer checked for early refusals once this many more of its grabs need
-/// the sequencer than were refused. The checks would only slow down the grabs of a running sale.
+/// Checking a forwarded list for early refusals stops once the unrefused grabs outnumber the
+/// refused ones by this much. Further checks would only slow down the grabs of a running sale.
 const UNREFUSED_SURPLUS_MAX: usize = 4;
 
 /// The node to which commands are sent.
@@ -49,7 +49,8 @@ fn index_of(shard: ShardId) -> Option<ShardIndex> {
     (shard != ANY_SHARD).then(|| shard.shard_index())
 }
 
-/// The results of a list in its order: each early result, or else the next decided one.
+/// Merges the results of a list. Each position gets its early result, or else the next result from
+/// `decided`.
 fn merge(
     early: Vec<Option<CommandResult>>,
     decided: PerCommand<CommandResult>,
@@ -253,8 +254,8 @@ impl Router {
 
     /// Answers a forwarded list without the sequencer, if it has only reads.
     ///
-    /// The list may be a transaction, whose reads must see no other client's change in between. So
-    /// reads are answered only all together, and from one state of the read view.
+    /// The list may be a transaction, so no other client's change may come between its reads.
+    /// Therefore either all reads are answered from one state of the read view, or none is.
     fn answer_reads(
         &self,
         shard: ShardId,
@@ -394,7 +395,8 @@ impl Router {
         }
     }
 
-    /// The leader, as far as this node knows. If this node runs no replica, a node that does.
+    /// The leader, as far as this node knows. If this node runs no replica, returns another voter
+    /// instead, chosen by `attempt`.
     fn leader(&self, attempt: usize) -> Option<u64> {
         let leader = |metrics: &RaftMetrics<TypeConfig>| {
             let runs = metrics.running_state.is_ok();
@@ -413,8 +415,9 @@ impl Router {
         others.get(attempt % others.len().max(1)).copied()
     }
 
-    /// Whether waiting for a leader is pointless: this node was excluded from the cluster, sales
-    /// are suspended, or its shards or store have stopped and there is no other voter.
+    /// Whether waiting for a leader is pointless. It is if this node was excluded from the cluster,
+    /// or if sales are suspended. It also is if this node is the only voter, and its shards or its
+    /// store have stopped.
     fn is_waiting_pointless(&self) -> bool {
         let group = &self.groups.shards;
         let is_excluded = self.groups.peers.credentials().exclusion().is_some();

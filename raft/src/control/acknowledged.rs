@@ -1,11 +1,12 @@
 //! Records how far each voter has acknowledged the committed log. If entries are lost later, this
 //! identifies the node that was started on an old copy of its data.
 //!
-//! The sales leader writes the file while some voter lags. Only then can the loss of one node's
-//! data lose committed entries.
+//! The sales leader writes the file only while some voter lags. At other times, all voters have the
+//! committed entries, so one node's data loss cannot lose them.
 //!
-//! Invariant: a node has acknowledged at least the recorded index. The file is only evidence for a
-//! message, so it is not synced, and a lost or damaged file names no node.
+//! Invariant: each voter has acknowledged at least its recorded index. The file serves only to name
+//! a node in an error message, so it is not synced. If it is lost or damaged, the message names no
+//! node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

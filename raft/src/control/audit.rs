@@ -40,8 +40,8 @@ pub struct AuditTrails {
 }
 
 impl Node {
-    /// A handle of this node whose changes of the configuration and the cluster are recorded in the
-    /// audit trail. `by` is the name of the client's token.
+    /// Returns a handle of this node that records its changes of the configuration and the cluster
+    /// in the audit trail. `by` is the name of the client's token.
     #[must_use]
     pub fn acting_for(&self, by: Option<&str>) -> Node {
         let by = by.map(str::to_owned);
@@ -107,7 +107,8 @@ impl Node {
         Some(raft.with_metrics(|metrics| metrics.last_applied)?.index)
     }
 
-    /// Adds this handle's requester to a request, if it has one and all nodes can read it.
+    /// Adds this handle's requester, if any, to a request. Does nothing until all nodes support the
+    /// audit trail.
     pub(super) fn with_requester(&self, request: MetaRequest) -> MetaRequest {
         match &self.requester {
             Some(requester) if self.protocol_version() >= protocol::AUDIT => {
@@ -117,8 +118,9 @@ impl Node {
         }
     }
 
-    /// On the meta leader: adds the requester to a command, if there is one and all nodes can read
-    /// it. `request` is the change of the desired state that led to the command.
+    /// On the meta leader: adds the requester, if any, to a command. Does nothing until all nodes
+    /// support the audit trail. `request` is the change of the desired state that led to the
+    /// command.
     pub(super) fn audited(
         &self,
         command: MetaCommand,

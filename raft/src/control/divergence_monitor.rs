@@ -1,5 +1,5 @@
 //! Decides which side has diverged when a leader's log contradicts this node's committed entries,
-//! and gives the operator the nodes to act on.
+//! and tells the operator which nodes to act on.
 //!
 //! If a quorum still has this node's log, the other leader is the one that diverged. Otherwise this
 //! node marks its own replica as diverged, and is no longer ready.
@@ -63,7 +63,7 @@ impl DivergenceMonitor {
         let is_superseded = found.has_committed
             && found.is_current()
             && node.leads_with_quorum(found.leader.node_id, group).await;
-        // A change of the other log's leader must not change the advice.
+        // Keep the earlier advice while the other log is only electing a new leader.
         if !is_superseded && found.is_current() && state.is_diverged() {
             return;
         }

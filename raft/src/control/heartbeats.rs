@@ -18,9 +18,9 @@ use crate::runtime::{sleep_to_tick, spawn};
 /// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends heartbeats to all nodes with a higher id, whose responses are heartbeats too. Runs until
-/// the task is dropped. It ends early if the store fails, so that other nodes consider this one
-/// down.
+/// Sends heartbeats to all nodes with a higher id. Their responses count as their heartbeats. Runs
+/// until the task is dropped. It ends early if the store fails, so that other nodes consider this
+/// one down.
 pub async fn run_heartbeats(node: Node) {
     let interval = node.options().timing.node_heartbeat_interval();
     let mut leaderless = Leaderless::new();
@@ -69,7 +69,8 @@ impl Node {
     }
 }
 
-/// Requests the clock of one other node, in rotation, and of every node without a reading.
+/// Requests the clock of one other node, in rotation. Also requests every clock that has no reading
+/// yet.
 fn compare_clocks(node: &Node, heartbeat: usize) {
     let clock = &node.inner.clock;
     clock.compare();

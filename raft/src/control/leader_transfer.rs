@@ -2,8 +2,8 @@
 //! this node is shutting down.
 //!
 //! Invariant: the sequencer is paused from before the transfer until the target has become leader
-//! or has failed to. It decides nothing that the next leader could lack, and the lease of the
-//! transferred term is revoked.
+//! or the transfer has failed. So it decides nothing that the next leader could lack. This node
+//! also revokes its lease for the current term.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::log::group_id::{GROUPS, name};
 use crate::node::Node;
 use crate::runtime::spawn;
 
-/// Time for the target to replicate the existing log, while this node still accepts writes. A
-/// target with a slower disk would make all clients wait.
+/// Time for the target to replicate the existing log, while this node still accepts writes. If the
+/// target is slower, the transfer is abandoned, because all clients would have to wait for it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Time for the target to apply the entries that this node has applied, and how often it is asked.
@@ -139,7 +139,8 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // The transfer request may reach the target even after this node has timed out.
+        // Revoke the lease first: the transfer request may reach the target even after this node
+        // has timed out.
         if let Some(shard) = self.groups().shard_group(group) {
             shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }

@@ -12,7 +12,8 @@ use crate::node::messages::{LastCommitted, ShardRequest};
 use crate::peer::CallError;
 use crate::peer::rpc::{MessageKind, RpcError};
 
-/// Timeout of the comparison before a snapshot. It is half the sender's timeout of a chunk.
+/// Timeout of the comparison that precedes a snapshot. It is half of the sender's timeout for one
+/// snapshot chunk.
 const SNAPSHOT_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
@@ -25,8 +26,8 @@ impl Node {
     }
 
     /// Requests the last entry up to `index_max` that `node` has committed. Returns the response if
-    /// that entry contradicts the entries committed on this node. Before protocol 14, it sends no
-    /// request and finds nothing, so an older node never causes an error.
+    /// that entry contradicts the entries committed on this node. Before protocol 14, no request is
+    /// sent and the result is `None`, so an older node never causes an error.
     pub(super) async fn find_contradiction(
         &self,
         node: u64,
@@ -72,9 +73,9 @@ impl Node {
     }
 }
 
-/// Whether a snapshot is accepted although the comparison failed. A node that was down while the
-/// sender joined or moved learns the sender's address only from the meta snapshot. It would wait
-/// for ever if that snapshot required a connection to the sender.
+/// Whether a snapshot is accepted although the comparison failed. The sender may have joined or
+/// moved while this node was down. Only the meta snapshot then has the sender's address, so
+/// accepting that snapshot must not require a connection to the sender.
 fn may_skip_comparison(group: GroupId, error: &RpcError) -> bool {
     group == META_GROUP && matches!(error, RpcError::Call(CallError::NotSent(_)))
 }

@@ -1,11 +1,11 @@
 //! Starts a new history (change feed id) when the cluster has lost committed entries. Readers then
 //! get an error, instead of continuing from a cursor that now names another flow.
 //!
-//! If a follower does not catch up, the sales leader compares their logs. It records the new id in
-//! the desired state, from which each node takes it.
+//! If a follower does not catch up, the sales leader compares its own log with the follower's. If
+//! they contradict each other, it records a new id in the desired state, where every node finds it.
 //!
-//! Invariant: the history changes only on proof, which is two committed entries that cannot be in
-//! one log.
+//! Invariant: the history changes only on proof of a loss: two committed entries that cannot both
+//! be in the same log.
 
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_storage::node_number;
@@ -20,8 +20,8 @@ use crate::node::survey::REPORT_TIMEOUT;
 use crate::runtime::{blocking, random_u64};
 
 impl Node {
-    /// On the sales leader: starts a new history if a follower has committed entries under the
-    /// current one that this log lacks.
+    /// On the sales leader: starts a new history if this log lacks entries that a follower has
+    /// committed in the current history.
     pub(super) async fn start_history_if_entries_are_lost(&self) {
         let groups = self.groups();
         let committed = groups.shards.with_metrics(|metrics| {

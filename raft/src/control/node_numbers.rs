@@ -18,10 +18,11 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Node {
-    /// The number for the node at this peer address. Without a leader it is chosen from local
-    /// state, because a node may join a cluster that has no quorum.
+    /// The number for the node at this peer address. If there is no meta leader, this node chooses
+    /// the number itself, because joining must also work in a cluster without a quorum.
     pub(crate) async fn number_for(&self, address: String) -> Result<u64, String> {
-        // A non-member could assign the number of a member that it does not know.
+        // Wait until this node is a member. Before that, it may not know all members, and could
+        // assign a number that is in use.
         let mut state = self.meta_state();
         let is_member = state.wait_until(|state| state.cluster.nodes.contains_key(&self.node_id()));
         let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();

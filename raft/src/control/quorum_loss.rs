@@ -48,7 +48,8 @@ impl Node {
 
 /// Whether a leader sends no heartbeats when it has been without a quorum for this long.
 fn is_silent(without_quorum: Duration, timing: Timing) -> bool {
-    // A follower starts an election within half of this time.
+    // The length of each silent or probing phase. A follower starts an election within half a
+    // phase.
     let phase_ms = 2 * (timing.election_ms_min + timing.election_ms_max());
     let overdue = without_quorum.checked_sub(timing.quorum_timeout());
     overdue.is_some_and(|overdue| (overdue.as_millis() / u128::from(phase_ms)).is_multiple_of(2))

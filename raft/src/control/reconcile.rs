@@ -145,7 +145,8 @@ impl Node {
                 .or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
             // A node that must not lead, or must leave the group, transfers leadership first. If it
-            // left as the leader, its successor's election would not wait for its lease to expire.
+            // left while leading, a successor could be elected before this node's lease has
+            // expired.
             let own = cluster.nodes.get(&self.node_id());
             let leads = own.is_some_and(Member::leads);
             let goes = !leads || !cluster.voters().contains(&self.node_id());
@@ -298,8 +299,8 @@ impl Node {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
             *id != own && !is_witness && votes(*id) && self.is_healthy(group, *id)
         };
-        // A node that must not lead accepts any eligible leader, not just the planned one. A node
-        // that leaves the group accepts any voter.
+        // If this node must not lead, any eligible node may take over, not just the planned one. If
+        // this node leaves the group, any voter may take over.
         let takes = |id: &u64| is_planned(*id) || goes && leads(*id) || leaves;
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();

@@ -1,8 +1,9 @@
-//! Suspends the sales of a restored cluster while any of its nodes is in contact with a member of
-//! the source cluster. Each node reports such a contact to the leader in its heartbeats.
+//! Suspends the sales of a restored cluster while any of its nodes can reach a member of the source
+//! cluster, from which the backup was taken. Each node reports such a contact to the leader in its
+//! heartbeats.
 //!
-//! One member is enough. It may belong to a majority that this cluster cannot reach, and a forced
-//! recovery lets it sell alone.
+//! One such member is enough. It may belong to a majority that this cluster cannot reach. It could
+//! also sell alone after a forced recovery.
 //!
 //! Invariant: nothing is stored, so sales resume by themselves once that member has stopped.
 

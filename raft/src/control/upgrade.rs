@@ -2,7 +2,7 @@
 //!
 //! Invariant: the cluster switches only if every node supports the protocol. Unless an operator
 //! finalizes the upgrade, every node must also have been ready for [`UPGRADE_DELAY`], and none may
-//! hold the upgrade.
+//! have the setting `upgrade.hold`.
 
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ impl Node {
     }
 
     /// Whether the cluster still uses the protocol of an older release. The oldest protocol does
-    /// not count, because no release has it as its newest. A cluster uses it only after an upgrade
-    /// that converted the data directory.
+    /// not count, because it is not the newest protocol of any release. A cluster uses that
+    /// protocol only after an upgrade that converted the data directory.
     pub fn is_rollback_possible(&self) -> bool {
         (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.protocol_version())
     }
@@ -128,7 +128,8 @@ impl Node {
         join_all(calls).await.into_iter().collect()
     }
 
-    /// This node's readiness for the switch. The first call that finds it ready starts the delay.
+    /// This node's readiness for the switch. The upgrade delay starts with the first call that
+    /// finds the node ready.
     pub(crate) fn upgrade_readiness(&self) -> UpgradeReadiness {
         let report = self.report();
         let serves = |group: &GroupStatus| group.has_quorum && (group.deciding || !group.leads);

@@ -1,6 +1,6 @@
-//! A witness votes, but campaigns only as a last resort. If it has entries that the remaining
-//! voters lack, they cannot win its vote, and only a leader can give them those entries. The
-//! witness then leads until one of them has caught up, and `reconcile` transfers the leadership.
+//! A witness votes, but campaigns only as a last resort. The remaining voters cannot win its vote
+//! if they lack some of its entries, and only a leader can send them those entries. So the witness
+//! leads until one of them has caught up. Then `reconcile` transfers the leadership.
 //!
 //! Invariant: a witness never deposes a leader, because it uses pre-vote.
 

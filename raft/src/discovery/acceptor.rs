@@ -1,8 +1,8 @@
 //! The acceptor of single-decree Paxos, whose state is the file `founding` in the data directory.
 //!
-//! Invariant: a promise or an acceptance is on disk before its response is sent. It is given only
-//! to a request for this directory's token, so a node that has lost its volume cannot complete a
-//! round that its former self began.
+//! Invariant: a promise or an acceptance is on disk before its response is sent. A request must
+//! name this directory's token, a random number that identifies it. So a node that has lost its
+//! volume cannot complete a round that it began with the old volume.
 
 use qiang_engine::codec;
 use qiang_storage::{FoundingFile, OpenError, Store};

@@ -1,4 +1,5 @@
-//! Admission: the meta leader adds a node without data, in place of its former self if it has one.
+//! Admission: the meta leader adds a node without data. If the node was a member before it lost its
+//! data, it replaces that member.
 //!
 //! Invariants:
 //! - A node is admitted before it creates its data directory. So it never stores a number that the
@@ -85,8 +86,8 @@ impl Node {
             Some(number) => number,
             None => self.number_of_candidate(cluster, &candidate.info).await?,
         };
-        // The token's id is used up if the node was admitted earlier, and removed before it
-        // started.
+        // If the node was admitted earlier and removed before it started, the id made from its
+        // token cannot be used again. It then gets a random id.
         let node_id = new_node_id(number, candidate.token)
             .filter(|id| !cluster.removed.contains(id))
             .or_else(|| new_node_id(number, random_u64()))
@@ -119,8 +120,9 @@ impl Node {
         cluster.voters().contains(&id) || GROUPS.into_iter().any(votes_in)
     }
 
-    /// The number of the unreachable member with the same name, otherwise of the member with the
-    /// same address, otherwise a free number.
+    /// Chooses the candidate's number. The first choice is that of an unreachable member with the
+    /// same name. The second is that of the member with the same address. Otherwise it is a free
+    /// number.
     async fn number_of_candidate(&self, cluster: &Cluster, info: &NodeInfo) -> Result<u64, String> {
         let members = || cluster.nodes.iter();
         let namesakes = members().filter(|(_, member)| member.info.name == info.name);

@@ -1,7 +1,7 @@
-//! The request of a node without data to be added to the cluster that it has found.
+//! A node without data has found a cluster, and asks to be added to it.
 //!
-//! Invariant: the node joins only a cluster that has a member at a listed address, and never
-//! chooses between several.
+//! Invariant: the node joins a cluster only if one of its members has an address listed in
+//! `--peers`. If there are several such clusters, it joins none.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,8 +23,8 @@ pub async fn request_admission(
     survey: &Survey,
     seen: &str,
 ) -> Result<Identity, String> {
-    // Other addresses may be outdated, or belong to an unrelated cluster that calls an address of a
-    // former member. So only the listed addresses decide which cluster to join.
+    // Only the listed addresses determine which cluster to join. Other addresses may be outdated.
+    // They may also belong to an unrelated cluster, whose former member had this node's address.
     let greeted = survey
         .listed_contacts()
         .filter(|(_, contact)| contact.greeting.is_ok());

@@ -1,5 +1,5 @@
-//! The founding of a cluster, which is its id and its first voters, and the proposer of
-//! single-decree Paxos that has one founding chosen.
+//! A founding, which is a new cluster's id and first voters. This module also has the proposer of
+//! single-decree Paxos, by which the nodes choose one founding.
 //!
 //! Invariant: a new founding is proposed only if no node of a quorum has accepted another one.
 
@@ -165,7 +165,8 @@ impl<'a> Electorate<'a> {
         let prepare = |to| DiscoveryRequest::Prepare { to, ballot };
         let promises: BTreeMap<u64, Option<(Ballot, Founding)>> =
             self.call_quorum(node, &all, prepare).await?;
-        // The proposer's own promise keeps it from using this ballot again after a restart.
+        // The proposer must be among the nodes that promised. Its stored promise keeps it from
+        // reusing this ballot after a restart.
         if !promises.contains_key(&node.token()) {
             return Err("another node has made a newer proposal".to_owned());
         }

@@ -68,7 +68,7 @@ impl Node {
         peers
     }
 
-    /// The members of other clusters that respond at the listed addresses, with these addresses.
+    /// The members of other clusters that respond at the listed addresses, each with its address.
     pub(crate) async fn listed_foreign_members(&self) -> Vec<(String, PeerIdentity)> {
         let own = self.store().identity().cluster_id;
         let (transport, peers) = (&self.inner.discovery.transport, self.listed_peers());
@@ -93,7 +93,8 @@ impl Node {
             .other_nodes()
             .into_iter()
             .filter_map(|id| book.address(id));
-        // After a recovery, a founder that has never started must join as a new node.
+        // After a recovery, do not report the founding: a founder that has never started must then
+        // join as a new node.
         let is_recovered = self.store().identity().incarnation > FIRST_INCARNATION;
         Greeting {
             address: discovery.transport.address.clone(),

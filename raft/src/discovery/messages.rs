@@ -49,7 +49,8 @@ pub struct NodeCandidate {
 }
 
 impl NodeCandidate {
-    /// Its addresses, data centre and name as the node with this number.
+    /// The node's addresses, data centre and name. If it has no name, it gets the default name for
+    /// `number`.
     pub fn info_as(&self, number: u64) -> NodeInfo {
         let mut info = self.info.clone();
         if info.name.is_empty() {

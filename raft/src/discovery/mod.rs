@@ -1,5 +1,5 @@
-//! Discovery: how nodes that know only a list of addresses found a cluster, join one, and find each
-//! other after their addresses have changed. docs/internals/decisions.md#automatic-founding
+//! Discovery: how nodes that know only a list of addresses create a cluster, join one, and find
+//! each other after their addresses have changed. docs/internals/decisions.md#automatic-founding
 //! explains the design.
 //!
 //! | module | purpose |
@@ -11,8 +11,8 @@
 //! | `member` | a running node responds to greetings, and looks for members that have moved |
 //! | `messages`, `transport` | the requests, and their authentication |
 //!
-//! Invariant: a cluster is founded only by a quorum of nodes that are all empty, and that have all
-//! recorded the founding on disk before the cluster exists.
+//! Invariant: a cluster is founded only by a quorum of empty nodes. All of them record the founding
+//! on disk before the cluster exists.
 
 mod acceptor;
 mod admission;

@@ -45,8 +45,8 @@ impl Contact {
 /// The result of one round.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// For each entry of the list of peers, its addresses. An entry that does not resolve stands
-    /// for itself.
+    /// The addresses of each entry in the list of peers. If an entry does not resolve, the entry
+    /// itself is used as the address.
     listed: Vec<Vec<String>>,
     /// The contacts by address.
     pub contacts: BTreeMap<String, Contact>,
@@ -122,8 +122,8 @@ impl Survey {
             .filter(move |(address, _)| is_listed(address))
     }
 
-    /// Whether the empty nodes with these tokens have more than half of the listed addresses. Of a
-    /// name with IPv4 and IPv6 addresses, only one version counts.
+    /// Whether the empty nodes with these tokens have more than half of the listed addresses. If a
+    /// name resolves to both IPv4 and IPv6 addresses, only those of one IP version count.
     pub fn covers_listed(&self, tokens: &BTreeSet<u64>) -> bool {
         let is_covered = |address: &&String| {
             let candidate = self.contacts.get(*address).and_then(Contact::candidate);

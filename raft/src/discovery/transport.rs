@@ -1,8 +1,8 @@
 //! Sends and receives discovery requests, and authenticates them with the shared secret.
 //!
-//! Invariant: a node with a secret acts only on requests and responses that carry an HMAC-SHA256 of
-//! that secret. The secret itself is never sent. A response is bound to its request by a nonce.
-//! Requests may be replayed, so each of them is idempotent.
+//! Invariant: a node with a secret acts only on requests and responses that are signed with that
+//! secret (HMAC-SHA256). The secret itself is never sent. A response is bound to its request by a
+//! nonce. Requests may be replayed, so each of them is idempotent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -91,7 +91,8 @@ impl DiscoveryTransport {
             .await
     }
 
-    /// Sends a request to a node's advertised address, for which its certificate must be valid.
+    /// Sends a request to a node's advertised address. With TLS, the node's certificate must be
+    /// valid for that address.
     pub async fn call<T: DeserializeOwned>(
         &self,
         address: &str,

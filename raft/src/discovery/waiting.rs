@@ -1,8 +1,8 @@
 //! A node without data. It surveys its peers until it is admitted to their cluster, or has founded
 //! one with them.
 //!
-//! Invariant: a process that has been greeted by a node with data takes part in no founding from
-//! then on.
+//! Invariant: once this process has received a greeting from a node with data, it takes part in no
+//! founding.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,8 +28,8 @@ use crate::runtime::{blocking, random_below};
 /// The shortest pause between two surveys. A random pause of up to the same length is added.
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);
 
-/// For this many surveys that find a quorum, only the node with the lowest token proposes. Then the
-/// others do too, because that node may not reach a quorum itself.
+/// At first, only the node with the lowest token proposes. After this many surveys that find a
+/// quorum, the others propose too, because that node may be unable to reach a quorum.
 const DEFERRED_SURVEYS: u32 = 10;
 
 /// A node that has no cluster yet. Clones share it.
@@ -51,9 +51,9 @@ struct WaitingState {
 struct Knowledge {
     /// Whether it has completed a survey. Before that, it could overlook a reachable cluster.
     has_surveyed: bool,
-    /// The first cluster of which it has authentic evidence.
+    /// The first cluster that an authenticated message has revealed.
     cluster_id: Option<String>,
-    /// A cluster that the latest survey saw at a listed address, authentic or not.
+    /// A cluster that the latest survey saw at a listed address, even without authentication.
     visible_cluster_id: Option<String>,
     /// The chosen founding, if this node has proposed it or is one of its voters.
     chosen: Option<Founding>,
@@ -189,8 +189,8 @@ impl WaitingNode {
                     .cluster_id
                     .get_or_insert_with(|| cluster_id.to_owned());
             }
-            // Other nodes do not forward a founding. A forwarded founding could outlive all nodes
-            // that have data.
+            // Keep the founding only if this node is one of its voters. If other nodes passed it on
+            // too, it could outlive all nodes that have data.
             if chosen.is_some_and(|chosen| chosen.identity_of(self.token()).is_some()) {
                 knowledge.chosen = chosen.cloned();
             }

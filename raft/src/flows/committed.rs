@@ -1,7 +1,8 @@
 //! The committed entries of one log. Flows, changes, the timeline and log segments all read the log
 //! through this module.
 //!
-//! Invariant: every returned entry is applied, and a skipped entry has no change set.
+//! Invariant: every returned entry is applied. An entry that the replicas skipped is returned
+//! without its change set.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(crate) struct CommittedLog {
     pub log: GroupLog,
     /// The index after the last entry to read.
     pub end: u64,
-    /// The skipped entries of a legacy log, ascending. The group knows those of the sales log.
+    /// The skipped entries of a legacy log, ascending. For the sales log, `group` has that list.
     legacy_skipped: Option<Arc<[u64]>>,
 }
 
@@ -81,8 +82,8 @@ impl CommittedLog {
         Ok(entries)
     }
 
-    /// A reset of the group clears its log and its list of skipped entries. A concurrent read could
-    /// then return skipped records, or report a gap that does not exist.
+    /// Fails if the group has been reset, which clears its log and its list of skipped entries. A
+    /// concurrent read could then return skipped records, or report a gap that does not exist.
     pub fn check_not_reset(&self) -> Result<(), FlowError> {
         if *self.group.applied.borrow() < self.applied {
             return Err(FlowError::Unavailable);

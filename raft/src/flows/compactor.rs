@@ -232,8 +232,8 @@ fn next_snapshot_bytes(groups: &Groups) -> u64 {
 }
 
 impl Node {
-    /// The free disk space with which retention can delete any expired flow: room for two new
-    /// snapshots, and the log's reserve.
+    /// The free disk space that retention needs to delete all expired flows: room for two new
+    /// snapshots, plus the log's reserve.
     pub fn disk_needed_bytes(&self) -> u64 {
         2 * next_snapshot_bytes(self.groups()) + LOG_RESERVE_BYTES
     }
@@ -373,8 +373,8 @@ impl SnapshotThreshold {
     /// The threshold after a snapshot of `snapshot_bytes`.
     ///
     /// The log must grow by the snapshot's size. So snapshots at most double the bytes written, and
-    /// a restart replays at most about as much as it loads. The entry threshold is the number of
-    /// entries that replay in the time the snapshot loads. So a few small entries do not cause a
+    /// a restart replays at most about as much as it loads. Replaying the threshold's number of
+    /// entries takes about as long as loading the snapshot. So a few small entries do not cause a
     /// large state to be rewritten repeatedly.
     fn after(snapshot_bytes: u64, snapshot_entries: u64) -> Self {
         SnapshotThreshold {

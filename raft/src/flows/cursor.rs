@@ -43,9 +43,9 @@ pub(crate) fn next_entry(cursor: u64) -> u64 {
 
 /// Whether a reader at the cursor `after` has read the flow at this position of its entry.
 ///
-/// Older versions gave an entry's last record its actual position instead of [`LAST`], and such
-/// cursors still count. The exception is `flow.cursor - 1`, which always means that the flow is
-/// unread.
+/// Older versions gave an entry's last record its actual position instead of [`LAST`]. A reader
+/// with such an old cursor has read that record too. The exception is the cursor `flow.cursor - 1`,
+/// which always means that the flow is unread.
 pub(super) fn is_read(flow: &Flow, position: u64, after: u64) -> bool {
     let older_cursor = flow.index << POSITION_BITS | position;
     flow.cursor <= after || (older_cursor <= after && after + 1 != flow.cursor)

@@ -21,14 +21,15 @@ const SCAN_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub struct ExpiryScan {
     next: u64,
-    /// After the last expired entry, the scan may have skipped entries with timestamps in the
-    /// future. This is their first index and their earliest timestamp.
+    /// The entries after the last expired one that the scan skipped because their timestamps were
+    /// in the future: their first index, and their earliest timestamp.
     ahead: Option<(u64, UnixMs)>,
 }
 
 impl ExpiryScan {
     /// Scans for the prefix of the log that was decided before `time`. Returns the prefix's new end
-    /// if it has grown. One call reads a limited amount below `to`, and the next call continues.
+    /// if it has grown. One call reads a limited number of bytes, and only entries before the index
+    /// `to`. The next call continues from there.
     ///
     /// Clocks may have been wrong for a while, so these rules apply:
     /// - An entry that follows an unexpired entry is not expired.

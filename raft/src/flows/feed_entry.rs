@@ -29,7 +29,7 @@ pub struct FeedEntry {
 }
 
 impl FeedEntry {
-    /// The cursor after which only later entries follow.
+    /// The entry's last cursor. All greater cursors belong to later entries.
     pub fn end(&self) -> u64 {
         *cursors_of(self.index).end()
     }
@@ -43,8 +43,8 @@ impl FeedEntry {
     }
 
     /// The entry's change events, each with its cursor. The last one has the cursor
-    /// [`FeedEntry::end`]. Several legacy logs together may have more events than there are
-    /// positions. The excess then shares that cursor.
+    /// [`FeedEntry::end`]. An entry merged from several legacy logs may have more events than
+    /// cursors. The extra events all get the cursor `end`.
     pub fn events(
         &self,
     ) -> Result<impl Iterator<Item = (u64, AttributedEvent)> + use<>, FlowError> {

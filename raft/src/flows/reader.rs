@@ -30,7 +30,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Minimum interval between two reads of a waiting reader, however often its shard gets new flows.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A scan ends after this many bytes of entries, which take less than a second.
+/// A scan ends after this many bytes of entries. Scanning them takes less than a second.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 
 /// A page ends after this many bytes of entries, even if it has fewer flows than requested. The
@@ -66,12 +66,13 @@ impl FlowQuery {
     }
 }
 
-/// What a read does when it has scanned a bounded part of the log, and its page is not full.
+/// What a read does when it reaches the scan limit before its page is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanLimit {
     /// It returns the page with a cursor from which the reader continues.
     Stop,
-    /// It scans on, for a reader that takes an empty page for the end of the feed.
+    /// It keeps scanning. This is for readers that would take an empty page for the end of the
+    /// feed.
     Continue,
 }
 
@@ -260,7 +261,7 @@ impl FlowReader {
     }
 
     /// Reads the flows that exist now. Uses a blocking thread only if the shard has entries after
-    /// the cursor, and for one scan at a time, so dropping the future ends the work.
+    /// the cursor. Each blocking task runs only one scan, so dropping the future ends the work.
     async fn read_available(
         &self,
         mut after: u64,

@@ -2,9 +2,9 @@
 //! entries to schedule snapshots.
 //!
 //! Invariant: a flow is deleted only if it has expired, Raft has purged it, and two snapshots
-//! contain its effects. So the shards can be rebuilt even if the newest snapshot is damaged. An
-//! idle follower gets no entries from which to build a second snapshot, so it relies on one, as a
-//! new replica does.
+//! contain its effects. So the shards can be rebuilt even if the newest snapshot is damaged. The
+//! exception is an idle follower, which gets no new entries from which to build a second snapshot.
+//! It relies on a single snapshot, as a new replica does.
 
 use std::io;
 use std::ops::Range;
@@ -43,7 +43,7 @@ pub struct Cutoff {
     pub retention_ms: u64,
     /// Entries decided before this time have expired.
     pub before: UnixMs,
-    /// The wall clock's reading.
+    /// The current agreed time.
     pub now: UnixMs,
 }
 

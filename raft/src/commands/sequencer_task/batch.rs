@@ -139,7 +139,8 @@ impl SequencerTask {
         let voters = self.group.with_metrics(|metrics| members(metrics).0);
         let voters = voters.unwrap_or_default();
         let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
-        // Overruling this node's clock takes two other clocks, so three readings in total.
+        // Wait for at least three readings, because it takes two other clocks to overrule this
+        // node's clock.
         let needed = (voters.len() / 2 + 1).max(3).min(voters.len());
         voters.iter().filter(has_reading).count() < needed
             && since.elapsed() < CLOCK_READINGS_TIMEOUT

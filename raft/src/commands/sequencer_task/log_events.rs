@@ -50,7 +50,7 @@ impl SequencerTask {
 
     /// Handles a committed no-op entry. If this node proposed it as leader, the sequencer starts to
     /// accept writes. If the sequencer already accepts writes in that term, the entry changes
-    /// nothing, because its pending change sets can still be committed.
+    /// nothing: the pending change sets can still be committed.
     pub(super) fn handle_blank_entry(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,

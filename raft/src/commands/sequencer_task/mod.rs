@@ -194,7 +194,8 @@ impl SequencerTask {
             self.seek_write_session()?;
             refuse_queued(&self.group)
         } else {
-            // These commands would be decided long after their callers left.
+            // Refuse the queued commands, which would otherwise be decided long after their callers
+            // have timed out.
             (self.is_suspended() || self.has_lost_quorum()) && refuse_queued(&self.group)
         };
         sequencer.take_actions(&mut self.actions);

@@ -89,8 +89,9 @@ impl Node {
                 (false, _) => {}
             }
         }
-        // Consider only nodes that did not respond at all. A node of an old incarnation does
-        // respond, and peers in that same incarnation still get its heartbeats.
+        // Heartbeats count only if their sender did not respond to this node at all. A node of an
+        // old incarnation responds, and still sends heartbeats within that incarnation, but it must
+        // not block the recovery.
         let is_silent =
             |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
         for (id, state) in &survivors {
@@ -140,7 +141,8 @@ impl Node {
             if let Some(fault) = &state.report.fault {
                 return refused(format!("node {number} cannot write: {fault}"));
             }
-            // A group whose voters are all survivors was restored by an interrupted attempt.
+            // Ignore a group whose voters are all survivors: an interrupted attempt has restored
+            // it.
             let led =
                 state.report.groups.iter().find(|group| {
                     group.leader == Some(*id) && group.has_quorum && needs_lost(group)
@@ -187,8 +189,8 @@ impl Node {
 }
 
 /// Checks that the lost nodes are not a majority of any group. Otherwise committed entries might
-/// exist only on them. The longest log determines the voters: a later membership change would have
-/// needed a majority, so a survivor of that majority would have it in its log.
+/// exist only on them. The voters are taken from the longest log. No later membership change can
+/// have been committed, because its majority would include a survivor, whose log would have it.
 pub(super) fn check_majorities<'a>(
     ends: impl Iterator<Item = &'a GroupEnd>,
     is_lost: impl Fn(&u64) -> bool,
@@ -216,8 +218,8 @@ pub(super) fn check_majorities<'a>(
 }
 
 /// Repeats the checks with what the survivors reported when they were fenced. Every node of the
-/// data centre must be fenced or declared lost. No acknowledged write may be lost, unless that was
-/// accepted before (`loses_commits`).
+/// data centre must be fenced or declared lost. No acknowledged write may be lost, unless the
+/// operator has accepted that (`loses_commits`).
 pub(super) fn check_fenced(
     discovery: &Discovery,
     ends: &BTreeMap<u64, Vec<GroupEnd>>,

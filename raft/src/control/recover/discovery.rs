@@ -1,8 +1,8 @@
 //! The first phase of a recovery: find all nodes that may be in the cluster, and collect their
 //! state.
 //!
-//! Invariant: every node that any responder's desired state lists is contacted, unless one of them
-//! lists it as removed.
+//! Invariant: a node is contacted if it appears in the desired state of any responder, unless some
+//! responder lists it as removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -23,7 +23,8 @@ pub(super) struct Discovery {
     pub(super) cluster: Cluster,
     /// The nodes that any desired state lists.
     pub(super) nodes: BTreeMap<u64, NodeInfo>,
-    /// Nodes that any desired state lists as removed. They held no needed data at that point.
+    /// Nodes that any desired state lists as removed. Their data was no longer needed when they
+    /// were removed.
     pub(super) removed: BTreeSet<u64>,
     pub(super) answers: BTreeMap<u64, Result<SurvivorState, rpc::RpcError>>,
     /// Nodes that are running but cannot communicate with this node, with the reason.
@@ -71,8 +72,9 @@ impl Discovery {
 }
 
 impl Node {
-    /// Requests the state of every node, starting with this one and following the nodes that each
-    /// responder knows. A node that was offline when another joined may not know of it.
+    /// Requests the state of every node. It starts with this node, and continues with the nodes
+    /// that each responder knows. One node's list is not enough, because a node may have been
+    /// offline when another joined.
     pub(super) async fn discover_nodes(&self) -> Discovery {
         let (groups, own) = (self.groups(), self.node_id());
         let mut discovery = Discovery::default();
@@ -115,7 +117,7 @@ impl Node {
 
     /// Why a running node cannot communicate with this one: a different protocol, TLS on only one
     /// side, or a certificate from another CA. `None` if nothing responds, or if a different node
-    /// with an empty disk now has the address, whether it has joined or still waits.
+    /// now has the address. That may be a new member, or an empty node that waits to join.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
         let peers = &self.groups().peers;
         let response =

@@ -20,8 +20,8 @@
 //!   voter appears in a desired state that a majority stored. So at least one survivor has that
 //!   entry, even if it does not know that it was committed.
 //! - After the first `Fence`, every node that took part rejects nodes of older incarnations.
-//! - A group resumes where its log ended when the plan was made. A survivor resumes only if it has
-//!   been fenced by the same attempt ever since.
+//! - A group resumes where its log ended when the plan was made. A survivor resumes only if the
+//!   same attempt fenced it, and that fence has held without interruption.
 //! - If acknowledged writes may be lost, a new history starts before anything is written, because
 //!   cursors will be reused.
 //! - After any crash, running the same command again completes the recovery.
@@ -125,11 +125,11 @@ impl Node {
         }
         check_fenced(&discovery, &ends, dc, lost, loses_commits)
             .map_err(RecoverError::Interrupted)?;
-        // An old leader may still be running and hold a lease from a survivor's last
+        // An old leader may still be running, with a lease that is based on a survivor's last
         // acknowledgement. Wait until that lease has expired.
         sleep(self.timing().liveness_timeout()).await;
         let plan = plan(&discovery, &ends)?;
-        // Resume the nodes that write a membership last, so that they find the others running.
+        // The nodes that write a membership resume last, so that they find the others running.
         let writes_membership = |node: &u64| {
             plan[node]
                 .iter()

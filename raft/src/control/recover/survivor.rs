@@ -1,7 +1,8 @@
 //! A survivor's part in a recovery: it reports its state, stops its groups, and restarts them as
 //! the coordinator instructs.
 //!
-//! Invariant: nothing is written to its logs between reporting where they end and resuming.
+//! Invariant: a survivor writes nothing to its logs from when it reports their ends until it
+//! resumes.
 
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -32,8 +33,8 @@ impl Node {
             Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
         };
-        // After a restart a node is not fenced until a peer rejects it again, but its disk records
-        // the newer incarnation.
+        // A restarted node forgets its exclusion until a peer rejects it again. So also use the
+        // newer incarnation that is recorded on its disk.
         let identity = self.groups().store.identity();
         let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
         Ok(SurvivorState {
@@ -137,7 +138,8 @@ impl Node {
     ) -> Result<(), String> {
         let groups = self.groups();
         let mut recovery_fence = groups.recovery_fence.lock().await;
-        // Otherwise the logs may have changed since their ends were reported.
+        // Resume only if this attempt's fence still holds. Otherwise the logs may have changed
+        // since their ends were reported.
         if recovery_fence
             .take_if(|still| still.attempt == attempt)
             .is_none()
