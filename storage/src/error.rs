@@ -273,8 +273,8 @@ pub enum WriteError {
         /// The first index of the append.
         given: u64,
     },
-    /// The operation is on the wrong side of the floor (the last purged index): a truncation below
-    /// it, or a deletion by retention above it.
+    /// The operation would cross the floor (the last purged index). A truncation must stay above
+    /// the floor, and a deletion by retention must stay at or below it.
     #[error("group {group}: {action} {index} crosses the floor {floor}: nothing was changed")]
     AcrossFloor {
         group: GroupId,

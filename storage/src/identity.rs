@@ -13,8 +13,8 @@ use crate::{OldLogs, OpenError, node_number};
 
 /// The newest data directory format that this binary reads.
 ///
-/// A version above [`FIRST_START_FORMAT`] equals the number of the peer protocol whose records and
-/// fields the directory may contain. Only [`crate::Store::raise_format`] sets such a version.
+/// A version above [`FIRST_START_FORMAT`] is also a peer protocol number. The directory may then
+/// contain the records and fields of that protocol. Only [`crate::Store::raise_format`] sets it.
 pub const FORMAT_VERSION: u64 = 15;
 
 /// The format of a new directory, and of an older directory after its first start. Opening never
@@ -53,10 +53,10 @@ pub struct Identity {
     /// increments it. Nodes of different incarnations reject each other.
     pub incarnation: u64,
     /// The id of the change feed. While it stays the same, a log position refers to the same flow.
-    /// `None` means the cluster id, which applies until a recovery discards flows.
+    /// `None` means the cluster id, which serves as this id until the cluster first loses flows.
     pub history: Option<String>,
-    /// A later incarnation that this node has learned of and is not part of. If set, the node can
-    /// be recovered only by force.
+    /// A later incarnation of the cluster that excludes this node, if the node has learned of one.
+    /// The node can then be recovered only by force.
     pub outlived_by: Option<u64>,
     /// The number of logs that the cluster's shards share.
     pub logs: u16,

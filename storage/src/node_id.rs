@@ -5,8 +5,8 @@
 //! therefore returns as a new node that has acknowledged nothing and never voted. It may reuse its
 //! number.
 
-/// Set in generated ids. Other ids equal the node number. A node has such an id if it bootstrapped
-/// its cluster, or joined before ids were generated.
+/// The bit that marks a generated id. An id without it equals the node number. A node has such a
+/// plain id if it bootstrapped its cluster, or joined before ids were generated.
 const IS_GENERATED: u64 = 1 << 63;
 
 /// The number of random low bits in a generated id.

@@ -17,7 +17,7 @@ use crate::operation::WriteOperation;
 use crate::store::StoreCore;
 
 /// The interval at which new committed indexes are written. They let a restarted node apply its log
-/// without waiting for the leader. That is worth a few bytes, but not a sync of their own.
+/// without waiting for the leader. That benefit justifies a small write, but not an extra sync.
 const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The minimum interval between updates of the sync watermark. It is also updated when the writer

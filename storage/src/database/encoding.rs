@@ -6,11 +6,12 @@
 use std::fmt;
 use std::fmt::Write as _;
 
-/// The number of groups: sixteen for the shards, plus the meta group. Each gets its column family
-/// when the directory is created.
+/// The number of groups: sixteen shard logs, plus the meta group. Each gets its column family when
+/// the directory is created.
 pub const GROUPS_MAX: u16 = 17;
 
-/// A Raft group: 0 to 15 are the shards, 16 is the meta group.
+/// A Raft group: 0 is the log of all shards, and 16 is the meta group. 1 to 15 are legacy shard
+/// logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u16);
 

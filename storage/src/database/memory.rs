@@ -301,7 +301,7 @@ impl MemoryDb {
         }
     }
 
-    /// Deleting table files is durable at once, without a sync.
+    /// Deletes the simulated table files below `index`. This is durable at once, without a sync.
     pub(super) fn drop_files_below(&self, group: GroupId, index: u64) {
         let Some(mut state) = self.state_if_running() else {
             return;

@@ -1,5 +1,5 @@
-//! Restores file ownership after root has worked in a data directory, so that the directory's owner
-//! can still use it.
+//! Restores file ownership after the user root has worked in a data directory, so that the
+//! directory's owner can still use it.
 //!
 //! Invariant: ownership never changes outside the directory, whatever its owner puts there
 //! concurrently. Symbolic links are not followed, and files with several hard links are skipped.

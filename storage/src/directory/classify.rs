@@ -39,8 +39,8 @@ pub(super) enum DirectoryState {
     Complete,
 }
 
-/// Whether a directory that has this entry still counts as empty. A node that waits for its cluster
-/// creates such files, and a dedicated file system has `lost+found`.
+/// Whether a directory still counts as empty if it has an entry with this name. A node that waits
+/// for its cluster creates such files, and a dedicated file system has `lost+found`.
 pub fn holds_no_data(name: &str) -> bool {
     matches!(name, LOCK | FOUNDING | FOUNDING_NEXT | "lost+found")
 }

@@ -37,7 +37,8 @@ impl DataDirectory {
     }
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does
-    /// nothing unless that is later than both the node's own and the recorded incarnation.
+    /// nothing unless `incarnation` is later than both the node's own and any that was recorded
+    /// before.
     pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
@@ -106,7 +107,8 @@ impl DataDirectory {
             let unfinished = self.root.join(IDENTITY_NEXT);
             identity::write(&unfinished, &next, format)?;
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
-            // From here on, opening finds the new identity, unless the power fails before the sync.
+            // From here on, the next open finds the new identity, unless the power fails before the
+            // sync.
             *identity = next;
             let synced = sync_directory(&self.root);
             *self

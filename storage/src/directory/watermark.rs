@@ -5,9 +5,9 @@
 //! the result of a crash, so RocksDB recovers from it without an error. To detect that loss, the
 //! writer updates the watermark several times per second.
 //!
-//! The watermark itself is not synced. It survives a process crash at once, and a power failure
-//! once the kernel has written the page, within about half a minute. An outdated watermark is safe,
-//! but detects less.
+//! The watermark itself is not synced. An update always survives a process crash. It survives a
+//! power failure once the kernel has written the page, which takes up to about half a minute. An
+//! outdated watermark is safe, but detects fewer losses.
 //!
 //! Updates alternate between two slots, so a torn write leaves the previous value intact. Each slot
 //! holds a checksum u32 (CRC-32C of the owner and the number) and the number u64, in little-endian.

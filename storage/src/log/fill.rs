@@ -38,8 +38,8 @@ impl GroupLog {
         Ok(gaps)
     }
 
-    /// Backfills the committed entries `values`, starting at `first_index`. Does nothing unless
-    /// they all lie in one gap, for example because retention has passed them meanwhile. This
+    /// Backfills the committed entries `values`, starting at `first_index`. Does nothing if they do
+    /// not all lie in one gap, which can happen when retention has passed them meanwhile. This
     /// blocks until they are durable and readable, so call it from a background thread.
     ///
     /// # Errors
@@ -47,8 +47,8 @@ impl GroupLog {
     pub fn fill(&self, first_index: u64, values: Vec<Bytes>) -> Result<(), WriteError> {
         self.writable()?;
         let filled = first_index..first_index + values.len() as u64;
-        // Write the entries first. Readers do not look inside a gap, so they stay invisible. Then
-        // shrink the gap, unless the log has changed meanwhile.
+        // Write the entries first. They stay invisible, because readers do not look inside a gap.
+        // Then shrink the gap, unless the log has changed meanwhile.
         let Some(epoch) = self.put_into_gap(first_index, values)? else {
             return Ok(());
         };
@@ -67,9 +67,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Durably writes entries into a gap. Returns the log's `epoch`, a counter of truncations and
-    /// resets that lets the caller detect a concurrent one. Returns `None` if the entries do not
-    /// lie in one gap.
+    /// Durably writes entries into a gap. Returns the log's `epoch`, by which the caller can detect
+    /// a concurrent truncation or reset. Returns `None` if the entries do not lie in one gap.
     fn put_into_gap(
         &self,
         first_index: u64,

@@ -23,7 +23,7 @@ impl GroupLog {
     /// This blocks until the change is durable, so call it from a background thread.
     ///
     /// # Errors
-    /// `index` is above the floor, where Raft may still need the entries, or the write fails.
+    /// An entry to delete is above the floor, so Raft may still need it, or the write fails.
     pub fn delete_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
         let id = self.group.id;

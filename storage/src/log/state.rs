@@ -1,8 +1,8 @@
 //! The in-memory state of one group's log: its bounds, its floor, its vote and its newest entries.
 //!
 //! Invariant: [`LogState`] describes the log as it *will* be once all submitted operations are
-//! written. An operation changes the state and enters the writer's queue under `GroupState::order`,
-//! so the writer sees operations in the same order.
+//! written. An operation holds `GroupState::order` while it changes the state and enters the
+//! writer's queue. So the writer sees operations in the order in which they changed the state.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

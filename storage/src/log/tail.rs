@@ -111,8 +111,8 @@ impl TailCache {
         self.end = end;
     }
 
-    /// Evicts the chunks that begin before `start`, which must be durable. A backfill needs this,
-    /// because its entries are not cached.
+    /// Evicts the chunks that begin before `start`. Those chunks must be durable. A backfill needs
+    /// this, because its entries are not cached.
     pub(crate) fn evict_before(&mut self, start: u64) {
         while let Some(oldest) = self.chunks.pop_front_if(|oldest| oldest.first < start) {
             self.bytes -= oldest.bytes;

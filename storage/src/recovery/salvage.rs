@@ -6,8 +6,8 @@
 //! opens the database with those copies, and deletes them before it returns. Damaged metadata is
 //! treated as absent.
 //!
-//! Invariant: the data directory is never modified, and no data is invented. Reading an entry that
-//! was known to be committed but is lost reports it as missing.
+//! Invariant: the data directory is never modified, and no data is invented. If an entry is lost
+//! but was known to be committed, reading it returns an error that reports it as missing.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};

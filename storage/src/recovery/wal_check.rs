@@ -94,7 +94,7 @@ pub(crate) fn check(
     let Some(synced) = synced else {
         return Ok(());
     };
-    // RocksDB records the current WAL file, but not every time it starts a new one.
+    // A missing file cannot always be named, because RocksDB does not record every new WAL file.
     let lost = if newest.number < first_live {
         let missing = database.join(format!("{first_live:06}.log"));
         format!("{} is missing", missing.display())
@@ -349,8 +349,8 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
     }
 }
 
-/// Masks a checksum as RocksDB does. It masks them because it also computes checksums over data
-/// that contains checksums.
+/// Masks a checksum as RocksDB does. RocksDB needs the mask because it also computes checksums over
+/// data that contains checksums.
 fn mask(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }

@@ -30,8 +30,8 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 8 + 4 + 2 + 8 + 4;
 /// The maximum content of a block, in bytes.
 const BLOCK_BYTES: usize = 64 << 10;
-/// The file is synced after this many blocks, which are 1 MiB. Syncing a whole snapshot at once
-/// would keep the disk from syncing the log for hundreds of milliseconds.
+/// The file is synced every time this many blocks (1 MiB) have been written. Syncing a whole
+/// snapshot at once would delay the log's syncs by hundreds of milliseconds.
 const SYNC_BLOCKS: u64 = 16;
 /// The size of the frame before a block's content: length and checksum.
 const FRAME_BYTES: usize = 8;

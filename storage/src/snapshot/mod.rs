@@ -311,8 +311,8 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
     for path in files.iter().filter(|path| index_of(path).is_some()) {
         match File::open(path).and_then(|file| owner_tag::read(&file)) {
             Ok((Some(found), _)) => owner.check(path, &found)?,
-            // An intact snapshot without a tag comes from an older version. Any other ending is
-            // damage.
+            // A file that ends right after an intact snapshot has no tag, and comes from an older
+            // version. Any other file without a valid tag is damaged.
             Ok((None, length)) if SnapshotReader::verified_len(path).ok() == Some(length) => {
                 return Err(OpenError::Foreign {
                     file: path.clone(),
