@@ -15,7 +15,7 @@ const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 pub(crate) struct Caller<'a> {
     pub(crate) authorization: Option<&'a [u8]>,
     pub(crate) host: Option<&'a [u8]>,
-    /// Whether `host` is already known not to be a public name.
+    /// True if an earlier check has found that `host` is not a public domain name.
     pub(crate) is_host_private: bool,
     pub(crate) origin: Option<&'a [u8]>,
     pub(crate) fetch_site: Option<&'a [u8]>,

@@ -70,11 +70,12 @@ impl Certificate {
         Ok(())
     }
 
-    /// Checks that this certificate may replace `present` on a node that advertises `host`.
+    /// Checks that this certificate may replace the current one, `present`, on a node that
+    /// advertises `host`.
     ///
-    /// Clients may use any name in `present`, but an operator may remove a name on purpose. So the
-    /// new certificate is treated as another host's only if it drops `host` or, when `present` does
-    /// not cover `host`, if the two share no name.
+    /// Clients may use any name in `present`, but an operator may remove a name on purpose. So only
+    /// a certificate that seems meant for another host is rejected. If `present` covers `host`, the
+    /// new certificate must cover it too. Otherwise, the two must share a name.
     ///
     /// # Errors
     /// The reason why the replacement is rejected.

@@ -74,7 +74,7 @@ impl Auth {
     pub fn load(section: &HttpSection) -> Result<Self, AuthError> {
         let table = TokenTable::read(section)?;
         Ok(Auth {
-            // The settings decide this, not the files. So an empty file never opens the node.
+            // Tokens are required if a token setting is present, even if its file is empty.
             tokens: section.has_tokens().then(|| Tokens::new(table)),
             gateway_authenticates: section.gateway_authenticates,
             tls: read_tls(section)?.map(RwLock::new),
@@ -168,7 +168,7 @@ impl Auth {
         }
     }
 
-    /// Identifies the token that `cache` was last used for, as of the latest reload.
+    /// The current identity of the token in `cache`. A reload may have changed it.
     pub(crate) fn identify_again<'a>(&self, cache: &'a mut TokenCache) -> &'a ClientIdentity {
         match &self.tokens {
             None => &ClientIdentity::Local,
@@ -176,8 +176,8 @@ impl Auth {
         }
     }
 
-    /// Returns a future that completes when a reload takes `permission` from `identity`, or `None`
-    /// if no reload can do that.
+    /// Returns a future that completes when `identity` loses `permission` in a token reload.
+    /// Returns `None` if `identity` has no known token.
     pub(crate) fn revocation(
         &self,
         identity: &ClientIdentity,

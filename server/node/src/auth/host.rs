@@ -11,7 +11,7 @@ use hyper::{HeaderMap, Version};
 /// The last valid `Host` of a connection. Clients repeat it, so it is parsed only once.
 #[derive(Debug, Default)]
 pub(crate) struct HostCache {
-    /// Empty at first, which is valid and no public name.
+    /// Initially empty. An empty `Host` is valid, and is not a public name.
     host: Vec<u8>,
     is_public_name: bool,
 }
@@ -114,7 +114,7 @@ fn is_plain_name(mut name: &[u8]) -> bool {
     }
 }
 
-/// Accepts a zone id, which some clients keep in link-local addresses.
+/// Also accepts a zone id (`%eth0`), because some clients send it with link-local addresses.
 fn is_ipv6(address: &[u8]) -> bool {
     let address = String::from_utf8_lossy(address);
     let (address, zone) = address.split_once('%').unwrap_or((&address, ""));

@@ -17,8 +17,8 @@ pub(super) fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Resul
     Ok(())
 }
 
-/// Browsers send `Sec-Fetch-Site` only over TLS and to loopback addresses, and `Origin` with every
-/// write. `Sec-Fetch-Site` takes precedence, because it also works behind a gateway that rewrites
+/// Browsers send `Origin` with every write, but `Sec-Fetch-Site` only over TLS or to a loopback
+/// address. `Sec-Fetch-Site` takes precedence, because it also works behind a gateway that rewrites
 /// `Host`.
 fn is_foreign_page(caller: &Caller<'_>) -> bool {
     let is_own = |origin| caller.host.is_some_and(|host| is_origin_of(host, origin));

@@ -1,7 +1,7 @@
 //! Authentication, roles and TLS for clients.
 //!
 //! [`Auth`] turns the token of a request into a `ClientIdentity`, whose roles have certain
-//! permissions. `api/authorization.rs` defines the permission that each operation requires.
+//! permissions. `frontend/authorization.rs` defines the permission that each operation requires.
 
 mod caller;
 mod certificate;

@@ -174,7 +174,7 @@ impl Permission {
         }
     }
 
-    /// The roles of named tokens that have this permission.
+    /// The roles that have this permission, without `client`, which a named token cannot have.
     pub(crate) fn roles(self) -> Roles {
         let named = Role::NAMED.into_iter();
         named

@@ -64,7 +64,8 @@ pub fn check_token_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Generates a token of 256 random bits. Returns the token, and a line that contains only its hash.
+/// Generates a token of 256 random bits. Returns the token and its line for the token file. The
+/// line contains the token's hash instead of the token.
 ///
 /// # Errors
 /// The operating system provides no random numbers.

@@ -1,7 +1,7 @@
 //! The tokens in effect, and each connection's cache of its last lookup.
 //!
-//! Invariant: a reload applies to the next request of every connection. Until then, a connection
-//! that repeats its token needs no hash, no lock and no write to shared memory.
+//! Invariant: a reload applies to the next request of every connection. Between reloads, a
+//! connection that repeats its token needs no hash, no lock and no write to shared memory.
 
 use std::fmt;
 use std::future::pending;
@@ -72,8 +72,8 @@ impl Tokens {
         token: &[u8],
         cache: &'a mut TokenCache,
     ) -> &'a ClientIdentity {
-        // A file may contain the hash of any string, such as an empty one. So the length is checked
-        // here too.
+        // A token file may contain the hash of an invalid token, such as the empty string. So the
+        // length is also checked on each request.
         if !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len()) {
             return &ClientIdentity::UnknownToken;
         }
@@ -93,7 +93,8 @@ impl Tokens {
 
     /// The current identity of the token in `cache`.
     pub(super) fn identify_again<'a>(&self, cache: &'a mut TokenCache) -> &'a ClientIdentity {
-        // The generation is read before the table, so a concurrent reload causes another lookup.
+        // Read the generation before the table. If a reload happens in between, the next call
+        // repeats the lookup.
         let generation = self.generation();
         if cache.generation != generation && cache.length > 0 {
             cache.identity = self.table.borrow().find(&cache.hash);

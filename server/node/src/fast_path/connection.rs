@@ -29,7 +29,8 @@ use crate::frontend::{Phase, ServerContext};
 use crate::redis::Replies;
 use crate::service::{Pipeline, Submission};
 
-/// Maximum size of unsent responses. Beyond it, reading pauses until the client reads them.
+/// Maximum size of unsent responses. Beyond it, the node reads no further requests until the client
+/// has read some responses.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The capacity that an empty write buffer keeps.
@@ -97,7 +98,7 @@ pub(super) struct Connection<'a> {
     write_buffer: Vec<u8>,
     /// How many bytes of `write_buffer` have been sent.
     sent: usize,
-    /// Since when writes have been blocked because the client is not reading.
+    /// The time when writes started to block because the client is not reading.
     write_blocked_since: Option<Instant>,
     /// Whether the connection is in the event loop's ready list.
     pub(super) is_ready: bool,
@@ -185,7 +186,7 @@ impl<'a> Connection<'a> {
             self.read_buffer = read_buffer;
         }
         self.pipeline.end_submission();
-        // Every result makes the connection ready, so this also runs after the last one.
+        // Every result makes the connection ready, so this code also runs after the last result.
         if !self.pipeline.has_in_flight() {
             self.busy = None;
         } else if self.busy.is_none() {
@@ -203,7 +204,7 @@ impl<'a> Connection<'a> {
             match self.stream.read(buffer) {
                 Ok(received) if received.length == 0 => self.input = ReadState::Eof,
                 Ok(received) => {
-                    // Later data triggers a new event.
+                    // Data that arrives later triggers a new readiness event.
                     if received.is_drained && self.input == ReadState::Readable {
                         self.input = ReadState::Empty;
                     }
@@ -390,8 +391,8 @@ impl<'a> Connection<'a> {
         has_some
     }
 
-    /// Whether [`Connection::check_timeouts`] could find something, even if the connection is not
-    /// processed again. That excludes a shutdown and a reload of the tokens.
+    /// Whether the connection needs [`Connection::check_timeouts`] even if it has no further
+    /// activity. At shutdown and after a token reload, all connections are checked anyway.
     pub(super) fn needs_checks(&self) -> bool {
         self.state != ConnectionState::Pipelining
             || !self.is_idle()

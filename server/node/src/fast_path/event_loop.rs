@@ -40,13 +40,13 @@ pub(super) struct EventLoop<'a> {
     context: &'a Arc<ServerContext>,
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
-    /// They are boxed, so that the map grows without copying them.
+    /// The connections are boxed, so that the map can grow without copying them.
     connections: FxHashMap<Token, Box<Connection<'a>>>,
     /// The connections to process in this iteration.
     ready: Vec<Token>,
     /// The connections that were processed since the last timeout check, or that have a deadline.
     watched: Vec<Token>,
-    /// The generation of the tokens at the last timeout check.
+    /// The generation of the authentication tokens at the last timeout check.
     token_generation: u64,
     submission: Submission<'a>,
     checked_at: Instant,

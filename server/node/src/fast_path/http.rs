@@ -44,7 +44,7 @@ impl HeaderCache {
     }
 }
 
-/// The results of the checks that a connection's requests repeat.
+/// Caches the token lookup and the `Host` check, which each request of a connection repeats.
 #[derive(Debug, Default)]
 pub(super) struct CallerCache {
     token: TokenCache,
@@ -81,7 +81,7 @@ pub(super) fn parse(context: &ServerContext, cache: &mut CallerCache, input: &[u
     let format = HttpFormat {
         route: route.name(),
         is_grab,
-        // Only the refusal of a grab shows more to an admin.
+        // Admins get extra details only when a grab is refused.
         to_admin: is_grab && identity.may(Permission::Administer),
         trace,
     };

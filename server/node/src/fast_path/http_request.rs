@@ -140,8 +140,9 @@ fn is_plain_target(target: &str) -> bool {
     target.bytes().fold(true, |all, byte| all & is_plain(byte))
 }
 
-/// Compares a valid header name with a known one of lower-case letters and hyphens. Setting the
-/// case bit turns no other character of a valid name into one of those.
+/// Compares a valid header name with `known`, ignoring case. `known` must contain only lower-case
+/// letters and hyphens. Setting bit `0x20` lowers the case of a letter, and never turns another
+/// valid character into a letter or a hyphen.
 #[inline]
 fn is_named(name: &str, known: &str) -> bool {
     let pairs = name.bytes().zip(known.bytes());

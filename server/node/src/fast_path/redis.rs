@@ -67,7 +67,7 @@ impl<'a> RedisState<'a> {
         }
     }
 
-    /// Whether the client may get a message or time out, although it sends nothing.
+    /// Whether an idle client needs periodic checks, for published messages or for a timeout.
     pub(super) fn needs_checks(&self, context: &ServerContext) -> bool {
         let needs_checks =
             |session: &Session| session.is_subscribed() || session.needs_auth(context);
@@ -86,7 +86,7 @@ impl<'a> RedisState<'a> {
             (Ok(None), _) => return Parsed::Incomplete,
             _ => return Parsed::Other,
         };
-        // After a panic, the command runs alone, and gets its error reply there.
+        // If parsing panics, the command runs outside the pipeline and gets its error reply there.
         match catch(|| parse_pipelined(&read.args, session, context)) {
             Ok(Some((command, format))) => Parsed::Sale {
                 length: read.bytes,
@@ -136,7 +136,7 @@ impl<'a> RedisState<'a> {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 let mut replies = Replies::new(session.protocol);
                 let after = catch_async(run(&args, &mut session, context, &mut replies)).await;
-                // The reply may be incomplete, and the session may be inconsistent.
+                // After a panic, the reply may be incomplete and the session may be inconsistent.
                 let after = after.unwrap_or_else(|bug| {
                     replies.bytes.clear();
                     replies.error(bug.code(), bug.detail());

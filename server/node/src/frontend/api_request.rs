@@ -1,4 +1,4 @@
-//! A request as the routes get it.
+//! The request type that route handlers receive.
 
 use hyper::Method;
 use hyper::header::HeaderMap;

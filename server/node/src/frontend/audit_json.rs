@@ -1,7 +1,7 @@
 //! The JSON view of an audit entry.
 //!
-//! Old and new values are the differences between two JSON views, such as those of a promotion's
-//! terms. So a field has the name and the format that it has elsewhere in the API.
+//! The old and new values come from comparing the subject's JSON views before and after the change.
+//! So a field has the name and the format that it has elsewhere in the API.
 //!
 //! Invariant: no entry shows a buyer's pin or IP address.
 
@@ -59,7 +59,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
     }
 }
 
-/// An object that names the subject of a change, and the subject's views before and after it.
+/// The subject of a change: an object that identifies it, and its JSON views before and after.
 type Described = (Value, [Value; 2]);
 
 fn of_promotion(promotion: &AuditedPromotion) -> Described {
@@ -67,7 +67,7 @@ fn of_promotion(promotion: &AuditedPromotion) -> Described {
         let terms = values.terms.as_deref().map(TermsJson::from);
         let mut view = json!(terms);
         view["stock"] = values.stock.into();
-        // A new promotion is neither stopped nor closed, which is not worth listing.
+        // A new promotion is neither stopped nor closed, so omit these fields.
         if promotion.before.is_some() {
             view["stopped"] = values.stopped.into();
             view["closed"] = json!(values.closed);

@@ -1,5 +1,6 @@
-//! The permission that each operation requires. [`Permission`] lists the roles that have it. An
-//! element of a batch and a Redis command require the same as their equivalent HTTP request.
+//! The permission that each operation requires. [`Permission`] lists the roles that have each
+//! permission. A batch element or a Redis command requires the same permission as its equivalent
+//! HTTP request.
 //!
 //! Invariant: one exhaustive match lists every route, so a new route does not compile until its
 //! permission is chosen.
@@ -20,8 +21,8 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Grabs | Route::GrabsBatch => Permission::Grab,
         Route::OrderConfirm(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
-        // The elements of a batch and the fields of a change are authorized separately. Every role
-        // that may send any of them may cancel.
+        // Batch elements and the fields of an order change are authorized later, one by one. Every
+        // role that may send one of them also has `CancelOrders`.
         Route::Batch | Route::OrderCancel(_) | Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         Route::PinErase(_) => Permission::EraseBuyers,
@@ -42,7 +43,8 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         | Route::Flows
         | Route::Cluster(ClusterRoute::Sinks) => Permission::ReadFeed,
         Route::Metrics => Permission::ReadMetrics,
-        // Every role gets this far. An audit query is authorized by the entries that it selects.
+        // Every role passes this check. The audit handler then checks the permission for the
+        // entries that the query selects.
         Route::Audit | Route::Token => Permission::ReadToken,
         Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log) => Permission::Backup,
         Route::Config
@@ -79,7 +81,8 @@ pub(crate) fn authorize_route(
 }
 
 /// Checks the `refund` flag of a cancel. Without the flag, the engine refuses to cancel a paid
-/// order, in the same step that would cancel it. So no payment can slip in between.
+/// order. It checks and cancels in one step, so a concurrent payment cannot be refunded by
+/// accident.
 ///
 /// # Errors
 /// 403.
@@ -148,8 +151,8 @@ impl ServerContext {
         authorize_route(identity, route, method)
     }
 
-    /// Returns a future that completes when a reload of the tokens forbids a request that is in
-    /// flight, or `None` if no reload can do that.
+    /// Returns a future that completes when a token reload revokes the permission for this request.
+    /// Returns `None` if the route is public or the client has no known token.
     pub(crate) fn revocation(
         &self,
         identity: &ClientIdentity,

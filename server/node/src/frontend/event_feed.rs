@@ -5,8 +5,8 @@
 //! Closed promotions are not scanned. The last message of a closed promotion is kept for a while,
 //! for existing subscribers.
 //!
-//! Invariant: a subscriber that resumes after its last message number learns the current state of
-//! every scanned promotion. It may miss intermediate changes.
+//! Invariant: if a subscriber resumes from the number of its last message, it learns the current
+//! state of every scanned promotion. It may miss intermediate changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt::Write;
@@ -198,8 +198,8 @@ impl EventFeed {
         self.last
     }
 
-    /// The message number in an event id. An id from another process gives 0, which precedes all
-    /// messages.
+    /// Extracts the message number from an event id. An id from another process gives 0, which
+    /// precedes all messages.
     pub(crate) fn number_of(&self, id: &str) -> u64 {
         let number = id.strip_prefix(&self.origin);
         let number = number.and_then(|rest| rest.strip_prefix('-')?.parse().ok());

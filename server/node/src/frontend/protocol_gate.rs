@@ -1,7 +1,8 @@
 //! Refuses requests that need a newer peer protocol than the cluster uses.
 //!
 //! Invariant: such a request is refused before it is forwarded. A leader that runs an older version
-//! could not decode the message, which also holds the commands of other clients.
+//! could not decode the forwarded message. Other clients' commands in the same message would then
+//! fail too.
 
 use qiang_api::Problem;
 use qiang_engine::Command;
@@ -43,8 +44,9 @@ impl ServerContext {
         self.check_fair_sales(filter.state == Some(OrderStage::Waiting))
     }
 
-    /// A new `rate` also removes the limit for each caller. An older cluster has no such limit, so
-    /// this drops that part, and `rate` can be changed during an upgrade.
+    /// A change of `rate` may also remove the per-caller rate limit. An older protocol has no such
+    /// limit and cannot encode its removal. This function then drops the removal, so that `rate`
+    /// can still be changed during an upgrade.
     pub(crate) fn fit_to_protocol(&self, mut change: PromotionChange) -> Box<PromotionChange> {
         let removal = ExtraTermsChange {
             caller_rate: Some(None),

@@ -1,4 +1,4 @@
-//! The ids with which a client follows one request: `X-Request-Id`, and the trace id of
+//! The ids that a client uses to trace a request: `X-Request-Id`, and the trace id of
 //! [`traceparent`](https://www.w3.org/TR/trace-context/#traceparent-header).
 //!
 //! Invariant: an id is short printable ASCII, so it is safe in a header and in a log line. Any
@@ -69,7 +69,7 @@ impl RequestIds {
     pub(crate) fn span(&self) -> Span {
         match (self.request_id.as_deref(), self.trace_id.as_deref()) {
             (None, None) => Span::none(),
-            // The highest level keeps the span enabled for every message that is logged.
+            // Use the error level, so that the span is enabled whenever a message is logged.
             (request_id, trace_id) => tracing::error_span!("request", request_id, trace_id),
         }
     }

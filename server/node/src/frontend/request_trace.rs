@@ -1,4 +1,5 @@
-//! What the fast path keeps of a request for the response's ids and for the access log.
+//! The request data that the fast path keeps, to echo the request's ids and to write the access
+//! log.
 //!
 //! Invariant: while the access log is off, a request without ids has no trace, so it needs no
 //! allocation and no write to shared memory.

@@ -30,7 +30,7 @@ pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&
     match route {
         Route::Grabs | Route::OrderConfirm(_) | Route::OrderCancel(_) => method == Method::POST,
         Route::Order(_) => reads,
-        // The route's only parameter requests a stale read, and that has a different response.
+        // The only query parameter requests a stale read, which has a different response format.
         Route::Promotion(_) => reads && query.is_none_or(Query::is_empty),
         _ => false,
     }
@@ -56,11 +56,11 @@ pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
     }
 }
 
-/// Parses a [sale request](is_sale_request) whose route `identity` may use.
+/// Parses a [sale request](is_sale_request). The caller has already authorized its route.
 ///
 /// # Errors
-/// 400, naming the invalid field or parameter, 403 for a refund without the permission, or 503 for
-/// a grab that the cluster does not support yet.
+/// 400 for an invalid field or parameter, which the error names; 403 for a refund without the
+/// permission; 503 for a grab that the cluster does not support yet.
 pub(crate) fn parse(
     context: &ServerContext,
     identity: &ClientIdentity,
@@ -133,7 +133,7 @@ pub(crate) fn reply(
 /// Appends an answer as a JSON object, and returns its metric label.
 ///
 /// # Errors
-/// The answer cannot be shown. Nothing was appended.
+/// The answer has no JSON view. Nothing was appended.
 pub(crate) fn write_answer(
     answer: &Answer,
     now: impl FnOnce() -> UnixMs,

@@ -1,6 +1,6 @@
 //! Lets a tokio task read and write a [`ClientStream`].
 //!
-//! tokio-rustls cannot adopt an existing TLS session, which a stream from the fast path has.
+//! A stream from the fast path may already have a TLS session, and tokio-rustls cannot adopt one.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::pin::Pin;
@@ -29,8 +29,8 @@ impl AsyncStream {
         self.0.try_map_socket(|socket| socket.0.into_std())
     }
 
-    /// Makes closing the socket reset the connection, unless it was shut down first. The kernel
-    /// also does that if the process dies.
+    /// After this call, closing the socket without a prior shutdown resets the connection (TCP
+    /// RST). This also applies if the process dies.
     pub(super) fn reset_unless_shut_down(&self) {
         self.set_linger(Some(Duration::ZERO));
     }

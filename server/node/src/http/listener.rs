@@ -156,8 +156,8 @@ pub(crate) fn serve_by_hyper(
     });
 }
 
-/// Serves requests until the connection ends, or until it can be handed back. In that case, returns
-/// the input that hyper has read but not parsed.
+/// Serves requests until the connection ends or can return to the fast path. If it can return, the
+/// result is the input that hyper has read but not parsed.
 async fn serve_requests(
     socket: &Socket<AsyncStream>,
     context: &ServerContext,
@@ -183,7 +183,7 @@ async fn serve_requests(
                 never = socket.probe(), if may_wait => match never {},
             };
             // In HTTP/1.0, which many proxies use, a normal close marks a streamed body as
-            // complete.
+            // complete. So an aborted body must end with a reset.
             if lacks_chunks && response.body().size_hint().exact().is_none() {
                 socket.with_stream(AsyncStream::reset_unless_shut_down);
             }

@@ -1,7 +1,8 @@
 //! Serves one request from hyper: authorization, the body, the handler, metrics and the access log.
 //!
-//! Invariant: when a reload revokes a token, its waiting reads and its streamed responses end at
-//! once. A write that has reached its handler runs to its end, so 401 means that nothing was done.
+//! Invariant: when a reload revokes a token, the pending reads and streamed responses of that token
+//! end at once. A write that has reached its handler always completes, so 401 means that nothing
+//! was done.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -90,7 +91,8 @@ pub(super) async fn respond(
     if has_failed {
         ids.log_internal_error(route.name());
     }
-    // A shared cache would pass one client's ids on to all others, but it does not store errors.
+    // Do not echo ids on a public route, because a shared cache would pass them to other clients.
+    // Status 500 is an exception, because errors are not cached.
     if has_failed || !context.is_made_public(route) {
         ids.echo(&mut reply);
     }
@@ -151,7 +153,8 @@ async fn dispatch_until_revoked(
     Ok(reply)
 }
 
-/// The method for the access log. A client can send any word as the method, so others are hidden.
+/// The method for the access log. A client can send any word as the method, so unusual methods are
+/// logged as `OTHER`.
 fn method_name(method: &Method) -> &str {
     match *method {
         Method::GET

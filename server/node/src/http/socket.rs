@@ -25,8 +25,7 @@ const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The capacity that an empty write buffer keeps, enough for a few responses.
 const WRITE_BUFFER_BYTES_KEPT: usize = 4 << 10;
 
-/// While a request waits for its response, at most this many further bytes are read to detect the
-/// client's EOF.
+/// The most bytes that are read ahead to detect the client's EOF while a request is in flight.
 const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The bytes that every response starts with.
@@ -102,8 +101,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         (buffered.stream, buffered.read)
     }
 
-    /// Polls `connection`, which uses this socket, until it has finished and all its output is
-    /// sent, until the stream fails, or until a requested handback is possible.
+    /// Polls `connection`, which uses this socket. Returns when the connection has finished and all
+    /// its output is sent, when the stream fails, or when a requested handback is possible.
     pub(crate) async fn drive(&self, connection: impl Future) {
         let mut connection = pin!(connection);
         let mut has_ended = false;

@@ -153,8 +153,8 @@ pub(crate) fn parse_pipelined(
     }
 }
 
-/// The name of a known command with a valid number of arguments. A call of a published script is a
-/// sale command.
+/// Identifies a command. Returns `None` if it is unknown or has a wrong number of arguments. A call
+/// of a published script counts as a sale command.
 fn name_of(args: &[&[u8]]) -> Option<CommandName> {
     let known = find(args.first()?).filter(|known| known.takes(args.len()))?;
     let script = match known.name {
@@ -238,7 +238,7 @@ pub(crate) async fn run(
     AfterCommand::Continue
 }
 
-/// Executes a sale command that needs several commands of the engine.
+/// Executes a sale command that needs several engine commands.
 async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Replies) {
     let started = Instant::now();
     if let SaleCommand::Rollback(rollback, format) = sale {
@@ -252,7 +252,8 @@ async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Repl
     }
 }
 
-/// `EXEC`. The other commands do not depend on the sale commands, so they can run after them.
+/// `EXEC`. Runs the sale commands first. The remaining commands do not depend on them, and run
+/// afterwards.
 async fn exec(
     transaction: Transaction,
     session: &mut Session,

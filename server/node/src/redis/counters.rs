@@ -2,7 +2,7 @@
 //! the units remaining, and `c` the attempts in the current rate limit window.
 //!
 //! The published script's key `C_{<promotion>}_S` names the same hash. Many clients put a prefix in
-//! front of every key. It is ignored.
+//! front of every key. The prefix is ignored.
 
 use qiang_api::Problem;
 use qiang_engine::command::{Code, CommandResult};
@@ -22,7 +22,7 @@ const KEY_STARTS_MAX: usize = 4;
 /// A promotion that a key may name, with its kind if the key has one.
 type KeyTarget = (PromotionId, Option<u32>);
 
-/// A read of the hash with some key.
+/// A read of a counter hash. It holds the promotions that the key may name.
 pub(super) struct CounterRead(SmallVec<[KeyTarget; 1]>);
 
 impl CounterRead {

@@ -1,7 +1,7 @@
 //! Parses the options that may follow the items of `GRAB` and `GRAB.TAKE`.
 //!
-//! Invariant: a promotion may have the name of an option. It is followed by its quantity, and no
-//! option is followed by a number.
+//! Invariant: a promotion id may equal an option's name. The two are distinguished by the next
+//! argument: a promotion is always followed by a number, and an option never is.
 
 use qiang_api::Problem;
 use qiang_api::request::keys::{KeyValue, KeysBody};
@@ -16,8 +16,8 @@ pub(super) struct ItemsAndOptions<'a, 'w> {
     pub(super) keys: KeysBody,
 }
 
-/// Parses `promotion quantity [promotion quantity …] [FLAG] [KEY name value …]`. Errors call the
-/// items `field`.
+/// Parses `promotion quantity [promotion quantity …] [FLAG] [KEY name value …]`. `field` is the
+/// name of the items in error messages.
 pub(super) fn parse<'a, 'w>(
     args: &'a [&'w [u8]],
     field: &str,

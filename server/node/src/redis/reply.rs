@@ -28,7 +28,8 @@ impl Replies {
         Replies { bytes, protocol }
     }
 
-    /// Lets `write` append to `out`. It must set the protocol version if its reply depends on it.
+    /// Lets `write` append to `out`. If the reply differs between RESP2 and RESP3, `write` must set
+    /// `protocol` first.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Replies)) {
         let mut replies = Replies {
             bytes: std::mem::take(out),

@@ -22,8 +22,8 @@ use crate::service::Service;
 /// one-day minimum retention.
 const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 
-/// A call of `rollback.lua`. It reads the order before it cancels it, because a repeated cancel
-/// succeeds like the first one, and the script must return 0 for it.
+/// A call of `rollback.lua`. It reads the order before cancelling it. The script must return 0 for
+/// a repeated cancel, but the engine's result does not show whether a cancel is repeated.
 pub(super) struct Rollback {
     pub(super) order_id: OrderId,
     promotion_id: PromotionId,

@@ -42,7 +42,7 @@ pub(super) enum SaleName {
 
 /// A parsed sale command.
 pub(super) enum SaleCommand {
-    /// It needs one command of the engine, or is refused. The fast path pipelines these.
+    /// Needs one engine command, or is refused. The fast path pipelines these.
     Single(Result<Command, Problem>, RedisFormat),
     /// A read of counters whose key names no promotion, or may name several.
     Counters(CounterRead, RedisFormat),
@@ -203,7 +203,7 @@ impl RedisFormat {
         self.finish(context, written.flatten(), took, replies);
     }
 
-    /// Appends the reply, unless it is an error. Returns its metric label.
+    /// Appends a successful reply and returns its metric label. An error is returned, not appended.
     #[inline]
     fn write_outcome(
         &self,

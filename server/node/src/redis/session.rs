@@ -28,7 +28,7 @@ pub(crate) struct Session {
     /// Present between `MULTI` and `EXEC` or `DISCARD`.
     pub(super) transaction: Option<Transaction>,
     pub(super) subscriptions: Subscriptions,
-    /// Whether `INFO` reports the role of a replica on a node that is not the leader.
+    /// Whether `INFO` reports this node as a replica when it is not the leader.
     reports_replica_role: bool,
 }
 
@@ -115,7 +115,7 @@ impl Session {
             );
             return false;
         }
-        // A failed attempt must leave the present token in effect, so it gets a cache of its own.
+        // Use a separate cache, because a failed attempt must leave the current token in effect.
         let mut cache = TokenCache::default();
         let identity = context.auth.identify(Some(token), &mut cache);
         let is_known = user == USER && matches!(identity, ClientIdentity::Token(_));
@@ -234,7 +234,7 @@ pub(super) fn config(args: &[&[u8]], replies: &mut Replies) {
 
 /// `INFO [section …]`
 pub(super) fn info(session: &Session, context: &ServerContext, replies: &mut Replies) {
-    // The addresses of the nodes are shown only to clients that may use them.
+    // The addresses of the nodes are not shown to unauthenticated clients.
     let shows_topology = session.reports_replica_role && !session.needs_auth(context);
     let topology = shows_topology.then(|| context.service.redis_topology());
     let replication = replication_info(topology.as_ref());

@@ -59,7 +59,8 @@ impl Subscriptions {
         }
     }
 
-    /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`. Without names, it ends all.
+    /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`. Without names, it removes all
+    /// subscriptions of this kind.
     pub(super) fn unsubscribe(
         &mut self,
         kind: SubscriptionKind,

@@ -18,11 +18,12 @@ use crate::frontend::ServerContext;
 /// with the text of the published script.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Beyond this size of the reply to `EXEC`, only sale commands are still answered. Their replies
-/// are limited by their number, while a short command such as `CLIENT GETNAME` can have a long one.
+/// Once the reply to `EXEC` exceeds this size, only sale commands are still executed. Their replies
+/// are bounded by the limit on commands. Other commands, such as `CLIENT GETNAME`, can have very
+/// long replies.
 pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// The bookkeeping that each queued argument needs, which counts towards that size.
+/// The memory overhead of each queued argument. It counts towards `QUEUED_BYTES_MAX`.
 const ARG_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>();
 
 /// The commands that a session has queued since `MULTI`.
@@ -30,15 +31,15 @@ const ARG_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>();
 pub(super) struct Transaction {
     queued: Vec<Vec<Vec<u8>>>,
     bytes: usize,
-    /// The number of the engine's commands that are needed.
+    /// The number of queued commands. A sale command counts once per engine command that it needs.
     commands: usize,
     /// Whether a command could not be queued. `EXEC` then discards the transaction.
     is_aborted: bool,
 }
 
 impl Transaction {
-    /// Queues a command and replies. `sale` is the parsed command, if it is a sale command. It is
-    /// parsed again by `EXEC`, because the token may be revoked until then.
+    /// Queues a command and replies. `sale` is the parsed command, if it is a sale command. `EXEC`
+    /// parses it again, because the token may be revoked in the meantime.
     pub(super) fn queue(
         &mut self,
         args: &[&[u8]],

@@ -1,7 +1,7 @@
 //! The access log: one JSON line for each selected request, of either protocol.
 //!
-//! Invariant: a line never contains a token, a pin or an IP address. So it has the route's name
-//! instead of the path and the query, and the error code without its `detail`.
+//! Invariant: a line never contains a token, a pin or an IP address. So a line has the route's name
+//! instead of the path and the query. It has the error code, but not the error's `detail`.
 
 mod writer;
 
@@ -25,7 +25,7 @@ pub(crate) struct AccessLog {
     slow: Duration,
 }
 
-/// A request that has got its response.
+/// A completed request.
 #[derive(Debug)]
 pub(crate) struct AccessEntry<'a> {
     /// The HTTP method, or `None` for a Redis command.
@@ -77,7 +77,8 @@ impl AccessLog {
         }))
     }
 
-    /// Logs a request if it is slow, has failed or is sampled. Only then is `order_id` called.
+    /// Logs a request if it is slow, has failed or is sampled. `order_id` is called only for a
+    /// logged request.
     pub(crate) fn record(
         &self,
         entry: &AccessEntry<'_>,
@@ -117,8 +118,8 @@ impl AccessLog {
 }
 
 impl AccessEntry<'_> {
-    /// Refusals by the rules of a sale, such as `sold_out`, are not failures. In a rush they are
-    /// most of the responses.
+    /// Refusals by the rules of a sale, such as `sold_out`, are not failures. At peak load, most
+    /// responses are such refusals.
     fn has_failed(&self) -> bool {
         self.status >= 400 && self.status != 409 && self.code != "rate_limited"
     }

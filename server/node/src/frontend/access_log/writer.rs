@@ -17,7 +17,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 /// The path that stands for standard output.
 const STDOUT: &str = "-";
 
-/// Maximum number of queued lines: about 16 MiB, enough for a short stall of the disk in a rush.
+/// Maximum number of queued lines: about 16 MiB, enough for a short disk stall at peak load.
 const LINES_MAX: usize = 65_536;
 
 /// Maximum number of lines in one write.
@@ -29,13 +29,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Minimum time between two warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a stopping node waits for a stalled file, once to queue the flush and once for its end.
+/// How long a stopping node waits for a stalled file. The timeout applies twice: to queue the
+/// flush, and to complete it.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 enum WriterMessage {
     /// A line without its line break.
     Line(Vec<u8>),
-    /// The sender is dropped when all earlier lines are written.
+    /// The writer drops this sender to signal that all earlier lines are written.
     Flush(Sender<()>),
 }
 

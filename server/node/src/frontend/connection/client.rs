@@ -1,4 +1,4 @@
-//! The state that is handed over with a connection, from the listener to the thread that serves it.
+//! The state of a connection that the listener passes to the serving thread.
 
 use std::sync::Arc;
 

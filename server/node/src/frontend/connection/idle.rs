@@ -1,9 +1,9 @@
 //! Tracks open connections. Closes those that take too long to send request headers, and wakes all
 //! of them at shutdown.
 //!
-//! A timer per request would have to be set and cancelled every time. Instead, a request only notes
-//! its time. A periodic check visits a connection when its timeout could have passed, so at most
-//! about once per header timeout.
+//! A timer per request would have to be set and cancelled every time. Instead, a request only
+//! records a timestamp. A periodic check visits each connection when its timeout may have expired,
+//! which is about once per header timeout at most.
 //!
 //! Invariant: a connection is closed as idle only if it had no request in flight for the whole
 //! header timeout. A wake-up is never lost.
@@ -24,8 +24,9 @@ use super::probes::Probes;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Closed connections are removed from the schedule when it has grown to twice its size, plus this
-/// many. With a long header timeout, they would otherwise pile up.
+/// A sweep removes closed connections from the schedule. It runs when the schedule's size exceeds
+/// twice its size after the last sweep, plus this number. Without sweeps, a long header timeout
+/// would let closed connections pile up.
 const SWEEP_MIN: usize = 1024;
 
 /// All open connections.
@@ -36,7 +37,7 @@ pub(crate) struct Connections {
 
 #[derive(Default)]
 struct Schedule {
-    /// The connections, by the time of their next check and their number.
+    /// The connections, keyed by the time of the next check and the connection's number.
     checks: BTreeMap<(Instant, u64), Weak<OpenConnection>>,
     opened: u64,
     /// The size of `checks` after the last sweep.
@@ -190,8 +191,8 @@ impl OpenConnection {
         Probes::after(end)
     }
 
-    /// If a request is waiting for the client's EOF, calls `has_ended`. Notifies the request if the
-    /// result is true.
+    /// Notifies a request that waits for the client's EOF, if `has_ended` returns true. `has_ended`
+    /// is called only while such a request is waiting.
     pub(crate) fn check_eof(&self, has_ended: impl FnOnce() -> bool) {
         let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sender) = end.take_if(|sender| sender.is_closed() || has_ended()) {

@@ -19,7 +19,7 @@ pub(crate) struct ClientStream<S = std::net::TcpStream> {
 pub(crate) struct Received {
     /// The number of bytes read. 0 means EOF.
     pub(crate) length: usize,
-    /// Whether the stream has no more data for now, which saves a read that would block.
+    /// Whether the stream has no more data for now. The caller can then skip the next read.
     pub(crate) is_drained: bool,
 }
 

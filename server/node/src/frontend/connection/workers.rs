@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// The period of a timer that always runs on each worker, as an optimization. The runtime
-/// interrupts a worker's wait for socket events whenever a new timer becomes the earliest one. With
-/// this timer running, a request's timer is never the earliest.
+/// The period of a timer that always runs on each worker, as an optimization. Whenever a new timer
+/// expires before all existing timers, the runtime must wake the worker. This timer always expires
+/// before a request's timer, which avoids that wake-up.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The workers of a node.

@@ -38,7 +38,7 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     }
     let trails = context.service.node().audit_trails().await;
     let trails = trails.ok_or_else(Problem::unavailable)?;
-    // Without a leader, the trail is served as it is, and says that it is stale.
+    // Without a leader, skip the order lookup. The response is then marked as stale.
     if let Some(order_id) = query.order_id.as_ref().filter(|_| !trails.is_stale) {
         query.returned = context.service.order_return(order_id).await?;
     }

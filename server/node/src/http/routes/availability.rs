@@ -1,7 +1,7 @@
 //! `GET /v1/availability`: a promotion as a product page shows it, cacheable by a CDN.
 //!
 //! Invariant: the `ETag` depends only on the promotion's fields, so it is the same on every node
-//! and at every time until one of them changes. Errors are never cacheable.
+//! and changes only when a field changes. Errors are never cacheable.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -61,7 +61,7 @@ pub(crate) async fn get(context: &ServerContext, request: ApiRequest<'_>) -> Api
     // The tag is weak, because bodies with the same tag differ in `server_time`.
     reply.add_header("etag", &format!("W/{tag}"));
     reply.add_header(SERVER_TIME, &String::from_utf8_lossy(&write_time(now)));
-    // A shared cache would serve the response to clients without a token.
+    // Allow shared caches only on a public route, because they also serve clients without a token.
     reply.headers = if context.auth.availability_public {
         &[("cache-control", "public, max-age=1")]
     } else {
@@ -87,15 +87,15 @@ pub(crate) fn preflight() -> Reply {
     }
 }
 
-/// Adds the CORS and cache headers that errors need too, so that a page can read an error.
+/// Adds the CORS and cache headers. Error responses need them too, so that a page can read errors.
 pub(crate) fn add_shared_headers(auth: &Auth, caller: &Caller<'_>, reply: &mut Reply) {
     let origins = &auth.availability_origins;
     if let Some(origin) = origins.allow(caller.origin) {
         reply.add_header("access-control-allow-origin", origin);
         reply.add_header("access-control-expose-headers", EXPOSED_HEADERS);
     }
-    // This also applies if the origin is not allowed. A cache must not serve that response to an
-    // allowed origin.
+    // Send `Vary` even if the origin is not allowed. Otherwise a cache could serve this response,
+    // which has no CORS headers, to an allowed origin.
     if origins.varies() {
         reply.add_header("vary", "origin");
     }

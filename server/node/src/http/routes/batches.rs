@@ -18,7 +18,8 @@ use crate::frontend::grabs::redact;
 use crate::frontend::sale::{success_status, write_answer};
 use crate::frontend::{ApiRequest, ServerContext};
 
-/// The start of a successful result. The fields of the single route's response follow it.
+/// The start of a successful result. It is followed by the same fields as in the response to a
+/// single request.
 const SUCCESS_START: &[u8] = b"{\"status\":200";
 
 /// Handles a batch of up to 8,192 independent grabs.
@@ -66,8 +67,8 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     Ok(reply(context, request, results, |at| is_grab[at]))
 }
 
-/// The results of all `count` elements in request order, from the errors of the invalid elements
-/// and the results of the executed ones.
+/// Merges the errors of the invalid elements and the results of the executed elements. Returns all
+/// `count` results in request order.
 fn merge(
     count: usize,
     invalid: Vec<(usize, Problem)>,
@@ -83,7 +84,7 @@ fn merge(
     })
 }
 
-/// Builds the response to a batch, and counts the results at the positions of grabs.
+/// Builds the response to a batch, and counts the results of its grabs in the metrics.
 fn reply(
     context: &ServerContext,
     request: ApiRequest<'_>,

@@ -135,9 +135,9 @@ fn show(version: &DecodedConfig) -> Reply {
     Reply::json(200, &shape)
 }
 
-/// Removes from `body` the fields that only a newer qiang version understands (`later`), if their
-/// values are unchanged. GET returns these fields, so a client may send them back. They stay in the
-/// stored configuration.
+/// Removes the fields of a newer qiang version (`later`) from `body`, unless the client has changed
+/// their values. GET returns these fields, so a client may send them back. The stored configuration
+/// keeps them.
 fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u8]> {
     if later.is_empty() {
         return body.into();

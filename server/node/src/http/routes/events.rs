@@ -38,8 +38,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// minute.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The pause between two reads of the stock for a subscriber. It limits the rate of `remaining`
-/// events to four per second and promotion.
+/// The pause between two stock reads for a subscriber. Each promotion therefore causes at most four
+/// `remaining` events per second.
 const REMAINING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An empty comment, which subscribers ignore.

@@ -14,7 +14,7 @@ use qiang_raft::backup::TakeError;
 
 use crate::frontend::ServerContext;
 
-/// Computes the state as for a backup, so that no sale waits, and streams it.
+/// Streams the snapshot. The state is built in the background, like a backup, so no grab waits.
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let expected = query.take("history");

@@ -57,7 +57,8 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     Ok(reply)
 }
 
-/// Parses the query, the history id that the client expects, and whether it can resume a scan.
+/// Returns the flow query, the history id that the client expects, and whether the client accepts a
+/// partial scan (`partial=true`).
 fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLimit), Problem> {
     let mut query = Query::parse(query)?;
     let promotion_id: Option<PromotionId> = query.take_id("promotion_id")?;

@@ -1,7 +1,7 @@
 //! Monitoring endpoints: `/livez`, `/readyz` and `/metrics`.
 //!
-//! Invariant: a node reports ready only if it could serve a grab for any of its shards, and a
-//! quorum could rely on it at once. So when all nodes are ready, one of them may be restarted.
+//! Invariant: a node reports ready only if it could serve a grab for any of its shards, and it has
+//! caught up with the log. So when all nodes are ready, one of them may be restarted.
 
 use std::collections::BTreeSet;
 
@@ -100,7 +100,7 @@ fn by_group(problems: &[ShardProblem]) -> String {
     )
 }
 
-/// While a node is catching up, the sale would stop if another node were restarted.
+/// A node that is catching up is not ready: restarting another node at that time could stop sales.
 fn check_caught_up(status: &NodeReport) -> Result<(), Problem> {
     let Some(reason) = &status.catching_up.0 else {
         return Ok(());

@@ -77,7 +77,7 @@ async fn read_page(
         }
     }
     let end = node.feed_end()?;
-    // If a recovery started a new history meanwhile, these changes could belong to either.
+    // If a recovery has changed the history id meanwhile, the page may mix two histories.
     if node.history() != history {
         return Err(FlowError::Unavailable);
     }
@@ -85,14 +85,14 @@ async fn read_page(
     Ok((history, body))
 }
 
-/// Adds to the page until it is full, or covers what was committed when the call began.
+/// Adds events until the page is full, or includes everything that was committed before this call.
 async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, FlowError> {
     let node = context.service.node();
     let end = node.feed_end()?;
     let mut scanned = 0;
     while page.next() < end && !page.is_full() && scanned < SCAN_BYTES_MAX {
         let chunk = match node.feed_chunk(page.next()).await {
-            // The next request reports the error, so the changes before a gap are not lost.
+            // Return the changes that were read so far. The next request reports the error.
             Err(_) if !page.is_empty() => break,
             chunk => chunk?,
         };

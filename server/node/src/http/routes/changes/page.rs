@@ -12,13 +12,13 @@ use qiang_engine::{FlowRecord, OrderId, PromotionId};
 use qiang_raft::{FeedChunk, FeedEntry, FlowError};
 
 /// A page ends after this many bytes, even if it has fewer events than requested, because it is
-/// built in memory. The largest number of grants of one item fits.
+/// built in memory. A page of single-item grants reaches the maximum `limit` before this size.
 const PAGE_BYTES: usize = 4 << 20;
 
 /// What a page shows of the log.
 #[derive(Debug)]
 pub(super) enum FeedView {
-    /// The change events of these types, or of all types if there is none.
+    /// The change events of these types. An empty list means all types.
     Changes { types: Vec<&'static str> },
     /// The flows of all shards. Such a page ends at the end of a log entry.
     Flows,
@@ -47,7 +47,8 @@ impl FeedFilter {
 
     fn matches_flow(&self, record: &FlowRecord) -> bool {
         let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
-        // The erased account may have had purged orders, and their promotions are unknown.
+        // An erasure matches every promotion. The account may have had orders that are already
+        // purged, and their promotions are unknown.
         let is_of_any_promotion = matches!(record, FlowRecord::PinErased(_));
         promotion.is_none_or(|id| is_of_any_promotion || record.concerns_promotion(id))
             && order.is_none_or(|id| record.concerns_order(id))
@@ -92,8 +93,8 @@ impl FeedPage {
         self.count >= self.filter.limit || self.json.len() >= PAGE_BYTES
     }
 
-    /// Adds the matching events of a chunk that was read after [`FeedPage::next`], until the page
-    /// is full.
+    /// Adds a chunk's matching events until the page is full. The chunk must start after the cursor
+    /// [`FeedPage::next`].
     pub(super) fn add(&mut self, chunk: &FeedChunk) -> Result<(), FlowError> {
         for entry in &chunk.entries {
             match self.filter.view {

@@ -27,7 +27,7 @@ pub(super) fn group_view(
     scope: Scope,
 ) -> GroupView {
     let replicas = replicas(name, reports);
-    // The term of a diverged replica belongs to another log, and may be the highest.
+    // Ignore diverged replicas. Their terms belong to another log and may exceed the real leader's.
     let leads = |(_, status): &&(u64, &GroupStatus)| {
         status.leads && status.stopped.as_deref().and_then(divergence_in).is_none()
     };

@@ -1,9 +1,8 @@
 //! An import with `update=true`: creates the new promotions, and corrects those that exist.
 //!
-//! Invariant: a correction is one command, which applies only if the promotion still has the
-//! version that the import read. It states the imported quantity and never a number of units to
-//! add. So a retry, a crash or a concurrent change of the stock can neither apply it twice nor lose
-//! the other change.
+//! Invariant: a correction is one command, with a compare-and-set on the promotion's version. It
+//! carries the imported quantity, never a number of units to add. So a retry or a crash cannot
+//! apply a correction twice, and a concurrent stock change is not lost.
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::FieldChange;
@@ -21,11 +20,11 @@ use super::merge_patch::merged;
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
 
-/// The most attempts to correct a promotion that other requests keep changing.
+/// Maximum number of attempts to correct a promotion while other requests keep changing it.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Returns one result for each offer. `bodies` has the JSON of each offer, which shows the fields
-/// that it names. The ids must be distinct.
+/// Returns one result for each offer. `bodies` has each offer's JSON, which shows the fields that
+/// were given. The ids must be distinct.
 pub(super) async fn import(
     context: &ServerContext,
     offers: &[Offer],
@@ -81,8 +80,8 @@ pub(super) async fn import(
     results
 }
 
-/// The command that gives `known` the values in `body`, and the fields that it changes. `None` if
-/// nothing differs.
+/// Builds the command that updates `known` to the values in `body`, and lists the changed fields.
+/// Returns `None` if nothing differs.
 fn compare(
     context: &ServerContext,
     known: &Promotion,
@@ -106,7 +105,7 @@ fn compare(
     if changes.is_empty() {
         return Ok(None);
     }
-    // A new end would reopen a sale that was called off. An import must not do that.
+    // A new end time would reopen a called-off sale, so an import never changes an ended promotion.
     if known.state(now) == PromotionState::Ended {
         let is_old_row = known.was_created_with(offer.quantity, &offer.terms);
         return is_old_row
@@ -153,7 +152,7 @@ fn view(terms: &Terms, quantity: u64) -> Value {
     view
 }
 
-/// A promotion with one price stores it as its original price too.
+/// Whether a separate original price is set. Without one, both price fields hold the same value.
 fn has_original_price(promotion: &Value) -> bool {
     promotion["price"]["original_cents"] != promotion["price"]["promotion_cents"]
 }

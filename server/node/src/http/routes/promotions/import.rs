@@ -91,7 +91,7 @@ impl Batch {
     ) -> Result<(), Problem> {
         let offer = parse_offer(line, declared)?;
         if self.is_update {
-            // Two lines would overwrite each other on every repetition of the import.
+            // Two lines with the same id would overwrite each other every time the import is run.
             if !self.ids.insert(offer.promotion_id.clone()) {
                 return Err(Problem::invalid("promotion_id", "is in an earlier line"));
             }

@@ -146,7 +146,7 @@ fn merged_change(
         let new = match (name.as_str(), new) {
             // A promotion always has `limits`, so null means an empty object.
             ("limits", Value::Null) => Value::Object(Map::new()),
-            // The other fields of a draw are not terms.
+            // Do not merge a draw: its JSON view also has read-only fields.
             ("draw", _) => new.clone(),
             ("rate", _) => null_if_unlimited(merged(&present[name], new)),
             _ => merged(&present[name], new),
@@ -157,7 +157,7 @@ fn merged_change(
     parse_change(Value::Object(change).to_string().as_bytes(), declared)
 }
 
-/// Removes a merged `rate` whose last limit the patch has removed.
+/// Returns null if the patch has removed every limit from the merged `rate`.
 fn null_if_unlimited(rate: Value) -> Value {
     let fields = rate.as_object().into_iter().flatten();
     let mut limits = fields.filter(|(name, _)| *name != "window_ms").peekable();

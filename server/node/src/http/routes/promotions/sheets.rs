@@ -1,7 +1,7 @@
 //! `POST /v1/sheets/preview`: reports what importing each row of a spreadsheet would do.
 //!
-//! Invariant: nothing is changed. One file is read at a time, within its bounds, on a thread that
-//! serves no connection.
+//! Invariant: nothing is changed. Files are limited in size. They are read one at a time, on a
+//! thread that serves no connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub(crate) async fn preview(
     Ok(Reply::json(200, &sheet))
 }
 
-/// The thread shares the permit, because it keeps running if the client disconnects.
+/// The thread also holds the permit, because the thread keeps running if the client disconnects.
 async fn read_on_thread(
     file: &[u8],
     options: SheetOptions,
