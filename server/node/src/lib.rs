@@ -3,7 +3,7 @@
 //! The modules form layers. Each imports only from the layers listed after it:
 //!
 //! 1. [`serve`]: the composition root of a node.
-//! 2. `fast_path`: event-loop threads that handle grabs in both protocols.
+//! 2. `fast_path`: event-loop threads that serve sale requests in both protocols.
 //! 3. `http`, `redis`: the two protocols. Neither imports the other.
 //! 4. `frontend`: what the protocols share, such as connections and authorization.
 //! 5. [`auth`]: tokens, roles, TLS, and the `Host` and `Origin` checks.
@@ -11,7 +11,7 @@
 //! 7. [`service`]: the operations of a node, independent of any protocol.
 //! 8. [`settings`], `process` (memory and CPU use) and `striped` (per-thread counters).
 
-// These macros panic on a closed pipe.
+// `println!` and `eprintln!` panic on a closed pipe.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod auth;

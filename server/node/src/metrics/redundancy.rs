@@ -1,5 +1,5 @@
-//! Metrics that warn before the cluster stops: its voters, its certificates, and whether an upgrade
-//! can still be undone.
+//! Early-warning metrics: the cluster's voters, certificate expiry, and whether an upgrade can
+//! still be rolled back.
 
 use std::fmt;
 

@@ -11,12 +11,12 @@ use super::{ProcessMemory, field};
 /// The address space of one thread's stack. RocksDB's threads have 8 MiB, and most others 2 MiB.
 const STACK_BYTES: u64 = 4 << 20;
 
-/// Under a limit, mimalloc reserves address space in steps of this size. RocksDB cannot use the
-/// free part of a step, and neither can a large buffer once that part is fragmented.
+/// With an address space limit, mimalloc reserves address space in blocks of this size. RocksDB
+/// cannot use the free part of a block. A large buffer cannot use it either once it is fragmented.
 const ALLOCATOR_SLACK_BYTES: u64 = 128 << 20;
 
-/// The share of the remaining address space that counts. A buffer that grows by doubling takes more
-/// address space than memory.
+/// The share of the remaining address space that counts towards the memory budget. A buffer that
+/// grows by doubling takes more address space than memory.
 const ADDRESS_SPACE_PERCENT: u64 = 75;
 
 /// The limits that apply to this process. They can change while it runs.
@@ -57,8 +57,8 @@ impl MemoryLimits {
     }
 }
 
-/// The lowest of the machine's memory and the limits of this process's cgroup and its ancestors.
-/// `root` is the root of the file system.
+/// The lowest of these values: the machine's memory, and the limits of this process's cgroup and of
+/// its ancestors. `root` is the root of the file system.
 fn physical_limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
     let machine = field(&read("proc/meminfo".as_ref()), "MemTotal:").map(|kib| kib << 10);
@@ -75,7 +75,8 @@ fn physical_limit(root: &Path) -> Option<u64> {
         } else {
             continue;
         };
-        // A container may see its own cgroup at the mount point, under the host's name for it.
+        // In a container, `/proc/self/cgroup` may give the host's path while the cgroup's files are
+        // directly at the mount point. The last ancestor covers that case.
         for cgroup in Path::new(cgroup.trim_start_matches('/')).ancestors() {
             let directory = Path::new(mount).join(cgroup);
             // Without a limit, the file holds "max" or a huge number.

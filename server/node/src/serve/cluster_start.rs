@@ -1,6 +1,6 @@
 //! Starts the Raft node. A node without data may first have to wait for its cluster.
 //!
-//! Invariant: a wait may be cancelled at any point, which leaves the same state as a crash.
+//! Invariant: the wait may be cancelled at any point. Cancelling leaves the same state as a crash.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::http;
 use crate::service::initial_policy;
 use crate::settings::node_config::NodeConfig;
 
-/// Log entries that Raft keeps before a snapshot for slightly lagging followers: a few seconds at
-/// full load.
+/// How many log entries Raft keeps although a snapshot covers them, so that a slightly lagging
+/// follower can catch up from the log. This is a few seconds at full load.
 const ENTRIES_KEPT: u64 = 8192;
 
 /// What the start of a node needs besides its settings.
@@ -87,7 +87,8 @@ impl NodeStart {
         Ok(())
     }
 
-    /// Whether [`NodeStart::start`] will wait for a node to join, which has no time limit.
+    /// Whether [`NodeStart::start`] will wait until this node has joined a cluster. That wait has
+    /// no timeout.
     pub fn waits_to_join(&self, config: &NodeConfig) -> Result<bool, StartError> {
         Ok(matches!(self.mode, StartMode::Join(_)) && !has_data(config)?)
     }

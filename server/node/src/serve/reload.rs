@@ -1,6 +1,6 @@
 //! Reloads the tokens and the certificates of a running node. SIGHUP reloads all of them. A
-//! certificate is also reloaded when its files change, because nobody signals an unattended
-//! renewal.
+//! certificate is also reloaded when its files change, because an automatic renewal sends no
+//! signal.
 //!
 //! Invariant: the tokens and each certificate are reloaded independently. If one is unusable, its
 //! previous version stays in use.
@@ -54,7 +54,8 @@ impl Reloadable {
         );
     }
 
-    /// Revoked tokens stop working, and other clients are not affected.
+    /// Reloads the tokens and the certificate for clients. Only clients with a revoked token lose
+    /// access.
     fn reload_for_clients(&self) {
         let tokens = self.auth.reload_tokens(&self.config.http);
         match &tokens {

@@ -20,7 +20,8 @@ const SINGLE_GRAB_WEIGHT: u64 = 1 << 32;
 /// bits count single grabs.
 #[derive(Debug, Default)]
 pub(super) struct AdmissionControl {
-    /// Allocated separately, because all threads write it while they only read its neighbours.
+    /// Boxed to avoid false sharing: all threads write this counter, but only read the fields
+    /// around it.
     in_flight: Box<AtomicU64>,
 }
 
@@ -70,7 +71,7 @@ impl Service {
 
 impl AdmissionControl {
     /// Admits `grabs` grabs, or returns `None` if that would exceed `limit`. Part of the limit is
-    /// reserved for batches, which single grabs would otherwise starve.
+    /// reserved for batches, so that single grabs cannot starve them.
     fn try_acquire(&self, grabs: u64, limit: u64) -> Option<GrabPermit<'_>> {
         let counted = match grabs {
             1 => SINGLE_GRAB_WEIGHT + 1,
@@ -86,8 +87,8 @@ impl AdmissionControl {
         })
     }
 
-    /// Whether a single grab would be admitted now. It only reads the counter, so threads that
-    /// refuse grabs at once do not contend for it.
+    /// Whether a single grab would be admitted now. This only reads the counter, so early refusals
+    /// on different threads do not contend for it.
     fn has_room(&self, limit: u64) -> bool {
         fits(self.in_flight.load(Ordering::Relaxed), 1, limit)
     }

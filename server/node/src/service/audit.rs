@@ -1,5 +1,5 @@
-//! Searches the audit trail. The sales group and the meta group each have a trail of their own.
-//! They are merged by time, and a cursor holds a position in each.
+//! Searches the audit trail. The sales group and the meta group each have a trail of their own. The
+//! two trails are merged by time, and a cursor holds a position in each trail.
 //!
 //! Invariant: a reader that follows the cursors gets every entry once, on any node.
 
@@ -138,19 +138,19 @@ impl FromStr for AuditCursor {
 pub(crate) struct AuditQuery {
     pub(crate) promotion_id: Option<PromotionId>,
     pub(crate) order_id: Option<OrderId>,
-    /// How that order was returned, if a call-off may have done it.
+    /// The return of the order `order_id`, if a call-off may have caused it.
     pub(crate) returned: Option<OrderReturn>,
     pub(crate) by: Option<String>,
-    /// Any of these actions, or all if there is none.
+    /// The actions to match. An empty list matches all actions.
     pub(crate) actions: Vec<&'static str>,
     pub(crate) after: Option<AuditCursor>,
     pub(crate) direction: Direction,
 }
 
-/// When an order was returned, and whose units it released.
+/// When an order was returned, and the promotions whose units it released.
 ///
-/// The entry of a call-off names no orders. It has the time of the batch in which they were
-/// returned, which identifies it.
+/// The audit entry of a call-off lists no orders. It is matched to an order by its time, which
+/// equals the time of the order's return.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OrderReturn {
     at: UnixMs,
@@ -188,7 +188,7 @@ impl OrderReturn {
     }
 }
 
-/// A matching entry, with the cursor from which the same query continues after it.
+/// A matching entry, and the cursor that continues the same query after this entry.
 pub(crate) type FoundEntry = (AuditCursor, AuditEntry<TrailChange>);
 
 impl AuditQuery {

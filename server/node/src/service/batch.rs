@@ -5,9 +5,9 @@
 //! list in pieces that fail separately, and a leader change can interrupt the list.
 //!
 //! So a batch is sent in *rounds*, each after the previous one has its results. For each order, a
-//! round holds its grabs and at most one confirm or cancel, which comes last. If the grab fails,
-//! that request finds no order and changes nothing, so it can be sent again. The exception is a
-//! cancel with `promotion_ids`, which takes effect in advance.
+//! round holds the grabs, followed by at most one confirm or cancel. If the grab fails, the confirm
+//! or cancel finds no order and changes nothing, so it can be sent again. The exception is a cancel
+//! with `promotion_ids`, which takes effect even before its order exists.
 //!
 //! Invariant: a confirm or cancel gets `order_not_found` only if every earlier request for its
 //! order has a final result, and the order did not exist after them.
@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{RequestError, Service, audit_if_refund};
 
-/// Maximum number of confirms and cancels that the batches of a node execute at a time. It bounds
-/// the memory of their results, each of which is a whole order.
+/// Maximum number of confirms and cancels in flight, over all batches on this node. It bounds the
+/// memory of their results, each of which is a whole order.
 pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 
 impl Service {
@@ -91,7 +91,7 @@ impl Service {
     }
 }
 
-/// The positions of the confirms and cancels that follow no grab of their order.
+/// The positions of the confirms and cancels whose order has no earlier grab in the batch.
 fn independent_of_grabs(requests: &[BatchRequest]) -> Vec<usize> {
     let (mut grabbed, mut positions) = (HashSet::new(), Vec::new());
     for (position, request) in requests.iter().enumerate() {
@@ -104,8 +104,8 @@ fn independent_of_grabs(requests: &[BatchRequest]) -> Vec<usize> {
     positions
 }
 
-/// The orders that have a request without a final result, with that request's refusal. The client
-/// will retry that request, so later requests for the order must not be decided without it.
+/// The orders for which a request has failed temporarily, each with the refusal. The client will
+/// retry that request, so later requests for the same order must not be decided before it.
 type Unresolved<'a> = HashMap<&'a OrderId, Refusal>;
 
 /// Executes the requests. `send` executes a list of commands, possibly out of order.
@@ -175,8 +175,9 @@ async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
     }
 }
 
-/// Returns the positions of the confirms and cancels that must be sent again. One that found no
-/// order because its grab is unresolved gets the grab's refusal instead.
+/// Returns the positions of the confirms and cancels that must be sent again. If a confirm or
+/// cancel found no order because the grab is unresolved, its result is replaced by the grab's
+/// refusal.
 fn review_round<'a>(
     round: &'a [BatchRequest],
     results: &mut [CommandResult],
@@ -208,8 +209,9 @@ fn review_round<'a>(
     to_resend
 }
 
-/// Whether a confirm or cancel was rejected because its order did not exist. A cancel with
-/// `promotion_ids` then tries to take effect in advance, which can fail with the last two codes.
+/// Whether a confirm or cancel was rejected because its order did not exist. In that case, a cancel
+/// with `promotion_ids` tries to store the cancellation in advance. That can fail with
+/// `PromotionNotFound` or `ShardFull`.
 fn found_no_order(result: &CommandResult) -> bool {
     let Err(Refusal::Rejected(rejection)) = result else {
         return false;

@@ -71,7 +71,7 @@ impl Service {
             };
             let (view, _) = self.promotion(promotion_id, get).await?;
             let counters = &view.promotion.counters;
-            // The engine returns the waiting orders of an ended promotion by itself.
+            // The engine itself empties the waiting list of an ended promotion.
             let is_idle = counters.held == 0 && view.waiting.0.unwrap_or(0) == 0;
             let is_done = is_idle && (!refund || counters.confirmed == 0 || found_none);
             if is_done || found_none || Instant::now() >= until {
@@ -106,7 +106,8 @@ impl Service {
             let orders = self
                 .change_orders(promotion_id, order_ids.into_iter().map(own).collect(), by)
                 .await?;
-            // An order keeps its units of a pool as long as it has units of the pool's members.
+            // If the promotion is a pool, an order may hold its units through the pool's members.
+            // To release those units, remove the order's items of these members too.
             let of_members = |order: &Order| {
                 let links = order.extras().pools.iter();
                 let links = links.filter(|link| link.pool == *promotion_id);
@@ -159,7 +160,7 @@ impl Service {
     }
 }
 
-/// The command that starts a call-off, in a cluster that uses this protocol.
+/// The command that starts a call-off. It depends on the cluster's protocol version.
 fn first_command(promotion_id: PromotionId, refund: bool, protocol_version: u16) -> Command {
     if protocol_version < protocol::CALL_OFFS {
         return Command::EndPromotion { promotion_id };

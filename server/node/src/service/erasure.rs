@@ -19,9 +19,9 @@ pub struct Erasure {
 }
 
 impl Service {
-    /// Removes an account from its orders, and then from older flows and changes. After half of
-    /// the request timeout, it starts only the step that completes the erasure. `by` is the token's
-    /// name for the audit trail.
+    /// Removes an account from its orders, and then from older flows and changes. After half of the
+    /// request timeout, no further step is started, except the final one. `by` is the token's name
+    /// for the audit trail.
     pub async fn erase_pin(&self, pin: &Pin, by: Option<&str>) -> Result<Erasure, Refusal> {
         // An older leader could not decode the command.
         if self.node.protocol_version() < protocol::ERASURE {
@@ -47,12 +47,13 @@ impl Service {
                     break self.node.wait_for_erasure(hash, through, deadline).await;
                 }
                 Ok(_) => return Err(Refusal::OutcomeUnknown),
-                // A refusal would wrongly say that nothing was done. The next request reports the
-                // refusal.
+                // Some orders were already changed, so a refusal would wrongly say that nothing was
+                // done. The client's next request gets the refusal instead.
                 Err(_) if orders > 0 => break false,
                 Err(refusal) => return Err(refusal),
             }
-            // Without orders, a retry would start over, so the last step always follows.
+            // The final step runs even after `until`. It must follow a step that found no order in
+            // the same request, so a retry would have to repeat both.
             if !may_complete && Instant::now() >= until {
                 break false;
             }

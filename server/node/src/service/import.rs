@@ -25,7 +25,8 @@ const CHUNK_MAX: usize = 256;
 /// replicated, which takes long for a large chunk on a slow link.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The assumed size of terms that are known only by their id. A chunk then reads at most 64.
+/// The assumed size of a promotion's terms if only its id is known. A chunk then has at most 64
+/// lookups.
 const TERMS_BYTES: usize = 1 << 10;
 
 /// One command of an import.
@@ -199,8 +200,8 @@ fn chunk_len(steps: &[ImportStep]) -> usize {
     steps.iter().take(CHUNK_MAX).take_while(fits).count()
 }
 
-/// The positions of the offers that are created first, and of those that must wait for them: the
-/// offers with pools, and later offers with the same ids.
+/// Splits the positions of the offers into two rounds. The second round has the offers with pools,
+/// and any later offer with the same id as one of them.
 fn creation_rounds(offers: &[Offer]) -> [Vec<usize>; 2] {
     let mut members = HashSet::new();
     let (second, first) = (0..offers.len()).partition(|position| {
@@ -213,11 +214,11 @@ fn creation_rounds(offers: &[Offer]) -> [Vec<usize>; 2] {
     [first, second]
 }
 
-/// The existing promotion with some id, if any.
+/// The result of looking up a promotion by its id.
 pub(crate) type Found = Result<Option<Promotion>, Refusal>;
 
-/// Predicts the result of each offer. `found` has an element for each offer, and `pools` for each
-/// pool that an offer names.
+/// Predicts the result of each offer. `found` has the lookup result for each offer. `pools` has the
+/// lookup result for each pool that the offers name.
 fn predict(
     offers: &[Offer],
     found: &[Found],

@@ -1,10 +1,11 @@
 //! The sale requests of one connection that have no response yet.
 //!
 //! Invariant: the requests take effect, and get their responses, in the order in which they were
-//! sent. The router keeps the order within one submission. These rules keep it otherwise:
+//! sent. The router keeps the order within one submission. Across submissions and for early
+//! answers, these rules keep the order:
 //!
-//! - A retry of one submission can fall behind the next. So a connection has commands in several
-//!   submissions at once only if all of them are grabs.
+//! - If a submission is retried, the next submission can overtake it. So a connection has commands
+//!   in several submissions at once only if all of them are grabs.
 //! - A read is not answered early while its connection has a command in flight.
 //! - An early refusal overtakes only commands that are independent of it. The router checks that.
 

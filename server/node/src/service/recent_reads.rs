@@ -4,7 +4,8 @@
 //! commits that it has received. So while there are reads, the node regularly fetches the leader's
 //! commit index as a *checkpoint*, and uses a replica only if it has applied a recent checkpoint.
 //!
-//! Invariant: a read includes every change that was acknowledged [`STALENESS_MAX`] before it.
+//! Invariant: a read includes every change that was acknowledged at least [`STALENESS_MAX`]
+//! earlier.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,14 +19,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Service;
 
-/// How long a checkpoint is valid. It covers two fetches that each wait for an unreachable node.
+/// How long a checkpoint is valid. This is long enough for two fetches, even if each waits for an
+/// unreachable node.
 const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 /// The minimum time between the starts of two checkpoint fetches.
 const FETCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum number of reads that wait for the leader at a time. Anyone may be allowed to send these
-/// reads, and they must not fill the queue that grabs use.
+/// Maximum number of reads that wait for the leader at a time. These reads may be public, and they
+/// must not fill the queue that grabs use.
 const LEADER_READS_MAX: usize = 64;
 
 /// The state that all reads of a node share.
@@ -90,8 +92,8 @@ impl Service {
         read.unwrap_or(Err(Refusal::Unavailable))
     }
 
-    /// Reads a promotion and its pools like [`Self::recent_promotion`], and predicts a grab. Also
-    /// returns the time for which the prediction holds.
+    /// Reads a promotion and its pools like [`Self::recent_promotion`], and predicts whether a grab
+    /// would succeed. Also returns the time for which the prediction holds.
     pub(crate) async fn recent_availability(
         &self,
         id: &PromotionId,

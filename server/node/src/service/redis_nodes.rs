@@ -67,7 +67,7 @@ impl RedisNodes {
 }
 
 impl Service {
-    /// Announces this node's `address`, and spawns a task that tracks those of the other nodes.
+    /// Announces this node's `address`, and spawns a task that tracks the other nodes' addresses.
     pub(crate) fn track_redis_nodes(&self, address: String) {
         let own = RedisNode::at(self.node.node_id(), &address);
         let own = own.expect("the settings were checked");

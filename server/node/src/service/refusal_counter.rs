@@ -7,7 +7,7 @@ use super::Service;
 
 /// Is notified of every refused grab, on the thread that handles the grab.
 pub(crate) trait RefusalObserver: Sync {
-    /// Without `at`, the observer reads the clock.
+    /// `at` is the time of the refusal. If it is `None`, the observer reads the clock.
     fn on_refused(&self, refusal: &Refusal, grabs: u64, at: Option<UnixMs>);
 }
 
@@ -27,7 +27,7 @@ impl RefusalCounter {
         }
     }
 
-    /// Counts at a time that the caller has already read.
+    /// Returns a counter that records refusals at the time `now`, without reading the clock.
     pub(super) fn at(self, now: UnixMs) -> Self {
         let at = Some(now);
         RefusalCounter { at, ..self }

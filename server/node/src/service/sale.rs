@@ -12,7 +12,7 @@ use qiang_raft::{CommandResult, PerCommand, own_shard};
 use super::refusal_counter::RefusalCounter;
 use super::{NotAdmitted, Service, as_read};
 
-/// The error type in which a caller gets the failures of sale requests.
+/// A caller's error type for failed sale requests.
 pub trait RequestError: From<Refusal> + From<NotAdmitted> {}
 
 impl<E: From<Refusal> + From<NotAdmitted>> RequestError for E {}
@@ -21,7 +21,7 @@ impl<E: From<Refusal> + From<NotAdmitted>> RequestError for E {}
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommandKind {
     Grab,
-    /// A confirm or a cancel.
+    /// Any other change, such as a confirm, a cancel or an exchange.
     Write,
     Read,
 }
@@ -43,7 +43,7 @@ impl CommandKind {
         }
     }
 
-    /// Turns the router's result into the client's, and counts it if it is a refused grab.
+    /// Counts a refused grab, and maps a read's `OutcomeUnknown` to `Unavailable`.
     pub(super) fn settle(self, result: CommandResult, refusals: RefusalCounter) -> CommandResult {
         match self {
             CommandKind::Grab => result.inspect_err(|refusal| refusals.count(refusal, 1)),
@@ -86,7 +86,7 @@ impl Service {
         settle(self.node.execute_in_order(commands, self.deadline()).await)
     }
 
-    /// Returns the function that settles the results of these commands.
+    /// Returns a function that applies `CommandKind::settle` to the results of these commands.
     pub(super) fn settler(
         &self,
         commands: &[Command],

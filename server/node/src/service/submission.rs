@@ -17,9 +17,9 @@ use super::sale::{CommandKind, SaleResults};
 /// are then decided while the rest are read.
 const COMMANDS_FULL: usize = 256;
 
-/// If this many grabs in a row were not refused early, stock is selling, and the check only costs
-/// time. A submission then checks only its first grab and one in [`CHECK_ONE_IN`], until a grab is
-/// refused.
+/// After this many consecutive grabs without an early refusal, stock is evidently available, and
+/// checking for early refusals wastes time. A submission then checks only its first grab and one in
+/// every [`CHECK_ONE_IN`] grabs, until a check refuses a grab.
 const UNREFUSED_GRABS_MAX: u64 = 64;
 const CHECK_ONE_IN: u64 = 32;
 
@@ -99,7 +99,7 @@ impl<'a> Submission<'a> {
                 return None;
             }
         }
-        // After a panic, the sequencer answers instead.
+        // If this panics, the command goes to the sequencer instead.
         let answer = AssertUnwindSafe(|| self.service.node.answer_early(command, &self.commands));
         let result = catch_unwind(answer).ok()??;
         if kind == CommandKind::Grab {
@@ -114,9 +114,9 @@ impl<'a> Submission<'a> {
         self.recipients.push(reply_to);
     }
 
-    /// Submits the added commands, without a waiting task. `on_complete` gets their results, on the
-    /// thread that completes the last command. It may never run, so the pipelines have their own
-    /// [timeouts](super::Pipeline::check_timeouts).
+    /// Submits the added commands. No task waits for them. `on_complete` gets their results, on the
+    /// thread that completes the last command. The callback may never run, so the pipelines have
+    /// their own [timeouts](super::Pipeline::check_timeouts).
     pub fn submit(&mut self, on_complete: impl FnOnce(SubmissionResults) + Send + 'static) {
         let count = self.commands.len();
         if count == 0 {

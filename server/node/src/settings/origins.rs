@@ -1,7 +1,7 @@
 //! The web origins that a setting allows for cross-origin requests (CORS).
 //!
-//! Invariant: every entry is `*` or has the form in which browsers send `Origin`, so an entry that
-//! could never match is an error.
+//! Invariant: every entry is `*` or has the format of a browser's `Origin` header. Any other entry
+//! could never match, and is rejected.
 
 use serde::{Deserialize, Serialize};
 

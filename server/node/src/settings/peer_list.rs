@@ -1,7 +1,7 @@
 //! A list of peer addresses in a setting or a flag.
 //!
-//! Invariant: every entry has the form `host:port`, so a node never waits for an address that can
-//! never resolve because it is malformed.
+//! Invariant: every entry has the form `host:port`, so a node never waits forever for a malformed
+//! address to resolve.
 
 use std::str::FromStr;
 

@@ -21,8 +21,8 @@ use super::store::TimelineStore;
 
 const NAME: &str = "timeline";
 
-/// The file is synced after this many bytes. Small syncs do not hold up those of the Raft log for
-/// long.
+/// The file is synced after every chunk of this size. Small syncs delay the Raft log's syncs only
+/// briefly.
 const SYNC_BYTES: usize = 1 << 20;
 
 pub(super) struct StoreFile {

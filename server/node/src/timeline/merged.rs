@@ -1,6 +1,6 @@
 //! Merges the counts of all nodes into one timeline. A timeline is divided into intervals of equal
-//! length, called steps. Each node chooses its own step length, and the merged steps are at least
-//! as long as the longest of them.
+//! length, called steps. Each node chooses its own step length. The merged timeline uses the
+//! longest of these lengths, or a longer one.
 //!
 //! Invariant: the result depends only on the nodes' responses, not on which node merges them. Flow
 //! counts come from the node that has read the most flows. Refusal counts are summed over all

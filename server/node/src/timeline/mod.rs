@@ -35,7 +35,8 @@ use self::refusals::Refusals;
 use self::store::{BusyPromotion, TimelineStore};
 use crate::service::{RefusalObserver, Service, as_read};
 
-/// Maximum number of concurrent queries per node, so that dashboards cannot take CPU from the sale.
+/// Maximum number of client queries that read this node's store at a time, so that dashboards
+/// cannot take CPU from the sale. Queries from other nodes are not limited.
 const QUERIES_MAX: usize = 1;
 
 /// A node's timeline data.

@@ -1,7 +1,7 @@
 //! The remaining stock of promotions that share pools, for the total of all promotions.
 //!
-//! Invariant: a unit counts once. The members count with as many units as their pools still allow,
-//! and a pool adds none of its own.
+//! Invariant: a unit counts once. A member is a promotion that takes units from pools. The total
+//! includes a member's stock only as far as its pools can supply it. A pool's stock is not added.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ impl<'a> PooledStock<'a> {
         (start, totals)
     }
 
-    /// The units that would be sold if one member after the other sold all that it can.
+    /// The total units sold if each member in turn sold as many units as it can.
     fn sellable(&self) -> i64 {
         let (mut remaining, mut sold) = (self.remaining.clone(), 0);
         for positions in &self.members {

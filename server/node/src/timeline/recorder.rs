@@ -60,7 +60,7 @@ pub(super) struct Recorder {
     save_at: Instant,
     is_ranked: bool,
     rank_at: Instant,
-    /// Since when the next entry has been unavailable.
+    /// The time when the next entry was first found to be unavailable.
     stuck_since: Option<Instant>,
 }
 
@@ -169,8 +169,8 @@ impl Recorder {
         if self.is_ranked || started_at < self.rank_at {
             return;
         }
-        // Skip deleted promotions. Those of a load test could otherwise push the real sale out of
-        // the ranking.
+        // Skip deleted promotions. Otherwise the promotions of a finished load test could push the
+        // real sale out of the ranking.
         let is_there = |id: &PromotionId| {
             let promotion = self.timeline.read_view.get(id);
             promotion.is_some_and(|one| !matches!(one.closed, Some((CloseReason::Deleted, _))))

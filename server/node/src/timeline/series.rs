@@ -128,8 +128,8 @@ impl Series {
         self.0.retain(|cell| cell.end() > second);
     }
 
-    /// Downsamples old data. Age is measured in seconds or minutes that have counts, not by the
-    /// clock, which may be wrong.
+    /// Downsamples old data. The clock may be wrong, so it is not used. Instead, the age of a
+    /// bucket is the number of newer seconds or minutes that have counts.
     ///
     /// The newest `seconds_kept` such seconds keep their resolution, as do the seconds in `spared`.
     /// Older data is merged into minutes. Data older than the newest [`MINUTES_KEPT`] such minutes

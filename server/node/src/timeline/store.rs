@@ -45,7 +45,7 @@ pub(super) struct TimelineStore {
     /// The memory use, as a multiple of the size of one bucket. It is exact after
     /// [`TimelineStore::compact`].
     pub(super) weight: usize,
-    /// The buyers' activity in the records of the current entry, until it is added to `all`.
+    /// The buyer activity counted in the current log entry. `end_entry` adds it to `all`.
     #[serde(skip)]
     entry_totals: Vec<Count>,
 }

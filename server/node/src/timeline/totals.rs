@@ -1,7 +1,8 @@
 //! What one log entry adds to the total of all promotions.
 //!
-//! Invariant: a unit counts once. A record lists it again for each of its pools, so the total of
-//! an entry with pools comes from its events. Records are much faster to read in all other cases.
+//! Invariant: a unit counts once. A record lists a unit again for each pool that supplies it, while
+//! an event does not. So an entry with pools is counted from its events. All other entries are
+//! counted from their records, which are much faster to read.
 
 use qiang_engine::UnixMs;
 use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};
@@ -12,7 +13,7 @@ use super::kind::CountKind;
 /// A number of orders or units, and their time.
 pub(super) type Count = (CountKind, u64, UnixMs);
 
-/// The counts of the buyers' own items in these events.
+/// Counts the items that buyers requested in these events, without the units of pools.
 pub(super) fn of_events(events: &[ChangeEvent]) -> Vec<Count> {
     let mut counts = Vec::new();
     for event in events {

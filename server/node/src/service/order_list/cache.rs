@@ -2,7 +2,7 @@
 //! list.
 //!
 //! Invariant: the cache is limited in entries, bytes and idle time. Evicting a listing causes no
-//! error. The client's next page only has `may_repeat` set.
+//! error. The only effect is that the client's next page has `may_repeat` set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

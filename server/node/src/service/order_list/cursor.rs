@@ -2,8 +2,8 @@
 //!
 //! Older qiang versions must be able to parse every cursor, so the format cannot gain a field for
 //! the listing id. Instead, a cursor is made unique in two ways that older versions accept: leading
-//! zeros, and a suffix on the order id (see `Listing::position_after`). The cursor of a waiting
-//! list is issued only once all nodes know it.
+//! zeros, and a suffix on the order id (see `Listing::position_after`). The cursor format for
+//! waiting lists is newer, and is used only once all nodes support it.
 
 use std::fmt;
 use std::str::FromStr;

@@ -8,7 +8,8 @@
 //! A second pass finds such orders.
 //!
 //! Closed and waiting orders come last, in the order in which the leader stores them. Those that
-//! were already found as held orders are skipped. One waiting list is read in its order.
+//! were already found as held orders are skipped. A query for a single waiting list returns the
+//! entries in the order of that list.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
@@ -29,7 +30,7 @@ const ANY_SHARD: ShardId = ShardId(0);
 /// orders of that deadline.
 type DeadlineKey = (UnixMs, Option<OrderId>);
 
-/// How far the scan of the held orders is.
+/// The progress of the scan of the held orders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pass {
     First,
@@ -252,7 +253,7 @@ impl Listing {
         if skips_nothing { marked } else { last.clone() }
     }
 
-    /// The queued orders whose place in the list is final.
+    /// The queued orders that can be served, because the scan can find no more orders before them.
     fn ready(&self) -> impl Iterator<Item = (&DeadlineKey, &PromotionId)> {
         self.queue.range(..(self.complete_before, None))
     }

@@ -204,8 +204,8 @@ impl EffectiveConfig {
     }
 }
 
-/// Sets a known setting from a string. This works on the raw input table, because serializing the
-/// settings would hide the tokens.
+/// Sets a known setting from a string. It edits the raw TOML table, because converting a
+/// `NodeConfig` back to TOML would mask the tokens.
 fn set(
     given: &mut toml::Table,
     key: &str,

@@ -396,7 +396,8 @@ impl NodeConfig {
     }
 
     /// Whether nodes may be added without an operator. Nodes on a network must be authenticated. On
-    /// loopback, a node that requires tokens must have opted in, because admission needs no token.
+    /// loopback, no authentication is needed. But admission bypasses the tokens, so a node with
+    /// tokens must opt in by setting `discovery.peers`.
     pub fn allows_admission(&self) -> bool {
         let is_open = !self.discovery.peers.0.is_empty() || !self.http.has_tokens();
         let is_authenticated = self.peer_tls().is_some() || !self.peer.secret.is_empty();

@@ -1,9 +1,9 @@
 //! Recognises the variables that Kubernetes sets in a pod for each Service of its namespace.
 //!
-//! They start with the Service's name, so `qiang` and `qiang-peers` give them the prefix of qiang's
-//! settings.
+//! Their names start with the Service's name. So the Services `qiang` and `qiang-peers` produce
+//! variables that start with `QIANG_`, like qiang's settings.
 //!
-//! Invariant: a likely mistake, such as `QIANG_HTTP_PORT=7400`, is not taken for one of them.
+//! Invariant: a likely mistake, such as `QIANG_HTTP_PORT=7400`, is not treated as such a variable.
 
 use super::SECTIONS;
 
