@@ -49,9 +49,9 @@ pub struct ClusterConfig {
     /// that nodes of older versions accept the document.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<String>,
-    /// How long a closed order is retained, in milliseconds. For a paid order, the time starts when
-    /// its promotions have ended. A returned order is retained for at least a day while one of its
-    /// promotions is still on sale.
+    /// How long a closed order is retained, in milliseconds. For a paid order, this period starts
+    /// when its promotions have ended. If one of a returned order's promotions is still on sale,
+    /// that order is retained for at least a day.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,

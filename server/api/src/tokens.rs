@@ -1,4 +1,5 @@
-//! Tokens in settings: given literally, or as `@` and the path of a file with one token per line.
+//! Tokens in settings. A token is given either literally or as `@PATH`. The file at that path has
+//! one token per line.
 //!
 //! Invariant: a token never appears in printed settings or in an error message.
 
@@ -13,8 +14,8 @@ pub const TOKEN_BYTES_MIN: usize = 32;
 /// Maximum token length: twice what any generator needs, and still cheap to compare.
 pub const TOKEN_BYTES_MAX: usize = 128;
 
-/// The placeholder printed instead of a token. It contains characters that tokens cannot, so it is
-/// never accepted as one.
+/// The placeholder printed instead of a token. It has characters that are invalid in tokens, so it
+/// is never accepted as a token.
 const REDACTED: &str = "<hidden>";
 
 /// The prefix that marks a file path instead of a token.

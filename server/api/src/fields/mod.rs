@@ -36,9 +36,9 @@ pub struct Spec {
     pub chinese_heading: &'static str,
     /// The other headings that an import accepts: in lower case, without punctuation, and separated
     /// by spaces. If two columns name one field, the import reads the one whose heading is listed
-    /// first. For example, it prefers 活动库存 to the warehouse's 库存. The export's headings rank
-    /// first, unless this list gives them a position. A duration must list its name followed by
-    /// `ms`, because an export uses that heading.
+    /// first. For example, it prefers 活动库存 to the warehouse's 库存. The export's headings rank first,
+    /// unless they also appear in this list. For a duration, the list must include the field's name
+    /// followed by `ms`, because an export uses that heading.
     pub other_headings: &'static str,
 }
 
@@ -53,7 +53,7 @@ pub enum Form {
     Money,
     Currency,
     Channels,
-    /// A purchase limit, with the words that a cell may use for its scope, as in `2件/人`.
+    /// A purchase limit. The string lists the words for its scope, such as 人 in `2件/人`.
     Limit(&'static str),
     /// A number between these inclusive bounds.
     Count(u64, u64),

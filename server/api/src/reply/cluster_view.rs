@@ -22,8 +22,8 @@ pub struct ClusterView {
     pub removed: Vec<u64>,
     pub shards: Vec<GroupView>,
     pub meta: GroupView,
-    /// Split brain: a node of another cluster recovered from the same data, if the responding node
-    /// has detected one.
+    /// Set if the responding node has detected a split brain. It names a node of the other cluster,
+    /// which was recovered from the same data as this one.
     pub second_life: Option<SecondLifeView>,
     #[serde(default)]
     pub sinks: Vec<SinkView>,
@@ -44,7 +44,7 @@ pub struct UpgradeView {
     pub held: bool,
 }
 
-/// The certificate of a node that expires first.
+/// Among a node's certificates, the one that expires first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CertificateView {
     pub name: String,
@@ -95,8 +95,8 @@ pub struct NodeView {
 pub struct GroupView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
-    /// The number of the shard's log. All shards share one log, with its leader, voters and
-    /// indexes.
+    /// The number of the shard's log. All shards share one log, so they have the same leader,
+    /// voters and indexes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<u16>,
     pub leader: Option<u64>,
@@ -165,8 +165,8 @@ pub struct LeaderChangeJson {
 }
 
 impl ClusterView {
-    /// The `sales` group, then `meta`. An older node may have shards on several logs; then each
-    /// shard is a group.
+    /// The `sales` group, then `meta`. An older node may keep its shards in several logs. In that
+    /// case, each shard is listed as its own group.
     pub fn groups(&self) -> impl Iterator<Item = &GroupView> {
         let logs = if self.has_one_log() { 1 } else { usize::MAX };
         self.shards.iter().take(logs).chain([&self.meta])
@@ -253,7 +253,7 @@ impl GroupView {
             && sorted(&self.voters) == sorted(&self.planned_voters)
     }
 
-    /// Whether the group has a leader, and it is the planned one if the desired state names one.
+    /// Whether the group has a leader. If the desired state names a leader, it must be that node.
     pub fn is_led_as_planned(&self) -> bool {
         self.leader.is_some()
             && self

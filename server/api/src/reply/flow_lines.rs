@@ -207,8 +207,7 @@ struct ReturnedJson<'a> {
 #[derive(Debug, Serialize)]
 struct UndoneJson<'a> {
     try_id: Hex,
-    /// Absent if the `undone` step reached this shard before the tentative reservation that it
-    /// aborts.
+    /// Absent if this shard received the `undone` step before the tentative reservation arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     order_id: Option<&'a OrderId>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -226,8 +225,8 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         shard: flow.shard.0,
         index: flow.index,
         at: Time(flow.record.at()),
-        // The API has no flow type for reopening a promotion. It shows a promotion change that
-        // lists all terms.
+        // The API has no flow type for reopening a promotion. A reopening is shown as a promotion
+        // change that lists all terms.
         kind: match &flow.record {
             FlowRecord::PromotionReopened { .. } => "promotion_changed",
             record => record.type_name(),
@@ -240,7 +239,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// `served` is the grant, if the record serves a waiting order.
+/// If the record serves a waiting order, `served` is that order's grant.
 fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowBody<'a> {
     match record {
         FlowRecord::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),

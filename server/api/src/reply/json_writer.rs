@@ -1,9 +1,9 @@
 //! A JSON serializer for the responses of a sale, which consist mostly of constant field names.
 //! serde_json scans each name for escapes on every call. Here a name is inlined into its view's
-//! `Serialize` code, and becomes a few stores.
+//! `Serialize` code, so writing it takes only a few store instructions.
 //!
-//! Invariant: the output equals that of serde_json. A value with a shape that no view has, such as
-//! a float, is passed to serde_json as a whole.
+//! Invariant: the output equals that of serde_json. If a value contains a type that no view uses,
+//! such as a float, serde_json writes the whole value.
 
 #![expect(
     clippy::inline_always,
@@ -34,7 +34,7 @@ fn write_escaped(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect(INFALLIBLE);
 }
 
-/// Whether any byte needs escaping. Without an early exit, the compiler checks many at once.
+/// Whether any byte needs escaping. The loop has no early exit, so the compiler can vectorize it.
 #[inline(always)]
 #[expect(clippy::needless_bitwise_bool, reason = "a branch would prevent that")]
 fn has_special(bytes: &[u8]) -> bool {
@@ -45,8 +45,8 @@ fn has_special(bytes: &[u8]) -> bool {
     any
 }
 
-/// Whether a string needs no escaping. Most strings are short, and are covered by two overlapping
-/// chunks of constant size.
+/// Whether a string needs no escaping. Most strings are short, so they are checked as two
+/// overlapping chunks of constant size.
 #[inline(always)]
 fn is_plain(text: &[u8]) -> bool {
     let length = text.len();
@@ -324,8 +324,9 @@ impl SerializeStruct for JsonWriter<'_> {
     }
 }
 
-/// Copies a field name and returns its length. A view with a flattened part passes its names as
-/// generic map keys. This step is small enough to be inlined, so they remain constants.
+/// Copies a field name and returns its length. A view with a flattened part passes its field names
+/// as generic map keys. This serializer is small enough to be inlined, so those names remain
+/// compile-time constants.
 struct NameCopier<'a>(&'a mut [u8; NAME_BYTES_MAX]);
 
 impl Serializer for NameCopier<'_> {

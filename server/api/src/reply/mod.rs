@@ -25,7 +25,7 @@ pub mod streamed;
 pub mod time;
 pub mod timeline_view;
 
-/// A string that the node borrows from its state, and that a reader owns.
+/// A string that is borrowed when a node writes it, and owned when a client reads it.
 pub type Text<'a> = Cow<'a, str>;
 
 #[cfg(test)]

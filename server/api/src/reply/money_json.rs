@@ -25,7 +25,7 @@ pub struct TotalJson<'a> {
     pub refunded_cents: u64,
 }
 
-/// What a decision pays and refunds for one promotion.
+/// The amounts that one decision pays and refunds for one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AmountJson<'a> {
     pub promotion_id: Text<'a>,
@@ -33,7 +33,7 @@ pub struct AmountJson<'a> {
     pub total: TotalJson<'a>,
 }
 
-/// All that an order got back for one promotion.
+/// The total refund of one order, for one promotion and currency.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefundJson<'a> {
     pub promotion_id: Text<'a>,
@@ -46,10 +46,10 @@ pub struct RefundJson<'a> {
 pub(super) struct FlowMoneyJson<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     amounts: Vec<AmountJson<'a>>,
-    /// The refunds of the lines on this shard afterwards, if the flow changes or replaces them.
+    /// If the flow changes or replaces refunds: the resulting refunds of this shard's order lines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refunds: Vec<RefundJson<'a>>,
-    /// The revenue from which later flows continue.
+    /// The promotion's revenue at this flow. The amounts of later flows are added to it.
     #[serde(flatten)]
     revenue: Option<RevenueJson<'a>>,
 }

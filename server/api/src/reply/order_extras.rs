@@ -1,5 +1,5 @@
-//! What the change feed and its snapshot show of an order's lines, pools and keys, so that a
-//! consumer can restore the order.
+//! JSON views of an order's lines, pools and keys. The change feed and its snapshot include them,
+//! so that a consumer can restore the order.
 //!
 //! Invariant: a key is shown only as its salted hash.
 
@@ -57,7 +57,8 @@ pub struct LineJson<'a> {
     pub refunded_cents: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub added: Vec<AdditionJson<'a>>,
-    /// True if the order counts although it did not expire, and false if it never counts.
+    /// Whether the line counts towards `unpaid_per_pin`. True if it counts although it did not
+    /// expire with units. False if it does not count even after an expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counts_as_unpaid: Option<bool>,
 }
@@ -91,8 +92,8 @@ impl<'a> LineJson<'a> {
     }
 }
 
-/// A key under which an order counts towards a promotion's limit. The fields are in alphabetical
-/// order, because the SQL sink finds them in a stored flow by their text.
+/// A buyer's key that counts towards a promotion's limit. The fields must stay in alphabetical
+/// order, because the SQL sink finds this object in a stored flow by a text search.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeyHashJson<'a> {
     pub hash: HexBytes<16>,

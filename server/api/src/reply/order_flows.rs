@@ -19,10 +19,11 @@ pub(super) struct PlacedJson<'a> {
     grant: GrantedJson<'a>,
     #[serde(flatten)]
     entry: Option<ListEntryJson>,
-    /// On the first shard: the quantity of the grab, if the entry shrank while it waited.
+    /// The quantity that the grab requested, if the order was reduced while it waited. Only the
+    /// first shard has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     requested_quantity: Option<u32>,
-    /// False for an offer.
+    /// False if the order was served as an offer, which never counts as unpaid. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     counts_as_unpaid: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -101,7 +102,8 @@ pub(super) struct ExchangedJson<'a> {
     ticket: Option<HexBytes<8>>,
     /// The lines on this shard afterwards.
     lines: Vec<LineJson<'a>>,
-    /// On the first shard of several: the lines on all shards, with only this shard's prices.
+    /// The order's lines on all shards. Only the first shard of a multi-shard order lists them, and
+    /// only its own lines have prices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     order_lines: Vec<LineJson<'a>>,
     /// The keys that the exchange added.

@@ -30,7 +30,7 @@ pub struct OrderJson<'a> {
     pub closed_at: Option<Time>,
     pub reason: Option<Text<'a>>,
     pub confirmed_at: Option<Time>,
-    /// It includes the items that are no longer listed, and other currencies.
+    /// All refunds, including those in other currencies and those of items that were removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
     #[serde(flatten)]
@@ -56,7 +56,7 @@ pub struct ErasureJson {
 /// The fields of an order that has joined a waiting list.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListingJson {
-    /// Null unless the order is waiting, and before a draw.
+    /// The position on the list. Null if the order is not waiting, or if the draw is still pending.
     pub position: Option<u32>,
     /// Null once the order is served.
     pub joined_at: Option<Time>,
@@ -85,7 +85,7 @@ pub struct AdditionJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub currency: Option<Text<'a>>,
     pub at: Time,
-    /// The fields of a newer node, which the SQL sink stores too.
+    /// Unknown fields from a newer node. They are kept so that the SQL sink can store them.
     #[serde(flatten)]
     later: Map<String, Value>,
 }

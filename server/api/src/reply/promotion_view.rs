@@ -1,7 +1,7 @@
 //! The JSON view of a promotion.
 //!
-//! Invariant: absent values are written as null, except for terms that the first release
-//! lacked, which are omitted. The seed of a draw is shown only after the draw.
+//! Invariant: absent values are written as null. Terms that were added after the first release are
+//! omitted instead. The seed of a draw is shown only after the draw.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub struct TermsJson<'a> {
     pub imported_quantity: Option<u64>,
 }
 
-/// The terms with which a promotion was created. A retry of that request is compared with them.
+/// The terms with which a promotion was created. A retried create request is compared with them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CreatedTermsJson<'a> {
     #[serde(flatten)]

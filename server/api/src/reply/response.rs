@@ -20,7 +20,7 @@ use crate::Problem;
 /// restore.
 pub const HISTORY: &str = "qiang-history";
 
-/// The header with the cursor from which to continue a scan of flows that has reached its limit.
+/// The header that is set when a scan of flows reaches its limit. It has the cursor to resume from.
 pub const NEXT: &str = "qiang-next";
 
 /// The header with the leader's address, set when the responding node is not the leader.
@@ -144,7 +144,7 @@ impl Reply {
     /// Appends the response in the same wire format as hyper, using `body` instead of `self.body`.
     /// `date` is the value of the `Date` header.
     pub fn write(&self, date: &str, body: &[u8], out: &mut Vec<u8>) {
-        // Nearly all responses start alike, and a constant is copied without a call.
+        // Nearly all responses start with these bytes. Copying a constant needs no function call.
         if (self.status, self.media) == (200, Media::Json) {
             out.extend_from_slice(b"HTTP/1.1 200 OK\r\ncontent-type: application/json");
         } else {

@@ -43,7 +43,7 @@ pub struct SnapshotPromotionJson<'a> {
     pub closed: Option<Text<'a>>,
     pub closed_at: Option<Time>,
     pub created_terms: CreatedTermsJson<'a>,
-    /// False until the `revenue_counted` flow of a promotion that an earlier version created.
+    /// False for a promotion from an earlier version, until it gets its `revenue_counted` flow.
     #[serde(default)]
     pub revenue_counted: bool,
 }
@@ -65,7 +65,7 @@ pub struct SnapshotOrderJson<'a> {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
     pub items: Vec<LineJson<'a>>,
-    /// The items and their pools as they are stored, if that differs from `items`.
+    /// The stored lines of the items and of their pools. Omitted if `items` has all their facts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<LineJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ pub struct SnapshotOrderJson<'a> {
     pub served: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shrunk: Option<bool>,
-    /// When an order that was never served joined its waiting list.
+    /// When the order joined its waiting list. Set only if the order was never served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joined_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]

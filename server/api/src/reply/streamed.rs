@@ -93,8 +93,8 @@ pub fn stream(
     body
 }
 
-/// Passes `body` on until `stop` completes. The body then fails, and its producer sees the client
-/// disconnect.
+/// Forwards `body` until `stop` completes. The returned body then fails, and the producer of `body`
+/// stops as if the client had disconnected.
 pub fn abort_on(
     stop: impl Future + Send + 'static,
     mut body: mpsc::Receiver<Block>,

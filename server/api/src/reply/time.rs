@@ -44,8 +44,8 @@ impl fmt::Display for Time {
     }
 }
 
-/// Unlike [`parse_time`], this reads every time that a node writes. A certificate may expire on the
-/// last day of the year 9999.
+/// Unlike [`parse_time`], this accepts times after the year 2500. A node can write such times,
+/// because a certificate may expire as late as the year 9999.
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
@@ -60,7 +60,7 @@ impl<'de> Deserialize<'de> for Time {
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        /// UTF-8 validation takes whole words only in aligned blocks of 16 bytes.
+        /// Padded and aligned, because UTF-8 validation is fast only for aligned 16-byte blocks.
         #[repr(align(8))]
         struct Blocks([u8; 32]);
         let mut blocks = Blocks([0; 32]);

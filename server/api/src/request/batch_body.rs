@@ -44,7 +44,7 @@ pub struct Element {
 pub struct ParsedBatch<T> {
     /// The elements to execute, in request order.
     pub valid: Vec<T>,
-    /// The position in the batch and the error of each other element, in ascending order.
+    /// The position and the error of each invalid element, sorted by position.
     pub invalid: Vec<(usize, Problem)>,
 }
 

@@ -1,7 +1,7 @@
 //! Parses the names of sales channels.
 //!
-//! Invariant: a request reaches the engine only with built-in channels, and with those that this
-//! node's copy of the cluster configuration declares.
+//! Invariant: every channel that reaches the engine is either built in, or declared in this node's
+//! copy of the cluster configuration.
 
 use std::fmt;
 
@@ -101,7 +101,7 @@ impl ChannelList {
         Ok(self.unchecked())
     }
 
-    /// The channels of stored terms, which stay valid when the configuration changes.
+    /// Skips the check, for stored terms. Their channels stay valid when the configuration changes.
     pub(super) fn unchecked(self) -> Channels {
         self.0.into_iter().collect()
     }

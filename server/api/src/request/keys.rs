@@ -13,7 +13,7 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 
 use super::json::BoundedUint;
 
-/// An object of at most `MAX` fields, whose names are those of keys.
+/// A JSON object of at most `MAX` fields. Each field name is the name of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ByKeyName<T, const MAX: usize>(Vec<(String, T)>);
 
@@ -30,7 +30,8 @@ impl<T, const MAX: usize> ByKeyName<T, MAX> {
 
     /// Adds a field. The error says what is wrong with its name.
     pub fn insert(&mut self, name: &str, value: T) -> Result<(), String> {
-        // The first letter distinguishes `KEY name` from a promotion and its quantity in Redis.
+        // A name must start with a letter. Otherwise, in the Redis protocol, `KEY name` could be
+        // mistaken for a promotion id and its quantity.
         if check_name(name).is_err() || !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             return Err(format!(
                 "the name of a key is a letter followed by up to {} of the characters A-Z a-z 0-9 . _ : -",
@@ -99,7 +100,8 @@ pub(super) struct KeyLimits(pub(super) Vec<KeyLimit>);
 
 impl<'de> Deserialize<'de> for KeyLimits {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // A merge patch may replace all keys. The removed ones are then present as null.
+        // A merge patch that replaces all keys also lists the old keys, as null. So twice as many
+        // fields are allowed.
         type Given = ByKeyName<Option<BoundedUint<1, QUANTITY_MAX>>, { 2 * KEYS_MAX }>;
         let given = Given::deserialize(deserializer)?.0.into_iter();
         let limits = given.filter_map(|(name, units)| {

@@ -23,7 +23,8 @@ struct CancelBody {
     promotion_ids: Option<List<PromotionId, 0, ITEMS_MAX>>,
 }
 
-/// A [`CancelBody`] with its order. serde cannot reject unknown fields of a flattened struct.
+/// A [`CancelBody`] with its order id. The fields are repeated here, because serde cannot reject
+/// unknown fields if a struct is flattened.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BatchCancelBody {

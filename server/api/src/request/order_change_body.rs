@@ -40,7 +40,7 @@ struct ChangeOrderBody {
 
 type KeptList = List<Object<KeptBody>, 1, ITEMS_MAX>;
 
-/// The quantity that the order has of a promotion afterwards.
+/// The order's quantity of one promotion after the change.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KeptBody {
@@ -117,7 +117,7 @@ fn items_in(list: Option<KeptList>) -> Items {
     list.into_iter().flat_map(|list| list.0).map(item).collect()
 }
 
-/// Checks that the list `field` names each promotion once, and none of those in `earlier`.
+/// Checks that the list `field` has no duplicate promotion, and no promotion from `earlier`.
 ///
 /// # Errors
 /// 400 `invalid_request`, naming the second occurrence.

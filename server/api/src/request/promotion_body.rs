@@ -41,8 +41,8 @@ struct CreateBody {
     title: Option<Text<TITLE_BYTES_MAX>>,
     #[serde(default, deserialize_with = "present")]
     sku_ids: Option<SkuIds>,
-    // Responses show null for absent values. Accepting null lets a client create a promotion from
-    // one that it has read.
+    // Responses show null for absent values. Null is accepted here, so that a client can copy the
+    // terms from a response into a new promotion.
     starts_at: Option<TimeText>,
     ends_at: Option<TimeText>,
     #[serde(default, deserialize_with = "present")]

@@ -17,8 +17,8 @@ const PARAMETERS_MAX: usize = 16;
 /// Maximum number of values of all repeatable parameters together.
 const REPEATED_MAX: usize = 512;
 
-/// Maximum number of ids in one repeatable parameter. This many fit in the request headers even at
-/// their maximum length.
+/// Maximum number of ids in one repeatable parameter. This many ids fit within the request header
+/// limit, even if each id has the maximum length.
 const IDS_MAX: usize = 100;
 
 /// The query parameters that the route has not consumed yet.

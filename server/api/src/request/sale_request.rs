@@ -13,7 +13,7 @@ pub enum BatchRequest {
     Confirm {
         /// The order that was paid.
         order_id: OrderId,
-        /// One of the order's promotions, to select among old orders with the same id.
+        /// One of the order's promotions. In old data, it distinguishes orders with the same id.
         promotion_id: Option<PromotionId>,
     },
     /// Releases an order's units.

@@ -21,7 +21,7 @@ impl Problem {
     pub fn write_fields(&self, out: &mut Vec<u8>) {
         let parts = &*self.0;
         // `type` is a URN rather than a URL, because there is no web page for it to link to.
-        // Clients tell a node's errors from a gateway's by its prefix.
+        // Clients use its prefix to distinguish a node's errors from a gateway's errors.
         out.extend_from_slice(b"\"type\":\"urn:problem-type:qiang:");
         out.extend_from_slice(parts.code.as_bytes());
         out.extend_from_slice(b"\",\"title\":\"");

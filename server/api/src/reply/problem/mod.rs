@@ -31,7 +31,7 @@ struct ProblemDetails {
     history: Option<String>,
     shards: Vec<ShardProblem>,
     sheets: Vec<String>,
-    /// Further members as JSON text, each after a comma.
+    /// Additional fields as JSON text. Each is preceded by a comma.
     members: Vec<u8>,
     retry_after_ms: Option<u64>,
     allow: Option<&'static str>,
@@ -246,7 +246,8 @@ impl Problem {
         problem
     }
 
-    /// Adds the retry time. The body has it too, because a result in a batch has no `Retry-After`.
+    /// Adds the retry delay. It is also written to the body, because a result in a batch has no
+    /// `Retry-After` header.
     pub(crate) fn with_retry_after_ms(mut self, after_ms: u64) -> Self {
         self.0.retry_after_ms = Some(after_ms);
         self
@@ -265,7 +266,7 @@ impl Problem {
         self
     }
 
-    /// Adds a member whose type this crate does not know, such as the columns of a spreadsheet.
+    /// Adds a field whose type this crate does not know, such as the columns of a spreadsheet.
     #[must_use]
     pub fn with_member(mut self, name: &str, value: &impl Serialize) -> Self {
         encode::write_json_field(name, value, &mut self.0.members);

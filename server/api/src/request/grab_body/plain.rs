@@ -179,8 +179,8 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// Returns a string up to the next quotation mark, for an IP address, a channel or a key's
-    /// name. Escapes and forbidden characters need no check here, because none of these has them.
+    /// Reads a string up to the next quotation mark: an IP address, a channel or a key's name. The
+    /// caller's parsing rejects escapes and forbidden characters, so they are not checked here.
     #[inline]
     fn word(&mut self) -> Option<&'a str> {
         self.take("\"")?;
