@@ -1,12 +1,12 @@
 //! The Kafka producer behind `qiang sink kafka`, built on librdkafka.
 //!
-//! `qiang` starts this program and exchanges JSON lines with it. It first sends its checkpoint and
-//! receives the position found in the topic. It then sends flows or changes, followed by an empty
-//! line; the response to that line means that the brokers have acknowledged them. This program
-//! stores nothing.
+//! `qiang` starts this program and exchanges JSON lines with it. `qiang` first sends its
+//! checkpoint, and this program responds with the position found in the topic. `qiang` then sends
+//! flows or changes, followed by an empty line. This program responds to that line once the brokers
+//! have acknowledged all messages. It stores nothing.
 //!
-//! Invariant: the flows of a shard go to one partition, in order. So do the changes of a lane,
-//! which `qiang` derives from their key.
+//! Invariant: the flows of a shard go to one partition, in order. So do the changes of a lane.
+//! `qiang` assigns each change to a lane by a hash of its order id or promotion id.
 
 mod message;
 mod state;
@@ -34,16 +34,16 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a blocked flush stops to check for delivery failures.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Producer settings that override the user's: messages are delivered in order and once, never time
-/// out, and are acknowledged by all in-sync replicas. Each is listed under all its names, because
-/// librdkafka gets the settings in no particular order.
+/// Producer settings that override the user's. With them, messages are delivered in order and once,
+/// never time out, and are acknowledged by all in-sync replicas. Each setting is listed with all
+/// its aliases. librdkafka applies settings in no particular order, so a user's alias could win.
 const REQUIRED_SETTINGS: [(&[&str], &str); 5] = [
     (&["enable.idempotence"], "true"),
     (&["enable.gapless.guarantee"], "true"),
     (&["acks", "request.required.acks"], "all"),
     (&["message.timeout.ms", "delivery.timeout.ms"], "0"),
-    // With more requests in flight, the next request could overtake a temporarily refused request.
-    // The retry would then look like a request that was resent after a restart.
+    // With several requests in flight, a request could overtake one that was temporarily refused.
+    // The retry of the refused request would then look like a duplicate sent after a restart.
     (
         &["max.in.flight.requests.per.connection", "max.in.flight"],
         "1",
@@ -191,7 +191,7 @@ fn require_settings(config: &mut ClientConfig) {
     for (names, value) in REQUIRED_SETTINGS {
         for name in names {
             config.set(*name, value);
-            // librdkafka also accepts the settings of a topic with this prefix.
+            // librdkafka also accepts topic settings with the prefix `topic.`, so remove that form.
             config.remove(&format!("topic.{name}"));
         }
     }

@@ -46,7 +46,7 @@ struct Item<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    /// Parses a line: the JSON of a flow, or a lane, a space and the JSON of a change.
+    /// Parses a line. A flow is sent as plain JSON, and a change as `LANE JSON`.
     pub fn parse(line: &'a str) -> Result<Self, String> {
         let (lane, payload) = line.split_at(line.find('{').unwrap_or_default());
         let fields: Fields<'_> =
@@ -59,9 +59,9 @@ impl<'a> Outgoing<'a> {
         })
     }
 
-    /// The message key. For a change, it is the order id or else the promotion id. For a flow, it
-    /// is the promotion id, or that of the first item. Each erasure has its own key, so that a
-    /// compacted topic keeps all of them. Otherwise the key is an empty string.
+    /// The message key. A change uses its order id, or else its promotion id. A flow uses its
+    /// promotion id, or else that of its first item. Without such an id, the key is empty. Each
+    /// erasure has a unique key, so that a compacted topic keeps all erasures.
     pub fn key(&self) -> Cow<'_, str> {
         let fields = &self.fields;
         if matches!(fields.kind, "buyer.erased" | "orders_erased" | "pin_erased") {
@@ -109,7 +109,8 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// The shard or lane of a message, and its cursor; `None` unless this sink sent it in this history.
+/// The shard or lane of a message, and its cursor. `None` if the message is from another sink or
+/// another history.
 pub fn position_of(headers: &impl Headers, history: &str, sink: &str) -> Option<(u16, u64)> {
     let text = |name| {
         let header = headers.iter().find(|header| header.key == name)?;

@@ -35,8 +35,8 @@ const BASE_RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
 /// The delay after a failure to read the archive, or to store the first base backup of a series.
 const RESUME_AFTER: Duration = Duration::from_secs(10);
 
-/// If the node's log ends before the archive for this long, the node may have lost entries. A base
-/// backup decides that, because the leader confirms its position.
+/// If the node's log stays behind the archive for this long, the node may have lost entries. The
+/// archiver then takes a base backup to find out, because the leader confirms a backup's position.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Options of the archiver. `qiang archive --help` describes each.
@@ -86,7 +86,7 @@ struct Archiver {
     metrics: Arc<ArchiveMetrics>,
     /// Requests a base backup before it is due.
     base_wanted: Notify,
-    /// The last reported failure, so that a lasting one is reported once.
+    /// The last reported failure. It is kept so that a repeated failure is reported only once.
     last_failure: Mutex<Option<String>>,
 }
 
@@ -214,7 +214,7 @@ impl Archiver {
         }
     }
 
-    /// Writes a segment, with retries. Returns the end of the series if its files are gone.
+    /// Writes a segment, with retries. Returns a `SeriesEnd` if the series' files were deleted.
     async fn store_segment(
         &self,
         series: &SeriesDir,

@@ -26,7 +26,8 @@ pub struct ArchivedCallOff {
     pub later: LaterChanges,
 }
 
-/// Counts changes. It skips the call-off's own changes, and expiries, which happen again.
+/// Counts the changes after a call-off. The call-off's own changes are not counted. Neither are
+/// expiries, because they happen again after a restore.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LaterChanges {
     pub grants: u64,
@@ -46,13 +47,14 @@ impl ArchivedCallOff {
         format!("{at}, {refund} a refund (cursor {cursor})")
     }
 
-    /// Whether only its own releases and expiries came after it.
+    /// Whether the only later changes are the call-off's own releases, and expiries.
     pub fn discards_nothing_else(&self) -> bool {
         self.later == LaterChanges::default()
     }
 }
 
-/// Finds the promotion's only call-off in the series `number`, or else in the newest series.
+/// Finds the promotion's call-off in the series `number`, which defaults to the newest series.
+/// Fails unless there is exactly one.
 pub fn find_call_off(
     archive: &Path,
     number: Option<u64>,

@@ -100,8 +100,8 @@ impl SeriesDir {
 
     fn list(self) -> Result<ArchiveSeries, Failure> {
         let bases = list(&self.path.join(BASES), BaseFile::parse)?;
-        // A listing may miss a file that is created meanwhile, and still include a later one. The
-        // second listing has every file up to the end of the first.
+        // A directory listing may miss a file that is created while it runs, yet include a later
+        // file. So list twice: the second listing is complete up to the newest file of the first.
         let dir = self.path.join(SEGMENTS);
         let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
         let mut segments = list(&dir, SegmentFile::parse)?;
@@ -245,8 +245,8 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), NotFound | NotADirectory)
 }
 
-/// Fails if changes are missing between the file `previous`, which reaches `reached`, and the file
-/// `next`, which starts after `after`.
+/// Fails if changes are missing between two files. The file `previous` ends at the position
+/// `reached`, and the file `next` starts after the position `after`.
 pub(super) fn check_no_gap(
     (previous, reached): (&Path, LogPosition),
     (next, after): (&Path, LogPosition),

@@ -27,7 +27,7 @@ pub(super) struct ArchiveDir {
 }
 
 impl ArchiveDir {
-    /// Creates the directory if necessary, locks it, and removes what a killed archiver left.
+    /// Creates the directory if necessary, locks it, and removes any unfinished files.
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
         let incomplete = path.join(INCOMPLETE);
         create_dir(&incomplete).map_err(|error| cannot("create", &incomplete, &error))?;
@@ -71,7 +71,7 @@ impl ArchiveDir {
 
     /// Writes the finished file `target`. It may be retried after a failure.
     pub(super) fn write(&self, target: &Path, bytes: &[u8]) -> Result<(), Failure> {
-        // An earlier attempt may have failed after it gave the file its name.
+        // An earlier attempt may have published the file and failed afterwards.
         if fs::read(target).is_ok_and(|found| found == bytes) {
             let dir = target.parent().expect("a file of a series has a directory");
             let synced = File::open(dir).and_then(|dir| dir.sync_all());
@@ -88,7 +88,7 @@ impl ArchiveDir {
 pub(super) fn publish(file: AtomicFile, target: &Path) -> Result<(), Failure> {
     let dir = target.parent().expect("a file of a series has a directory");
     create_dir(dir).map_err(|error| cannot("create", dir, &error))?;
-    // Mounted buckets have no permissions.
+    // Errors are ignored, because a mounted object storage bucket has no file permissions.
     let _ = fs::set_permissions(file.path(), Permissions::from_mode(FINISHED_FILE_MODE));
     file.finish(target)
 }

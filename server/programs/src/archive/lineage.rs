@@ -13,8 +13,8 @@ use super::catalog::{ArchiveSeries, BaseFile, unusable};
 use super::resume::Tail;
 use crate::program::Failure;
 
-/// If the cluster of `series` started empty although an earlier series in `all` has sales, returns
-/// the latest such series.
+/// Returns the latest series before `series` that has sales, but only if the cluster of `series`
+/// started without those sales.
 pub(super) fn abandoned_before<'a>(
     all: &'a [ArchiveSeries],
     series: &ArchiveSeries,
@@ -31,7 +31,7 @@ pub(super) fn abandoned_before<'a>(
     Ok(None)
 }
 
-/// Whether `series` has sales that none of the `later` series continues.
+/// Whether `series` has sales, and none of the `later` series continues them.
 pub(super) fn is_abandoned(series: &ArchiveSeries, later: &[ArchiveSeries]) -> bool {
     if later.iter().any(|it| it.dir.history == series.dir.history) {
         return false;
@@ -48,7 +48,7 @@ fn end_of_sales(series: &ArchiveSeries) -> Option<UnixMs> {
     let Ok(tail) = Tail::of(series) else {
         return Some(newest.at);
     };
-    // A rebuilt cluster has promotions before its first change set.
+    // A rebuilt cluster has promotions even before its first change set, so check for both.
     let is_empty = tail.last_change_set == ChangeSetId::default()
         && matches!(oldest_promotion(newest), Ok(None));
     (!is_empty).then_some(tail.complete_until)

@@ -1,7 +1,7 @@
 //! The archiver's Prometheus metrics.
 //!
-//! Invariant: the lag is computed when it is scraped, so it grows whatever stops the archiver: the
-//! cluster, the network or the disk.
+//! Invariant: the lag is computed at scrape time. So it keeps growing while the archiver is
+//! stalled, whether the cause is the cluster, the network or the disk.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};

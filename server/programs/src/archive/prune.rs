@@ -16,9 +16,9 @@ use super::lineage::is_abandoned;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// Keeps what is needed to restore any point within `keep` before the newest base backup. Counting
-/// from that backup means that a stopped archiver or a wrong local clock deletes nothing. Returns
-/// the number of deleted files.
+/// Deletes old files, and returns their number. Every point within `keep` before the newest base
+/// backup stays restorable. The period is measured from that backup rather than from now, so a
+/// stopped archiver or a wrong local clock causes no deletion.
 pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     let all = list_series(archive)?;
     let Some((series, base)) = anchor(&all, keep) else {
@@ -43,7 +43,7 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     Ok(files.len())
 }
 
-/// The anchor, as its series' position in `all` and its own position in that series.
+/// The anchor, as two indexes: of its series in `all`, and of the base backup in that series.
 fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     let newest = all.last()?.bases.last()?;
     let keep_ms = u64::try_from(keep.as_millis()).ok()?;
@@ -54,8 +54,8 @@ fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     })
 }
 
-/// The files before the anchor, in the order of their deletion. The series from `first_kept` on
-/// keep their final state, so that no series is missing between two others.
+/// The files before the anchor, in deletion order. Each series from index `first_kept` on keeps the
+/// files of its final state, so that the series numbers have no gap.
 fn obsolete_files(
     all: &[ArchiveSeries],
     first_kept: usize,
@@ -80,7 +80,7 @@ fn obsolete_files(
     files
 }
 
-/// The files of a series that a restore from its base backup number `base` does not need.
+/// The files of a series that are not needed to restore from its base backup at index `base`.
 fn files_before(series: &ArchiveSeries, base: usize) -> impl Iterator<Item = &Path> {
     let needed = series.segments_after(series.bases[base].position).len();
     let segments = series.segments[..series.segments.len() - needed].iter();

@@ -1,8 +1,8 @@
 //! `qiang restore`: chooses a series and a base backup, and applies the segments up to the target.
 //!
-//! Invariant: the restored state is exactly the target's. A gap, a damaged file, or a target that
-//! the archive does not cover is an error, and nothing is created. So is a series that began
-//! empty after one with sales, unless the operator names it.
+//! Invariant: the restored state is exactly the state at the target. The restore fails and creates
+//! nothing if there is a gap or a damaged file, or if the archive does not cover the target. It
+//! also fails if the series began empty after a series with sales, unless the operator selects it.
 
 use std::path::{Path, PathBuf};
 
@@ -101,7 +101,7 @@ fn choose(
         found.extend(base.map(|base| (series, base)));
     }
     match (target, all.last(), &found[..]) {
-        // An earlier series would silently give an outdated state.
+        // Falling back to an earlier series would silently restore an outdated state.
         (RestoreTarget::End, Some(newest), _) if newest.bases.is_empty() => Err(newest.no_base()),
         (RestoreTarget::Cursor(_) | RestoreTarget::Before(_), _, [_, _, ..]) => {
             Err(Failure::Usage(format!(
@@ -158,8 +158,9 @@ fn roll_forward(
             check_no_gap(previous, (&file.path, segment.after))?;
             Ok(segment)
         });
-        // Only a later decision proves that a time target is reached. The unreadable segment may
-        // start with a decision that was made before the target and committed after it.
+        // Fail even if the target time seems covered, because only a later decision proves that.
+        // The unreadable segment may start with a decision that was made before the target time but
+        // committed after it.
         let segment = next.map_err(|problem| with_advice(problem, previous.1.index))?;
         let damaged = |error| unusable(&file.path, &error);
         state.apply(&segment).map_err(damaged)?;
@@ -189,7 +190,7 @@ fn roll_forward(
     )))
 }
 
-/// Adds the last point that can be restored in spite of `problem`.
+/// Adds advice to `problem`, naming the last point that can still be restored.
 fn with_advice(problem: Failure, last_index: u64) -> Failure {
     match problem {
         Failure::Check(problem) => Failure::Check(format!(

@@ -98,7 +98,8 @@ fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesRepo
 struct SeriesCheck<'a> {
     series: &'a ArchiveSeries,
     problems: Vec<Failure>,
-    /// The intact base backups for which the next change set has not been seen yet.
+    /// The intact base backups that are not linked to the log yet. A backup is linked when the
+    /// first change set after it is read.
     unlinked: Vec<(&'a BaseFile, BaseSummary)>,
     /// The last change set of the log. Unknown at the start and after a problem.
     last_change_set: Option<ChangeSetId>,

@@ -25,8 +25,8 @@ pub struct SavedBackup {
     pub history: Option<String>,
 }
 
-/// Requests a backup and writes it to `file`, which messages call `name`. After each Raft group,
-/// calls `on_progress` with the number of finished groups and the number of all groups.
+/// Requests a backup and writes it to `file`. Error messages refer to that file as `name`. After
+/// each Raft group, calls `on_progress` with the number of finished groups and the total.
 pub async fn save_backup(
     client: &Client,
     file: File,

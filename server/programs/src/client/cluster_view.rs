@@ -55,8 +55,8 @@ pub fn outsider_warning(view: &ClusterView) -> Option<String> {
     ))
 }
 
-/// Fails if a node has committed entries that the leader lacks. It reads the replicas, because
-/// a responding node of an older version has no `diverged` field.
+/// Fails if a node has committed entries that the leader lacks. This checks the replicas rather
+/// than the `diverged` field, because nodes of older versions do not send that field.
 pub fn check_not_diverged(view: &ClusterView) -> Result<(), Failure> {
     let replicas = view.groups().flat_map(|group| &group.replicas);
     let found = replicas.filter_map(|replica| divergence_in(replica.stopped.as_deref()?));

@@ -1,6 +1,6 @@
 //! A response body that may not fit in memory, as a blocking reader.
 //!
-//! Invariant: a body that was cut off is a failure, whatever the consumer made of its first part.
+//! Invariant: a truncated body is always a failure, even if the consumer accepted the partial data.
 
 use std::io::{self, Read};
 use std::sync::Arc;

@@ -116,7 +116,7 @@ impl HttpFlowReader {
         (last.is_some() || page.scanned_to.is_none()).then_some(page)
     }
 
-    /// Sends a request. If it has a filter, it allows the node to stop at its scan limit.
+    /// Sends a request. If the reader has a filter, the node may stop early at its scan limit.
     async fn get(&self, path: &str, wait: Duration) -> Result<ClientResponse, Failure> {
         if self.filter.promotion_id.is_some() || self.filter.order_id.is_some() {
             let partial = format!("{path}&partial=true");

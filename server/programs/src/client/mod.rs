@@ -59,7 +59,7 @@ pub struct ClientResponse {
     server: String,
 }
 
-/// A typed view together with the JSON that it was read from, which may have more fields.
+/// A typed view and the JSON that it was parsed from. The JSON may have additional fields.
 #[derive(Debug)]
 pub struct Received<T> {
     pub view: T,
@@ -92,7 +92,7 @@ impl ClientResponse {
     }
 }
 
-/// The failure for `what` that `server` sent, such as "a flow".
+/// The failure for unreadable data from `server`. `what` names the data, such as "a flow".
 pub(crate) fn unreadable(server: &str, what: &str, why: impl Display) -> Failure {
     Failure::Server(format!("{server} sent {what} that cannot be read: {why}"))
 }
@@ -161,7 +161,7 @@ impl Client {
         })
     }
 
-    /// Sends a `GET` and returns the body of a node's error response; `None` if it succeeds.
+    /// Sends a `GET`. Returns the body of the node's error response, or `None` on success.
     pub async fn refusal(&self, path: &str) -> Result<Option<Value>, Failure> {
         let reply = failover::send(&self.nodes, &ClientRequest::get(path)).await?;
         if reply.status.is_success() {
@@ -228,8 +228,8 @@ impl Client {
         self.send(Method::DELETE, path, None, Duration::ZERO).await
     }
 
-    /// Sends a request without a body, whose response may not fit in memory. `wait` is added to the
-    /// timeout for the response's headers.
+    /// Sends a request without a body, and streams the response, which may not fit in memory.
+    /// `wait` is added to the timeout for the response's headers.
     pub(crate) async fn download(
         &self,
         method: Method,

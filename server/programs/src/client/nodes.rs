@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that does not respond to a health check within this time counts as down.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the node in use may take for a health check before the others are checked too.
+/// How long to wait for the health check of the node in use, before checking the other nodes too.
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// The result of a health check, best first.

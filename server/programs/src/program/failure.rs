@@ -62,7 +62,7 @@ impl Failure {
         }
     }
 
-    /// Continues the advice for an unknown outcome with what applies to one command.
+    /// If the failure reports an unknown outcome, appends the command's own `advice`.
     #[must_use]
     pub fn with_outcome_advice(self, advice: &str) -> Self {
         match self {
@@ -78,8 +78,8 @@ impl Failure {
         self.to_string().contains(&format!(" ({code})"))
     }
 
-    /// Converts an error response. The message is its `detail`, followed by its stable `code`.
-    /// A response that is not a node's proves no refusal, so it is always a server error.
+    /// Converts an error response. The message is its `detail`, followed by its stable `code`. A
+    /// gateway's response does not prove that a node refused the request, so it is a server error.
     pub fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |field: &str| problem[field].as_str().map(printable);

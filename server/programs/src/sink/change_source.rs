@@ -1,8 +1,8 @@
 //! Reads the change feed for the webhook and Kafka sinks.
 //!
-//! A hash of its order id or promotion id puts each change in one of sixteen *lanes*. A lane is to
-//! changes what a shard is to flows: it has its own position in the checkpoint, and is delivered in
-//! order. So a sink treats a change as a flow of its lane.
+//! Each change belongs to one of sixteen *lanes*, chosen by a hash of its order id or promotion id.
+//! Like a shard, a lane has its own position in the checkpoint, and is delivered in order. So a
+//! sink can treat a change as a flow whose shard is the lane.
 //!
 //! Invariant: a source returns each change after its lane's cursor once, in commit order.
 
@@ -47,7 +47,7 @@ pub(super) struct SinkPage {
 }
 
 impl SinkSource {
-    /// Starts reading the checkpoint's feed after these of its cursors.
+    /// Starts reading the feed that `state` names, for the shards or lanes in `cursors`.
     pub(super) fn begin(
         client: &Client,
         state: &SinkState,
@@ -74,7 +74,7 @@ impl SinkSource {
         }))
     }
 
-    /// Waits for the next page. Adds prefetched flows to it until it has `flows_min` of them.
+    /// Waits for the next page. Appends prefetched flows while the page has fewer than `flows_min`.
     ///
     /// # Errors
     /// Reading cannot continue: the changes were purged, or the history has changed.

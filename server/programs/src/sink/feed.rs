@@ -1,7 +1,7 @@
 //! The two feeds that the webhook and Kafka sinks can deliver, and the check of `--types`.
 //!
 //! Invariant: the sink rejects a type name that does not exist in its feed, so a typo cannot
-//! silence it.
+//! silently filter out everything.
 
 use clap::ValueEnum;
 use qiang_api::request::change_types::change_types_named;

@@ -37,10 +37,10 @@ pub(super) struct SinkFlow {
     /// The orders of a `forgotten` or an `orders_erased` flow.
     #[serde(default)]
     pub(super) order_ids: Vec<String>,
-    /// The erased orders that keep their current owner.
+    /// The orders that the erased account had handed over. They keep their current owner.
     #[serde(default)]
     pub(super) handed_over_ids: Vec<String>,
-    /// The erased orders that keep their original owner.
+    /// The orders that the erased account had received. They keep their original owner.
     #[serde(default)]
     pub(super) received_ids: Vec<String>,
     pub(super) pin_hash: Option<String>,
@@ -65,7 +65,7 @@ pub(super) struct SinkFlow {
     /// The lines on this shard after an exchange.
     #[serde(default)]
     pub(super) lines: Vec<LineJson<'static>>,
-    /// The lines on all shards after an exchange. Only the first shard of several lists them.
+    /// The lines on all shards after an exchange. Only a multi-shard order's first shard has them.
     #[serde(default)]
     pub(super) order_lines: Vec<LineJson<'static>>,
     #[serde(default)]
@@ -73,10 +73,10 @@ pub(super) struct SinkFlow {
     /// What the flow pays and refunds.
     #[serde(default)]
     pub(super) amounts: Vec<AmountJson<'static>>,
-    /// The refunds of the lines on this shard afterwards, if the flow changes or replaces them.
+    /// If the flow changes or replaces refunds: the resulting refunds of this shard's order lines.
     #[serde(default)]
     pub(super) refunds: Vec<RefundJson<'static>>,
-    /// The revenue from which later flows continue.
+    /// The promotion's revenue at this flow. The amounts of later flows are added to it.
     pub(super) revenue: Option<Vec<TotalJson<'static>>>,
     pub(super) revenue_incomplete: Option<bool>,
     /// The original line, without the newline.

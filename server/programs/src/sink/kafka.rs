@@ -3,7 +3,7 @@
 //! acknowledged them.
 //!
 //! Invariant: flows are checkpointed only after all in-sync replicas have them. After a restart,
-//! the program finds flows that were delivered but not checkpointed by reading the topic.
+//! the program reads the topic to find the flows that were delivered but not checkpointed.
 
 use std::env::current_exe;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -140,8 +140,8 @@ impl Pipes {
     async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let round_trip = move || {
             let mut response = String::new();
-            // The final newline ends the request. If the request contains flows, it adds an empty
-            // line, which tells the producer to flush.
+            // The final newline ends the request. Flows already end with a newline, so after them
+            // it forms an empty line, which makes the producer flush.
             self.to.write_all(lines.as_bytes())?;
             self.to.write_all(b"\n")?;
             self.to.flush()?;

@@ -161,7 +161,7 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
             let why = "--concurrency needs --feed changes: flows use one request per shard";
             return Err(Failure::Usage(why.to_owned()));
         }
-        // The rest of the URL may be a secret.
+        // Use only the host, because the rest of the URL may contain a secret.
         Destination::Webhook(options) => {
             let (host, state) = (options.url.host(), options.state.display());
             let name = format!("webhook {} ({state})", host.unwrap_or_default());
@@ -246,7 +246,7 @@ pub fn backup_of(address: &DatabaseUrl, login: &DatabaseLogin) -> Result<NamedTe
     Ok(file)
 }
 
-/// Writes a rebuilt state as a backup, and prints what the tables could not give.
+/// Writes a rebuilt state as a backup, and prints warnings about the data that the tables lacked.
 fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure> {
     for warning in found.warnings {
         print_stderr(format_args!("warning: {warning}"));
@@ -289,7 +289,7 @@ async fn report_progress(name: String, client: Client, progress: Arc<SinkProgres
         let advanced_at = Some(progress.stalled_since()).filter(|at| *at > started_at);
         let stalled_ms = advanced_at.and_then(|at| u64::try_from(at.elapsed().as_millis()).ok());
         let report = json!({"name": name, "stalled_ms": stalled_ms});
-        // An older node lacks the route, and the reader of the feed reports other failures.
+        // Ignore errors. An older node lacks this route, and the feed reader logs other failures.
         drop(client.post("/v1/cluster/sinks", Some(&report)).await);
         sleep(REPORT_INTERVAL).await;
     }

@@ -1,8 +1,8 @@
 //! Tracks a sink's progress and provides it to the metrics. On a terminal it shows a progress bar.
 //! Otherwise it logs one line per minute.
 //!
-//! Invariant: the lag is zero only if no flow is waiting, whether or not the destination is up. If
-//! none is waiting, it is zero however old the last flow is.
+//! Invariant: the lag is zero if and only if no flow is waiting. Neither an outage of the
+//! destination nor the age of the last flow changes this rule.
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ struct ShardProgress {
     is_behind: bool,
     /// The flows that were read but not delivered.
     queued: WaitingFlows,
-    /// Since when flows are queued without a delivery.
+    /// Since when this shard has had queued flows but no delivery.
     stalled_since: Option<Instant>,
 }
 
@@ -36,12 +36,12 @@ struct ShardProgress {
 #[derive(Debug, Clone, Default)]
 struct WaitingFlows {
     flows: u64,
-    /// About the time of the oldest.
+    /// The approximate time of the oldest of these flows.
     since: Option<Timestamp>,
 }
 
 impl WaitingFlows {
-    /// Removes the oldest flows, of which the last has the time `at`.
+    /// Removes the oldest `flows` flows. `at` is the time of the last removed flow.
     fn remove(&mut self, flows: u64, at: Option<Timestamp>) {
         self.flows = self.flows.saturating_sub(flows);
         self.since = at.or(self.since).filter(|_| self.flows > 0);
@@ -51,7 +51,7 @@ impl WaitingFlows {
 #[derive(Debug)]
 struct ProgressState {
     shards: Vec<ShardProgress>,
-    /// The flows that the database sink has written, and those after them.
+    /// The number of flows that the database sink has written. `backlog` has the unwritten flows.
     written: u64,
     backlog: WaitingFlows,
     /// The last known log index.

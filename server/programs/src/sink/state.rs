@@ -18,7 +18,7 @@ use crate::program::{AtomicFile, Failure};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// The feed that the cursors belong to. Files of earlier versions lack it, and mean flows.
+    /// The feed that the cursors belong to. In files of earlier versions, it defaults to flows.
     #[serde(default)]
     pub(super) feed: Feed,
     /// The delivered position of each shard (for flows) or each lane (for changes).

@@ -64,8 +64,8 @@ pub(crate) enum CounterChange {
     PromotionForgotten {
         promotion: String,
     },
-    /// Money was paid or refunded. A flow has this together `with` its effect on the units. In the
-    /// log, that effect is a record of its own.
+    /// Money was paid or refunded. For an API flow, `with` holds the same flow's effect on the
+    /// units. In the log, that effect is a separate record, so `with` is `None`.
     Booked {
         amounts: Vec<AmountJson<'static>>,
         with: Option<Box<CounterChange>>,

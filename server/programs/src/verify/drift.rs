@@ -14,7 +14,7 @@ pub struct Drift {
     #[serde(rename = "promotion_id")]
     pub promotion: String,
     pub shard: u16,
-    /// The counter's name. That of an amount includes its currency.
+    /// The counter's name. For an amount of money, the name includes the currency.
     pub counter: String,
     /// The stored counter; `None` if the promotion does not exist.
     pub counted: Option<i64>,

@@ -16,7 +16,7 @@ use super::tally::{FlowTally, TalliedCounters};
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// Advice for a damaged directory of which there is no other copy.
+/// Advice for a damaged directory, in case no other copy exists.
 const SALVAGE: &str = "without another copy, `qiang flows export --salvage --data-dir` exports the intact flows, and \
     `qiang flows rebuild --data-dir` counts up to the damage";
 

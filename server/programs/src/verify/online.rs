@@ -38,8 +38,8 @@ const PAGE: usize = 500;
 /// is never rejected for that reason, because it means "the oldest available flow".
 const BEGINNING: u64 = 1;
 
-/// Compares all shards. Fails if a node has diverged: the counters then match the remaining flows,
-/// although acknowledged grabs are lost.
+/// Compares all shards. Fails first if a node has diverged. The comparison would not detect that:
+/// acknowledged grabs are lost, but the counters still match the remaining flows.
 pub async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
     check_not_diverged(&client.cluster(false).await?)?;
     let mut reports = Vec::new();

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use qiang_api::reply::money_json::{AmountJson, TotalJson};
 use qiang_engine::money::{Amount, Revenue};
 
-/// The sums of one promotion, by names such as `paid_cents CNY`. None of them is 0.
+/// The sums of one promotion, keyed by names such as `paid_cents CNY`. Zero sums are omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TalliedRevenue(BTreeMap<String, i64>);
 
-/// What the log books for one promotion, as a flow shows it.
+/// Converts an amount in a log record to the form that the API's flows use.
 pub(crate) fn shown_amount(amount: &Amount) -> AmountJson<'static> {
     AmountJson {
         promotion_id: amount.promotion_id.to_string().into(),
@@ -27,7 +27,7 @@ impl TalliedRevenue {
         TotalJson::list(revenue).into_iter().collect()
     }
 
-    /// Like the API, it stops at the largest number that it can show.
+    /// Adds the amounts. Like the API's totals, the sums saturate at `i64::MAX`.
     pub fn add(&mut self, amounts: &TotalJson<'_>) {
         for (name, cents) in [
             ("paid_cents", amounts.paid_cents),

@@ -131,7 +131,7 @@ impl FlowTally {
 
     /// Applies the next flow.
     pub fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
-        // The amounts belong to another change, which is counted.
+        // A booking does not count as a flow, because the change that it belongs to is counted.
         self.flows += u64::from(!matches!(change, CounterChange::Booked { .. }));
         match change {
             CounterChange::Booked { amounts, with } => {

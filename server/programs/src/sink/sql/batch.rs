@@ -44,7 +44,7 @@ pub(super) struct BatchBuilder<'a> {
 }
 
 impl<'a> BatchBuilder<'a> {
-    /// The batch of all `flows` up to the cursor `next`, without those that the tables have.
+    /// Builds the batch of `flows` up to the cursor `next`. Skips flows that are already applied.
     pub(super) fn build(&mut self, flows: Vec<SinkFlow>, next: u64) -> SqlBatch<'a> {
         let position = &mut *self.position;
         let history = &position.history;
@@ -60,7 +60,7 @@ impl<'a> BatchBuilder<'a> {
         let (mut changes, mut count) = (Changes::default(), 0);
         let last_at = flows.last().map(|flow| flow.at.clone());
         for mut flow in flows {
-            // Tables of one promotion may have no cursor for the shard that has this flow.
+            // With `--promotion`, the tables may have no cursor for this flow's shard.
             if position.only_promotion_id.is_some() && flow.kind == "pin_erased" {
                 changes.apply_erasure(&mut flow);
                 continue;
@@ -76,7 +76,7 @@ impl<'a> BatchBuilder<'a> {
             let is_kept = self.types.is_empty() || self.types.contains(&flow.kind);
             changes.apply(flow, is_kept, &mut self.stocks);
         }
-        // If a row shows a payment that its order never had, the row is from a lost history.
+        // `unpaid` clears payments that remain from a lost history. Only a pending copy needs that.
         if position.pending.is_none() {
             changes.unpaid.clear();
         }

@@ -18,7 +18,7 @@ use super::tables::{BuyerRow, OrderRow};
 use crate::program::terminal::print_stderr;
 use crate::sink::flow::SinkFlow;
 
-/// The hexadecimal digits of a hash that form its key. Their 60 bits fit a `BIGINT`.
+/// The number of leading hexadecimal digits of a hash that form its key. 60 bits fit a `BIGINT`.
 const KEY_DIGITS: usize = 15;
 
 /// The key of an account's hash. `None` if the text is not a hash.

@@ -22,7 +22,7 @@ pub struct Changes {
     pub(super) flows: Vec<FlowRow>,
     pub(super) orders: BTreeMap<String, OrderRow>,
     pub(super) lines: BTreeMap<String, LineChanges>,
-    /// Orders that are already in the tables, with the time of their purge.
+    /// Purged orders whose rows are already in the tables, each with the time of its purge.
     pub(super) purged: BTreeMap<String, String>,
     /// What to erase from the rows that are already in the tables, by order.
     pub(super) erased: BTreeMap<String, ErasureRow>,
@@ -261,7 +261,7 @@ impl Changes {
         }
     }
 
-    /// Adds what an order pays and gets back to the revenue of its promotions.
+    /// Adds the flow's payments and refunds to the revenue of their promotions.
     fn apply_amounts(&mut self, flow: &SinkFlow, stocks: &mut Stocks) {
         for amount in &flow.amounts {
             let stock = stocks.get(&*amount.promotion_id);
@@ -317,7 +317,8 @@ pub(super) fn timestamp(time: &str) -> Option<Timestamp> {
     format!("{time}Z").parse().ok()
 }
 
-/// Whether a line granted at `then` belongs to an earlier order than one that begins at `now`.
+/// Whether a line granted at `then` belongs to an earlier order with the same id. `now` is when the
+/// current order began.
 pub(super) fn is_former(then: &str, now: &str) -> bool {
     let is_earlier = || Some(timestamp(now)?.duration_since(timestamp(then)?));
     then != now && is_earlier().is_some_and(|by| by.as_secs() > FORMER_AFTER_S.into())

@@ -17,7 +17,8 @@ use super::tables::{
 /// reused until a minute after its order closed.
 pub(super) const FORMER_AFTER_S: u32 = 30;
 
-/// The index of buyers stays complete only if it was complete before the transaction.
+/// The new value of `indexed_cursor`. It advances with the feed's cursor if the buyer index was
+/// complete before the transaction, and becomes null otherwise.
 const INDEXED_CURSOR: &str =
     "CASE WHEN sink_state.indexed_cursor = given.moved_from THEN given.flow_cursor END";
 
@@ -71,7 +72,7 @@ pub(super) struct Statements {
     pub(super) purge_orders: Statement,
     /// Clears some of `pin`, `granted_pin` and `ip`.
     pub(super) erase_orders: Statement,
-    /// Clears `key_hashes` wherever the address is erased.
+    /// Clears `key_hashes` in the lines of each order whose IP address is erased.
     pub(super) erase_keys: Statement,
     pub(super) put_flows: Statement,
     pub(super) put_buyers: Statement,
@@ -130,8 +131,8 @@ impl Dialect {
         }
     }
 
-    /// An expression that reads a column. Times have the format in which rows write them, whatever
-    /// the session's `DateStyle` and time zone are.
+    /// An expression that reads a column. Times are returned in the format that the sink writes,
+    /// regardless of the session's `DateStyle` and time zone.
     pub(super) fn read(self, column: &SqlColumn) -> String {
         let name = column.name;
         match (self, column.holds) {
@@ -191,8 +192,8 @@ impl Dialect {
             let name = column.name;
             match self {
                 Self::MySql => format!("{name} {} PATH '$.{name}'", self.type_of(column.holds)),
-                // The subquery hides the array's length from the planner, so that it looks up each
-                // row in an index. For thousands of rows, it would scan the whole table instead.
+                // The subquery hides the array's length, so the planner looks up each row in an
+                // index. If the planner saw thousands of rows, it would scan the whole table.
                 Self::Postgres => format!("unnest((SELECT ${number})) AS {name}"),
             }
         };
@@ -402,7 +403,7 @@ fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
 fn line_releases() -> [(&'static str, String); 3] {
     [
         ("quantity", "order_lines.quantity - given.quantity"),
-        // The lines of an offer are false from their grant on.
+        // Keep a stored value. It is false for an offer, which never counts as unpaid.
         (
             "counts_as_unpaid",
             "COALESCE(order_lines.counts_as_unpaid, given.counts_as_unpaid)",

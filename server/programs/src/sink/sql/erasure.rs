@@ -1,10 +1,11 @@
 //! Overwrites the rows of erased buyers.
 //!
-//! An `orders_erased` flow names the orders that the cluster still has. The tables also keep purged
-//! orders and all flows. A `pin_erased` flow follows with the account's hash, by which
-//! `buyer_index` finds those rows.
+//! An `orders_erased` flow names the orders that the cluster still has. But the tables also keep
+//! purged orders and all flows. So a `pin_erased` flow follows with the account's hash, and the
+//! sink looks up that hash in `buyer_index` to find the other rows.
 //!
-//! Invariant: an erasure changes only rows from before its log entry. The account may buy again.
+//! Invariant: an erasure changes only rows from before its log entry, because the account may buy
+//! again afterwards.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +34,8 @@ pub(super) struct BatchBuyers {
 }
 
 impl Changes {
-    /// Applies a flow of an erasure, or a flow that the node has redacted. For any other flow, it
-    /// indexes the account for later erasures.
+    /// Applies an erasure flow, or a flow that the node has redacted. If any other flow names an
+    /// account, adds that account to the index for later erasures.
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
         let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
         self.buyers.named.extend(named);
@@ -161,8 +162,8 @@ impl BatchBuyers {
     }
 }
 
-/// A flow's line with null in place of its buyer and without keys, exactly as a node sends it
-/// after an erasure.
+/// Sets the buyer's fields in a flow's line to null, and removes its keys. The result is exactly
+/// the line that a node sends after an erasure.
 fn redacted(line: &str) -> String {
     let flow: Value = serde_json::from_str(line).unwrap_or_default();
     let keys = format!(",\"key_hashes\":{}", flow["key_hashes"]);

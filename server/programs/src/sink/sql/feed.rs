@@ -64,7 +64,8 @@ pub(super) async fn read_pages(
     to: mpsc::Sender<Result<EntryFlows, Failure>>,
 ) {
     let mut reader = start.reader(&client);
-    // The last entries before `until` may have no flows, and a long poll would wait for one.
+    // Do not long-poll with `until`. The last entries before it may have no flows, so the poll
+    // would wait for a later flow.
     let wait = until.map_or(LONG_POLL_WAIT, |_| Duration::ZERO);
     loop {
         let page = match reader.follow(wait).await {
@@ -130,7 +131,7 @@ pub(super) async fn read_config(client: &Client) -> Result<String, Failure> {
 /// Polls the cluster's configuration, which is not in the feed, for as long as the sink runs.
 pub(super) async fn poll_config(client: Client, to: watch::Sender<Option<String>>) {
     loop {
-        // The reader of the flows reports a node that is down.
+        // Ignore errors, because the flow reader already logs an unreachable node.
         if let Ok(config) = read_config(&client).await {
             to.send_replace(Some(config));
         }

@@ -1,7 +1,7 @@
 //! Converts the flows of one order to changes of its rows in `order_lines`.
 //!
-//! Flows lack an order's prices and the stock that remained after its grant. Like the engine, this
-//! module takes both from the promotion at the time of the grant.
+//! A flow has neither the order's prices nor the stock that remained after the grant. Like the
+//! engine, this module takes both from the promotion's state at the time of the grant.
 //!
 //! Invariant: a line has either a whole row or deltas, never both.
 
@@ -17,12 +17,13 @@ use crate::sink::flow::SinkFlow;
 pub(super) struct LineChanges {
     /// Whole rows.
     pub(super) granted: Vec<LineRow>,
-    /// The promotions of the whole rows that only add to the stored `key_hashes`.
+    /// The promotion ids of those rows in `granted` that append to the stored `key_hashes` instead
+    /// of replacing them.
     pub(super) keeping_keys: Vec<String>,
     /// Deltas of lines that are already in the tables: units to subtract, and marks and refunds to
     /// set.
     pub(super) given_back: Vec<LineRow>,
-    /// The promotions of all lines in their order, if a flow of the first shard has listed them.
+    /// The promotion id of each line, in item order. Empty until the first shard's flow lists them.
     pub(super) item_order: Vec<String>,
     /// The quantities that were first granted, if a flow of the first shard has listed them.
     granted_quantities: Vec<Option<i64>>,
@@ -41,7 +42,7 @@ impl LineChanges {
                 .iter()
                 .map(|item| item.promotion_id.to_string())
                 .collect();
-            // All lines of an entry have the same quantity.
+            // All lines of a waiting order have the same quantity.
             let requested = flow
                 .requested_quantity
                 .map(|units| vec![Some(units); whole.len()]);
@@ -164,15 +165,15 @@ impl LineChanges {
         (&mut self.given_back[position], true)
     }
 
-    /// Marks a line as [counting as unpaid](counts_as_unpaid), unless it belongs to an offer.
+    /// Marks a line as [counting as unpaid](counts_as_unpaid). An offer's line stays false.
     pub(super) fn mark_unpaid(&mut self, order_id: &str, item: &FlowItemJson<'_>, at: &str) {
         let (line, _) = self.row_of(order_id, &item.promotion_id, at);
         line.counts_as_unpaid.get_or_insert(true);
     }
 }
 
-/// Whether the return of a held order counts towards a promotion's `unpaid_per_pin`, although the
-/// order did not expire with units of it.
+/// Whether `unpaid_counts_cancels` makes this item of a returned held order count as unpaid. That
+/// happens if the buyer cancelled the order, or if the item had no units left when it expired.
 pub(super) fn counts_as_unpaid(flow: &SinkFlow, item: &FlowItemJson<'_>, stocks: &Stocks) -> bool {
     let stock = stocks.get(&*item.promotion_id);
     stock.is_some_and(|stock| stock.unpaid_counts_cancels)

@@ -62,7 +62,7 @@ const PASSWORD: &str = "QIANG_DATABASE_PASSWORD";
 /// may have to wait for another client's lock.
 pub const DATABASE_TIMEOUT_S: u32 = 120;
 
-/// A validated database URL. It is displayed without the password that its parameters may have.
+/// A validated database URL. When it is displayed, any password in its parameters is hidden.
 #[derive(Debug, Clone)]
 pub struct DatabaseUrl {
     url: String,
@@ -120,7 +120,7 @@ impl fmt::Display for DatabaseUrl {
     }
 }
 
-/// Parses a [`DatabaseUrl`] for clap, whose own errors quote the value with its password.
+/// Parses a [`DatabaseUrl`] for clap. clap's own errors would quote the URL with its password.
 #[derive(Debug, Clone)]
 pub struct DatabaseUrlParser;
 

@@ -66,8 +66,8 @@ impl LineRow {
         self.refunds = (!own.is_empty()).then(|| to_json(&own));
     }
 
-    /// One row for each currency of a delta's refunds. A delta does not know the line's currency,
-    /// so the database picks the row that sets `refunded_cents`.
+    /// Splits a delta into one row per refunded currency. A delta does not know the line's
+    /// currency, so the SQL statement takes `refunded_cents` from the row whose currency matches.
     pub(super) fn by_refunded_currency(&self) -> impl Iterator<Item = LineRow> {
         let refunds = self.parsed_refunds().unwrap_or_default();
         refunds.into_iter().map(|refund| LineRow {

@@ -87,7 +87,7 @@ impl SqlSession<'_> {
             };
             let built = build_all();
             drop(to);
-            // An error of the writing thread is the cause of any error here.
+            // If the writing thread failed, its error is the root cause, so it takes precedence.
             let written = writing.join();
             written
                 .unwrap_or_else(|panic| resume_unwind(panic))

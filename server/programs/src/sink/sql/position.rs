@@ -1,7 +1,8 @@
 //! The position of the tables in the change feed.
 //!
 //! `sink_state` has the feed's cursor, which is always the end of a log entry. `cursors` has the
-//! last flow of each shard, as it had for commit b78fc2d, whose sink read sixteen separate feeds.
+//! cursor of each shard's last flow. That table dates from the sink of commit b78fc2d, which read
+//! sixteen separate feeds.
 
 use std::collections::BTreeMap;
 
@@ -38,15 +39,15 @@ pub(super) struct TablePosition {
     pub(super) history: String,
     /// The tables have all flows up to this cursor. 0 if it is unknown.
     pub(super) cursor: u64,
-    /// They also have each shard's flows up to its cursor here.
+    /// For each shard, the tables also have all flows up to the cursor in this map.
     pub(super) shards: BTreeMap<u16, u64>,
-    /// `None` if the tables are the cluster's state at `cursor`. Otherwise they need this copy.
+    /// The snapshot copy that the tables still need. `None` if they match the cluster at `cursor`.
     pub(super) pending: Option<CopyScope>,
-    /// False if a sink that stores no money has written the tables last.
+    /// False if the tables were last written by an older sink, which stores no revenue or refunds.
     pub(super) has_money: bool,
     /// The response of `GET /v1/config`.
     pub(super) config: Option<String>,
-    /// The `--promotion` with which `cursor` was reached.
+    /// The `--promotion` filter that was in effect while the sink read up to `cursor`.
     pub(super) only_promotion_id: Option<String>,
 }
 
@@ -96,8 +97,8 @@ impl TablePosition {
         Ok(Some(position))
     }
 
-    /// The position for a sink with this `--promotion`. With another filter, the feed's cursor has
-    /// passed flows that the tables lack, so only the cursors of the shards still count.
+    /// The position for a sink with this `--promotion` filter. If the filter has changed, the
+    /// tables lack some flows before the feed's cursor, so only the shards' cursors stay valid.
     pub(super) fn for_filter(mut self, only_promotion_id: Option<String>) -> Self {
         if self.only_promotion_id != only_promotion_id {
             self.only_promotion_id = only_promotion_id;
@@ -107,7 +108,7 @@ impl TablePosition {
         self
     }
 
-    /// The position for a sink that stores money. It needs a copy if the last sink stored none.
+    /// Schedules a snapshot copy if the previous sink stored no revenue or refunds.
     pub(super) fn with_money(mut self) -> Self {
         if !self.has_money {
             self.pending.get_or_insert(CopyScope::KnownOrders);

@@ -40,8 +40,8 @@ impl SqlSession<'_> {
             pending: Some(CopyScope::AllOrders),
             ..stored.clone()
         };
-        // The cluster is known to have the tables' flows up to this log entry. Flows that it has
-        // deleted, or never had, prove nothing.
+        // `shared` is the last log entry known to be in both the tables and the cluster. A flow
+        // that the cluster has deleted, or never had, cannot show that the two agree.
         let mut shared = 0;
         for (shard, cursor) in &mut common.shards {
             let oldest = self.oldest(Some(*shard))?;
@@ -169,8 +169,8 @@ impl SqlSession<'_> {
     }
 
     /// Removes the flows and promotions that came after log entry `last`, and marks the orders that
-    /// changed after it. The snapshot restores those that the cluster has. Purged promotions stay,
-    /// because no backup has them.
+    /// changed after it. The snapshot later restores the rows that exist in the cluster. Purged
+    /// promotions are not removed, because no backup has them.
     fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");

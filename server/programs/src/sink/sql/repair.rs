@@ -1,8 +1,8 @@
 //! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
 //!
 //! Invariant: a repair keeps the facts that exist only in the tables. These are the rows of purged
-//! orders and promotions, when an order that an earlier version refunded was paid, and when a
-//! served order joined its list.
+//! orders and promotions, the time at which a served order joined its waiting list, and the payment
+//! time of an order that an earlier version refunded.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -25,7 +25,8 @@ pub(super) struct Repairs {
     added: usize,
     corrected: usize,
     removed: usize,
-    /// Held orders that the cluster has closed and purged in flows that the sink never read.
+    /// Orders that are still held or waiting in the tables, but that the cluster has purged. The
+    /// sink never read the flows that closed them.
     unresolved: usize,
 }
 
@@ -143,8 +144,8 @@ impl SqlSession<'_> {
         database.run(&statements.put_lines, params(lines)).map(drop)
     }
 
-    /// Handles the orders that the snapshot lacks. An order of a lost history is removed, unless
-    /// that history had purged it. Any other was purged, and keeps its rows.
+    /// Handles the orders that the snapshot lacks. An order from a lost history is removed, unless
+    /// it was already marked as purged. Every other order keeps its rows and is marked as purged.
     fn retire_orders(
         &mut self,
         live: &LiveIds,
@@ -182,7 +183,7 @@ impl SqlSession<'_> {
     }
 }
 
-/// Reads the lines of orders, in the order of their grabs.
+/// Reads the lines of these orders. Each order's lines are sorted like the items of its grab.
 pub(super) fn with_lines(
     database: &mut dyn Database,
     schema: &SqlSchema,
@@ -204,8 +205,8 @@ pub(super) fn with_lines(
     Ok(rows.collect())
 }
 
-/// With `--promotion`, keeps what that promotion's flows show of an order: its lines on the same
-/// shard. `None` for an order without the promotion.
+/// With `--promotion`, keeps only the order's lines on that promotion's shard, because the filtered
+/// flows show no others. `None` for an order without the promotion.
 fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRows> {
     let Some((id, shard)) = only else {
         return Some(rows);
@@ -215,7 +216,7 @@ fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRo
     (is_cancelled || rows.lines.iter().any(|line| line.promotion_id == *id)).then_some(rows)
 }
 
-/// Copies what the snapshot does not know from the stored row of the same order.
+/// Copies the facts that a snapshot lacks from `stored` to `live`, if both are the same order.
 fn keep_history(live: &mut OrderRow, stored: &OrderRow) {
     let is_same_order = stored.granted_at.is_none() || stored.granted_at == live.granted_at;
     if !is_same_order || live.cancelled_in_advance_of.is_some() && stored.pin.is_some() {

@@ -76,8 +76,8 @@ impl KeyRow {
 }
 
 impl OrderRow {
-    /// When the order began or was served. `None` if the row is only an update, or if the sink
-    /// started later.
+    /// When the order began or was served. `None` if the row is only an update, or if the order
+    /// began before the sink started.
     pub(super) fn began_at(&self) -> Option<&str> {
         let cancelled = self.cancelled_in_advance_of.as_ref();
         let cancelled_at = cancelled.and(self.returned_at.as_deref());
@@ -159,7 +159,7 @@ impl PromotionRow {
         Self::of_terms(serde_json::from_str(line).unwrap_or_default())
     }
 
-    /// A row with the terms among the fields of an object, and nothing else.
+    /// A row that has only the terms, taken from the fields of a JSON object.
     pub(super) fn of_terms(mut terms: Value) -> Self {
         match terms.as_object_mut() {
             Some(fields) if fields.contains_key("payment_timeout_ms") => {

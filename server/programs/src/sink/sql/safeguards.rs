@@ -21,8 +21,8 @@ pub(super) const REBUILD_ADVICE: &str = "If the cluster has lost its data, these
     `qiang flows rebuild --from-sql`";
 
 impl SqlSession<'_> {
-    /// Whether the tables have promotions, and the cluster has none of them. A cluster that was
-    /// restored, rebuilt or recovered has at least one. Without `--force`, that is an error.
+    /// Whether the tables have promotions, but the cluster has none of them. Without `--force`,
+    /// this is an error, because a restored, rebuilt or recovered cluster would have at least one.
     pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
         // The time distinguishes a promotion from a later promotion with the same id.
         let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());

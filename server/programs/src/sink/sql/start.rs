@@ -1,8 +1,8 @@
 //! Brings the tables to one log entry, from which the sink can follow the change feed.
 //!
-//! The flows are not enough if the tables are new and the feed no longer starts at its first entry,
-//! if an earlier version wrote them, or if they are reconciled. The sink then downloads a snapshot,
-//! copies the flows up to the snapshot's cursor, and corrects the rows that differ from it.
+//! The flows alone are not enough in three cases: the tables are new and the start of the feed was
+//! purged, an earlier version wrote the tables, or they are being reconciled. The sink then
+//! downloads a snapshot, copies the flows up to its cursor, and corrects the rows that differ.
 //!
 //! Invariant: `sink_state.pending_copy` is set whenever the tables are not a state of the cluster.
 
@@ -64,7 +64,7 @@ impl SqlSession<'_> {
         }
         let mut catch_up = self.prepare(position, begin != StartPosition::Now)?;
         if begin == StartPosition::Now {
-            // Start at the snapshot, so that none of its orders is needed.
+            // Start at the snapshot's cursor, so that no order has to be copied from the snapshot.
             let (position, cursor) = (&mut catch_up.position, catch_up.snapshot.cursor);
             position.cursor = cursor;
             position.shards.values_mut().for_each(|of| *of = cursor);
@@ -95,8 +95,8 @@ impl SqlSession<'_> {
             })
     }
 
-    /// The cursor just before the oldest available flow of a shard, or else of the whole feed. 0 if
-    /// no flow was deleted.
+    /// The cursor just before the oldest available flow of `shard`, or of the whole feed if `shard`
+    /// is `None`. 0 if no flow was deleted.
     pub(super) fn oldest(&mut self, shard: Option<u16>) -> Result<u64, SessionEnd> {
         // The cursor 1 is before all flows, whereas 0 means the oldest available flow.
         let path = match shard {
@@ -115,15 +115,15 @@ impl SqlSession<'_> {
         })
     }
 
-    /// Finds the first log entry of which the tables lack a flow, and downloads a snapshot.
+    /// Finds the first log entry with a flow that the tables lack, and downloads a snapshot.
     pub(super) fn prepare(
         &mut self,
         mut position: TablePosition,
         with_orders: bool,
     ) -> Result<CatchUp, SessionEnd> {
         let (client, only) = (&self.writer.client, &self.writer.options.promotion);
-        // The lowest cursor will not do. It may belong to an idle shard, and retention may have
-        // deleted the entries after it.
+        // Do not simply start at the lowest shard cursor. It may belong to an idle shard, and
+        // retention may have deleted the entries after it.
         let (_, mut start) = self.request(feed_end(client))?;
         for shard in (0..SHARDS).filter(|shard| only.as_ref().is_none_or(|(_, of)| of == shard)) {
             let reader = HttpFlowReader::new(client, shard, Some(position.of_shard(shard)));

@@ -6,7 +6,7 @@ use qiang_engine::money::Revenue;
 
 use super::tables::PromotionRow;
 
-/// What the rows of an order need to know about a promotion.
+/// The facts about a promotion that are needed to build the rows of its orders.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PromotionStock {
     pub(super) remaining: i64,

@@ -207,7 +207,7 @@ table! {
         version: Option<u64> = later(Number),
         created_terms: Option<String> = later(LongText),
         promotion_purged_at: Option<String> = later(Time),
-        /// The field `revenue`. A delta has the whole new value, if it changes.
+        /// The API's field `revenue`. A delta holds the complete new value, or null for no change.
         revenue: Option<String> = later(LongText),
         revenue_incomplete: Option<bool> = later(Flag),
     }
@@ -254,7 +254,7 @@ table! {
 }
 
 table! {
-    /// The orders whose rows or flows name an account, by the account's hash: see `buyer_index`.
+    /// Maps an account's hash to the orders whose rows or flows name it: see `buyer_index`.
     BuyerRow of BUYER_INDEX "buyer_index", key "buyer_key, buyer_order_id", indexes [] {
         buyer_key: u64 = is(Number),
         buyer_order_id: String = is(Id),

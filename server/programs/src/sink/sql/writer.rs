@@ -176,8 +176,8 @@ impl SqlWriter {
                     print_stderr(format_args!("{failure}{hint}; trying again"));
                 }
                 Err(SessionEnd::Database(error)) => {
-                    // Errors during startup are not retried, so that the operator sees them. A
-                    // standby is the exception, because the address is right.
+                    // Errors during startup are not retried, so that the operator sees them. The
+                    // exception is a read-only standby database, which may accept writes later.
                     done.has_checked_tables |= error.cause == ErrorCause::ReadOnly;
                     if !done.has_checked_tables || !error.is_transient() {
                         return Err(error.into());

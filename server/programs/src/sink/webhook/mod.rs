@@ -140,7 +140,7 @@ pub(super) async fn run(
         cursors: Mutex::new(state.cursors.clone()),
         progress: progress.clone(),
     });
-    // Each sender reads for itself, so one that has to retry does not hold up the others.
+    // Each sender has its own reader, so a sender that is retrying does not delay the others.
     let mut shares: BTreeMap<u16, Cursors> = BTreeMap::new();
     for (lane, cursor) in state.cursors.clone() {
         let sender = match options.feed {
@@ -255,7 +255,7 @@ impl Webhook {
                 self.progress.on_dead_letter();
                 return self.write_dead_letter(flow);
             }
-            // A requested delay beyond the deadline ends there, with one last attempt.
+            // Cap the receiver's `Retry-After` at the deadline, so that one last attempt is made.
             let requested = requested.min(time_left);
             let pause = backoff.max(requested);
             if pause >= 8 * RETRY_AFTER {

@@ -37,8 +37,8 @@ impl Refresher {
         }
     }
 
-    /// Reads one page from the first of the consecutive `flows`, and replaces those that the page
-    /// contains. Waits until a node responds.
+    /// Reads one page again, starting at `flows[0]`, and replaces each flow that the page contains.
+    /// `flows` must be consecutive. Waits until a node responds.
     pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) {
         let first = &flows[0];
         let Ok(page) = until_responds(|| self.read_from(first)).await else {

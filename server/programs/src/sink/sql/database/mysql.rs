@@ -54,8 +54,8 @@ impl MySql {
             trusted
                 .map_err(|error| DatabaseError::new(ErrorCause::DatabaseUrl, error.to_string()))?;
         }
-        // By default, the driver leaves a loopback address for the socket path that the server
-        // reports. Behind a tunnel, that path may belong to another server.
+        // By default, the driver switches from a loopback address to the Unix socket that the
+        // server reports. If the address is a tunnel, that socket may belong to another server.
         let prefer_socket = url.contains("prefer_socket=") && opts.get_prefer_socket();
         let opts = OptsBuilder::from_opts(opts)
             .pass(password)
@@ -75,8 +75,8 @@ impl MySql {
         Ok(database)
     }
 
-    /// Keeps only the server's modes that check values. Others, such as `ORACLE` and
-    /// `EMPTY_STRING_IS_NULL`, change the syntax or the meaning of the sink's statements.
+    /// Keeps only those SQL modes of the server that validate values. Other modes, such as `ORACLE`
+    /// and `EMPTY_STRING_IS_NULL`, change the syntax or the meaning of the sink's statements.
     fn set_sql_mode(&mut self) -> Result<(), DatabaseError> {
         let rows = self.read("SELECT @@SESSION.sql_mode")?;
         let modes = rows.iter().flatten().flatten();
@@ -84,12 +84,12 @@ impl MySql {
             .flat_map(|modes| modes.split(','))
             .filter(|mode| mode.starts_with("STRICT_") || *mode == "NO_ENGINE_SUBSTITUTION")
             .collect();
-        // The comma keeps the string from being empty, which one of the modes would turn into null.
+        // The comma keeps the string non-empty. `EMPTY_STRING_IS_NULL` would turn '' into null.
         self.execute(&format!("SET SESSION sql_mode = '{},'", kept.join(",")))
     }
 
-    /// READ COMMITTED avoids gap locks, which the sink does not need. But a server that logs
-    /// statements instead of rows rejects writes at that level.
+    /// Prefers READ COMMITTED, which avoids gap locks that the sink does not need. A server with
+    /// statement-based binary logging rejects writes at that level, so it gets REPEATABLE READ.
     fn set_isolation_level(&mut self) -> Result<(), DatabaseError> {
         let format = self.read("SHOW SESSION VARIABLES LIKE 'binlog_format'")?;
         let mut values = format.iter().flatten().flatten();
@@ -203,8 +203,8 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
     DatabaseError::new(cause_of(code, message), format!("{message} ({code})"))
 }
 
-/// The cause of an error of the server. From 1900 on, MySQL and MariaDB number their errors
-/// separately. The sink's statements cannot cause what these numbers mean to the other server.
+/// Classifies a server error. MySQL and MariaDB assign the codes from 1900 on independently, so a
+/// code can have two meanings. The sink's statements can cause only the meaning that is used here.
 #[expect(
     clippy::match_same_arms,
     reason = "each group of codes has its own comment"

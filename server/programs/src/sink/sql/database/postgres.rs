@@ -68,7 +68,7 @@ impl Postgres {
         Ok(database)
     }
 
-    /// Another encoding works until an id or a title has a character that it lacks.
+    /// Warns if the encoding is not UTF-8. Writes then fail for characters that it cannot store.
     fn warn_once_about_encoding(&mut self) -> Result<(), DatabaseError> {
         static WARNED: Once = Once::new();
         let rows = self.read("SHOW server_encoding")?;
@@ -178,8 +178,8 @@ impl Database for Postgres {
         Ok(rows)
     }
 
-    /// Behind a pooler the session outlives the sink, and so would the lock. There, only the
-    /// compare-and-set on the cursor separates two sinks.
+    /// Takes no lock behind a pooler, where the session and its lock would outlive the sink. In
+    /// that case, only the compare-and-set on the cursor protects against a second sink.
     fn try_lock(&mut self) -> Result<bool, DatabaseError> {
         if !self.is_true("SELECT current_setting('qiang.direct', true)")? {
             return Ok(true);

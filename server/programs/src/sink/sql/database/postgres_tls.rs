@@ -24,10 +24,10 @@ use crate::program::terminal::print_stderr;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CertificateCheck {
     Nothing,
-    /// A CA in this file has signed it.
+    /// A CA in this file must have signed the certificate.
     Authority(PathBuf),
-    /// It is for the server's host, and a CA in this file or in the system's trust store has signed
-    /// it.
+    /// The certificate must match the server's host, and a trusted CA must have signed it. The CAs
+    /// come from this file, or else from the system's trust store.
     Full(Option<PathBuf>),
 }
 

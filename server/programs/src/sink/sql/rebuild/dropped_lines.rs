@@ -1,6 +1,6 @@
 //! Removes the rows of order lines that the cluster has dropped. An order with many exchanges drops
-//! its oldest emptied lines, but their rows stay in the tables. The cluster may then purge their
-//! promotions, although the order is still live.
+//! its oldest emptied lines, but the rows of those lines stay in the tables. The cluster may then
+//! purge the promotions of those lines, although the order is still live.
 //!
 //! Invariant: no row with units, with granted units or with a refund is removed.
 
@@ -15,7 +15,7 @@ pub(super) fn remove(lines: &mut Vec<LineRow>, promotions: &PromotionRows) {
     }
     lines.retain(|line| !is_emptied(line) || promotions.contains_key(&line.promotion_id));
     let ids: Vec<String> = lines.iter().map(|line| line.promotion_id.clone()).collect();
-    // Invalid terms are reported with their promotion.
+    // Ignore invalid terms here. They are reported when the promotion is converted.
     let has_pools = |row: &PromotionRow| {
         let pools = row.read_terms().unwrap_or_default().pools;
         pools.iter().all(|pool| ids.contains(&pool.to_string()))

@@ -1,5 +1,5 @@
-//! Completes rows that a sink of commit b78fc2d wrote, when the cluster was lost before a newer
-//! sink could migrate them.
+//! Completes rows that a sink of commit b78fc2d wrote. This is needed if the cluster was lost
+//! before a newer sink could migrate those rows.
 //!
 //! Those rows lack prices, the order of items, versions and purges, which the `flows` table usually
 //! has. Each shard was copied separately, so the tables may also hold only a part of a cart.
@@ -25,10 +25,10 @@ use crate::sink::sql::tables::{LineRow, OrderRow};
 /// What the `flows` table adds to the other tables.
 #[derive(Default)]
 pub(super) struct EarlierFacts {
-    /// The promotions whose creation is in the table, as its flows leave them.
+    /// The promotions as rebuilt from their flows. Only those with a creation flow are included.
     promotions: PromotionRows,
-    /// For each order whose grant is in the table, the promotions of all its items. Empty if the
-    /// grant of the first shard is missing.
+    /// The promotion ids of each order's items, for the orders that have a grant in `flows`. A list
+    /// is empty if the first shard's grant is missing.
     item_orders: HashMap<String, Vec<String>>,
     /// Whether any flow has facts that the earlier sink does not store.
     has_fair_sales: bool,
@@ -111,7 +111,7 @@ impl EarlierFacts {
             let Some(line) = stored.find(|line| line.promotion_id == granted.promotion_id) else {
                 continue;
             };
-            // After an exchange, only the flow of the first shard has it.
+            // After an exchange, only the first shard's flow has the granted quantity.
             line.granted_quantity = granted.granted_quantity.or(line.granted_quantity);
             if granted.remaining_after.is_some() && line.remaining_after.is_none() {
                 *line = LineRow {
@@ -196,8 +196,8 @@ fn closed_at(order: &OrderRow) -> Option<&str> {
         .or(order.confirmed_at.as_deref())
 }
 
-/// Gives the lines whose grant is unknown their promotion's current price. Returns whether it set
-/// any price.
+/// Uses the promotion's current price for each line whose grant is unknown. Returns whether any
+/// price was set.
 fn use_current_prices(lines: &mut [LineRow], promotions: &PromotionRows) -> bool {
     let mut is_used = false;
     for line in lines
@@ -213,7 +213,8 @@ fn use_current_prices(lines: &mut [LineRow], promotions: &PromotionRows) -> bool
     is_used
 }
 
-/// Whether the cluster has purged an order. `--types` may have left out the flow that says so.
+/// Whether the cluster has purged an order. This is partly inferred, because `--types` may have
+/// excluded the flow that records the purge.
 fn is_purged(
     OrderRows { order, lines }: &OrderRows,
     promotions: &PromotionRows,
@@ -222,8 +223,8 @@ fn is_purged(
     let ms = |time: Option<&str>| unix_ms("", "", time).ok();
     let retention_ms = ClusterConfig::default().order_retention_ms;
     let is_old = ms(order.returned_at.as_deref()).is_some_and(|at| at.plus_ms(retention_ms) < now);
-    // A promotion is newer than the order if it comes later in the log, and was created at least
-    // the minimum retention after the order began.
+    // If the promotion is newer than the order, its id was reused after a purge. It counts as newer
+    // if it is later in the log, and at least the minimum retention lies between the two.
     let is_of_purged_promotion = |line: &LineRow| {
         promotions.get(&line.promotion_id).is_none_or(|promotion| {
             let earliest = ms(order.began_at()).map(|at| at.plus_ms(RETENTION_MS_MIN));

@@ -1,5 +1,6 @@
 //! Converts the columns about waiting lists, keys and exchanges to the optional parts of an order.
-//! The links to its pools follow from the promotions, whose pools are fixed while they have orders.
+//! An order's pools are taken from its promotions. That is safe, because a promotion's pools cannot
+//! change once it has orders.
 
 use qiang_api::hex::parse_hex;
 use qiang_api::reply::order_view::AdditionJson;
@@ -15,7 +16,7 @@ use super::invalid;
 use crate::program::Failure;
 use crate::sink::sql::snapshot::OrderRows;
 
-/// The optional parts of a whole order. `state` must have its promotions.
+/// The optional parts of a whole order. `state` must already contain the order's promotions.
 pub(super) fn extras_of(
     rows: &OrderRows,
     lines: &[OrderLine],

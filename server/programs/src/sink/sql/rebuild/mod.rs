@@ -1,10 +1,10 @@
 //! Reconstructs the cluster's state from the tables, for when the cluster is lost.
 //!
-//! The rows become the engine's promotions and orders, and enter the shards through the code that
-//! also loads a snapshot. So the engine derives the limits used, the deadlines and the digests.
-//! `orders` and `promotions` convert the rows, and `earlier` completes the rows of older versions.
+//! The rows are converted to the engine's promotions and orders, and inserted by the code that also
+//! loads a snapshot. So the engine itself derives the usage of limits, the deadlines and the
+//! digests. `orders` and `promotions` convert the rows, and `earlier` completes older rows.
 //!
-//! Invariant: every held unit belongs to an order. Whatever the tables cannot give is reported.
+//! Invariant: every held unit belongs to an order. Any data that the tables lack is reported.
 
 mod dropped_lines;
 mod earlier;
@@ -41,7 +41,7 @@ pub(in crate::sink) struct RebuiltState {
     pub(in crate::sink) config: Option<ConfigVersion>,
     pub(in crate::sink) promotions: usize,
     pub(in crate::sink) orders: usize,
-    /// What the tables could not give, and what was done instead.
+    /// Each names data that the tables lacked, and what was done instead.
     pub(in crate::sink) warnings: Vec<String>,
 }
 
@@ -180,7 +180,7 @@ fn leave_out_incomplete(
     warn_about(&left_out, what, warnings);
 }
 
-/// Adds a warning about some orders, and names the first of them.
+/// Adds a warning about some orders, and lists the first few ids.
 fn warn_about(order_ids: &[String], what: &str, warnings: &mut Vec<String>) {
     const NAMED_MAX: usize = 10;
     if !order_ids.is_empty() {

@@ -29,7 +29,7 @@ impl UnitsInOrders {
         for OrderRows { order, lines } in orders {
             for line in lines {
                 let (held, confirmed) = units.entry(line.promotion_id.clone()).or_default();
-                // An invalid quantity is reported with its order.
+                // Ignore an invalid quantity here. It is reported when the order is converted.
                 let quantity = u64::from(u32::try_from(line.quantity).unwrap_or_default());
                 match order.state.as_str() {
                     "held" => *held += quantity,
