@@ -54,9 +54,9 @@ pub struct SheetOptions {
     pub update: bool,
     /// A date without a year means its next occurrence after this time.
     pub now: Timestamp,
-    /// The `created_at` and `starts_at` of promotions that exist, by id. Their dates without a year
-    /// keep the year of their first import. [`Row::id_if_year_is_assumed`] gives the ids to look
-    /// up.
+    /// The `created_at` and `starts_at` of existing promotions, by id. With them, a date without a
+    /// year gets the same year as in the first import. [`Row::id_if_year_is_assumed`] gives the ids
+    /// to look up.
     pub existing: HashMap<String, Value>,
     pub bounds: FileBounds,
     /// The channels that the cluster declares. `None` if they are unknown, so that the node must
@@ -140,7 +140,8 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     })))
 }
 
-/// The index of the sheet that the user has named, or else of the only one whose headings fit best.
+/// The index of the sheet that the user has named. Without a name, it is the sheet whose headings
+/// fit best. Fails if several fit equally well.
 fn choose_sheet(grids: &[Grid], score: Scorer<'_>, name: Option<&String>) -> Result<usize> {
     let names: Vec<String> = grids.iter().filter_map(|grid| grid.name.clone()).collect();
     if let Some(name) = name.filter(|_| !names.is_empty()) {

@@ -69,7 +69,7 @@ pub struct RowProblem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Unread {
     pub code: Warning,
-    /// A sheet has no cell.
+    /// The cell's name. `None` if the unread content is a whole sheet.
     pub cell: Option<String>,
     /// The heading, for a value in an unread column.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,8 +159,8 @@ impl Row {
         }
     }
 
-    /// Adds the unread content that all rows share. Then warns of all unread content, or refuses
-    /// the row for it if the import is `strict`.
+    /// Adds the unread content that all rows share. Each piece of unread content then causes a
+    /// warning. If the import is `strict`, the row is also refused.
     pub(super) fn add_unread(&mut self, shared: &[Unread], strict: bool) {
         let all = [&self.unread, shared].concat();
         for unread in &all {

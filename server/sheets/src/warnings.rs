@@ -9,7 +9,7 @@ use super::cell::time::time_of;
 /// A sale price is implausible if the original price is more than this many times as high.
 const DISCOUNT_FACTOR_MAX: u64 = 20;
 
-/// A likely mistake. Its text is the rest of a sentence whose subject is the promotion.
+/// A likely mistake. Its message omits the subject, which is "the promotion".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Warning {
@@ -61,7 +61,7 @@ impl Warning {
         Self::of_changes(promotion, &[], now)
     }
 
-    /// The warnings about the fields that an update `changes`, or about all if it has no changes.
+    /// The warnings about the fields in `changes`. If `changes` is empty, all fields are checked.
     pub(super) fn of_changes(promotion: &Value, changes: &[Value], now: Timestamp) -> Vec<Warning> {
         let is_past = |key| time_of(&promotion[key]).is_some_and(|at| at <= now);
         let sale = promotion["price"]["promotion_cents"].as_u64();

@@ -13,7 +13,8 @@ use super::file::BYTE_ORDER_MARK;
 
 use Source::{Item, ItemMoney, Own, Term, Time, Totals};
 
-/// Where a cell gets its value. Unless a name is given, the English heading names the JSON field.
+/// Where a cell gets its value. The JSON field is named like the English heading, unless the
+/// variant holds another name.
 #[derive(Debug, Clone, Copy)]
 enum Source {
     Term(Field),
@@ -30,8 +31,8 @@ enum Source {
 /// The English heading, the Chinese heading, and the source of the cells.
 type ExportColumn = (&'static str, &'static str, Source);
 
-/// The columns that an import ignores. Each group is placed after a fixed term, so all columns keep
-/// their positions when a term is added.
+/// The columns that an import ignores. Each group follows the column of the given field, so no
+/// column moves when a new field is added.
 const REPORTS: [(Field, &[ExportColumn]); 2] = [(Field::Kind, COUNTERS), (Field::RatePerIp, SALES)];
 
 const COUNTERS: &[ExportColumn] = &[
@@ -139,8 +140,8 @@ impl CsvTable {
     }
 }
 
-/// Moves an import's correction from `added` to `quantity`, so that importing the export changes
-/// nothing.
+/// If a later import corrected the quantity, moves that correction from `added` to `quantity`.
+/// Importing the export then changes nothing.
 fn as_imported(promotion: &Value) -> Value {
     let mut promotion = promotion.clone();
     let units = ["imported_quantity", "quantity", "added"].map(|name| promotion[name].as_i64());
@@ -151,7 +152,7 @@ fn as_imported(promotion: &Value) -> Value {
     promotion
 }
 
-/// The item of each row of an order. An order without items has one row, whose item is null.
+/// One item for each CSV row of an order. An order without items gets one row, with a null item.
 fn purchases(order: &Value, only: Option<&str>) -> Vec<Value> {
     let takes_from = |item: &Value, id: &str| {
         let mut pools = item["pools"].as_array().into_iter().flatten();
@@ -165,8 +166,8 @@ fn purchases(order: &Value, only: Option<&str>) -> Vec<Value> {
     purchases
 }
 
-/// Shows each refund once: on the first purchase with its promotion and currency, or else on a row
-/// without units. So the column can be summed.
+/// Shows each refund once, so that the column can be summed. A refund goes on the first purchase
+/// with the same promotion and currency. If there is none, it gets its own row with no units.
 fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
     for refund in order["refunds"].as_array().into_iter().flatten() {
         let is_of_item = |purchase: &Value| purchase["promotion_id"] == refund["promotion_id"];

@@ -36,7 +36,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 pub struct CellError {
     /// A stable code for programs and for the console's translations.
     pub(super) code: &'static str,
-    /// The rest of a sentence whose subject is the cell's text.
+    /// The error message without its subject, such as "is not a whole number".
     pub(super) reason: String,
 }
 
@@ -157,7 +157,7 @@ fn needs_guard(text: &str) -> bool {
     is_formula || trimmed(text) != text || tests.iter().any(|is| is(text))
 }
 
-/// Prepares a text for export. An apostrophe is put in front where it is needed to keep it text.
+/// Prepares a string for export. Prefixes an apostrophe if it could be read as anything but text.
 pub(super) fn guarded(text: &str) -> String {
     let guard = if needs_guard(text) { "'" } else { "" };
     [guard, text].concat()
@@ -214,8 +214,8 @@ pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
     Some(ids?).filter(|ids| ids.len() <= max).ok_or(too_long)
 }
 
-/// Parses a list of channels into their API names. If the `declared` channels are unknown, any
-/// well-formed name is accepted, and `all` gives `None` for the node's default.
+/// Parses a list of channels into their API names. If `declared` is `None`, any well-formed name is
+/// accepted, and the word `all` returns `None`, which selects the node's default.
 pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Option<Vec<String>>> {
     let (is_known, declared) = (declared.is_some(), declared.unwrap_or_default());
     let all = || Channel::ALL.iter().chain(declared);

@@ -21,8 +21,8 @@ const SIGNS: [(&str, &str); 20] = [
     ("₱", "PHP"), ("$|dollar|dollars", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
-/// The codes that are recognised next to an amount or in a heading. Not every three-letter word can
-/// count as a code there, because `net` and `VAT` appear in the same places.
+/// The codes that are recognised next to an amount or in a heading. Other three-letter words are
+/// not treated as codes, because words such as `net` and `VAT` appear in the same places.
 const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW|KWD|MOP|MXN|MYR|\
                      NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
 
@@ -75,7 +75,7 @@ fn parts(text: &str) -> (&str, &str, &str) {
     (before.trim(), number, after)
 }
 
-/// The codes that the sign next to an amount can stand for. `None` if it has no sign.
+/// The possible currency codes of an amount's currency sign. `None` if the amount has no such sign.
 pub(crate) fn codes_in(cell: &str) -> Option<&'static str> {
     let text = normalized(cell);
     let (before, number, after) = parts(&text);

@@ -115,7 +115,7 @@ pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a 
 pub fn gap(cell: &str) -> Option<&str> {
     let inner = cell.trim_matches(|c: char| !c.is_numeric());
     let gaps = inner.split(char::is_numeric);
-    // A line break counts more than a space that groups the digits of the first number.
+    // If there are several gaps, prefer a line break to a space that may only group digits.
     let gaps = gaps.filter(|gap| !gap.is_empty() && gap.trim().is_empty());
     gaps.min_by_key(|gap| is_one_of(gap, " |\u{a0}|\u{202f}|\u{2009}"))
 }
@@ -140,10 +140,10 @@ pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     })
 }
 
-/// Refuses a number whose separator could mark decimals as well as groups of digits. `mark` is the
-/// separator that is ambiguous before exactly three digits.
+/// Refuses a number whose separator could be a decimal point or a thousands separator. `mark` is
+/// the character that counts as ambiguous when exactly three digits follow it.
 pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
-    // 10,0000 groups digits in fours, as Chinese does. 1000,000 is grouped incompletely.
+    // These are ambiguous too: 10,0000 (Chinese groups of four) and 1000,000 (partly grouped).
     let is_long_group = number.rsplit_once(',').is_some_and(|(whole, last)| {
         let decimals_max = if mark == ',' { 3 } else { 2 };
         let could_be_group = is_digits(last) && last.len() > decimals_max;

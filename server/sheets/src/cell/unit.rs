@@ -11,7 +11,7 @@ use super::{is_one_of, mentions, money, number, time};
 const FILLERS: &str = "|per|in|of|each|total|net|gross|vat|tax|incl|incl.|excl|excl.|with|\
     含税|不含税|未税|税后|含运费|包邮|总|共|合计|单价|数字|最多|上限|max|必填|选填|required|optional";
 
-/// Weights and volumes. A promotion counts them like pieces, and 千克 is not a thousand.
+/// Weights and volumes, which are counted like pieces. The 千 in 千克 (kg) is not a multiplier.
 const WEIGHTS: &str = "千克|公斤|克|斤|吨|升|米|kg|g|lb|l";
 
 /// Units that qiang knows but cannot apply.
@@ -39,8 +39,8 @@ pub struct Unit {
     pub(crate) currencies: Vec<&'static str>,
     pub duration_ms: Option<u64>,
     pub zone: Option<TimeZone>,
-    /// A word that names a currency or time zone that qiang does not know. Every cell that depends
-    /// on it is refused.
+    /// A currency or time zone that the heading names but qiang does not know. Every cell that
+    /// depends on it is refused.
     pub(crate) unknown_name: Option<String>,
 }
 
@@ -59,7 +59,7 @@ impl Unit {
 
     /// Adds what one normalized word states. Returns false if the word is not understood.
     pub(crate) fn add_word(&mut self, measure: Measure, word: &str) -> bool {
-        // An offset such as +08:00 contains a colon, which also introduces units.
+        // Try a time zone first, because the colon in +08:00 would be read as introducing a unit.
         if measure == Measure::Time && self.add_zone(word) {
             return true;
         }
@@ -138,7 +138,7 @@ impl Unit {
     }
 }
 
-/// Whether a phrase that is not understood states a unit, rather than being a remark.
+/// Whether an unrecognised phrase states a unit. Otherwise it is only a remark.
 pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
     let is_unit = |word: &str| {
         let is_scope = word.starts_with('每') || is_one_of(word, OTHER_SCOPES);

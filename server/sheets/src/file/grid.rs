@@ -105,7 +105,7 @@ impl Style {
     }
 }
 
-/// What a number format makes of a number.
+/// How a cell's number format displays its number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Shown {
     /// The number itself.
@@ -113,7 +113,7 @@ pub(crate) enum Shown {
     Value,
     /// The number with a sign or a unit, such as `$49`, `85%` or `2万`.
     Text(String),
-    /// Another number, or none.
+    /// A different number, or no number at all.
     Other,
 }
 

@@ -52,12 +52,12 @@ impl FileBounds {
 /// The content of a file.
 pub(super) enum Opened {
     Lines(Vec<u8>),
-    /// The visible sheets of a workbook, or the one table of a CSV file. Then the names of the
-    /// hidden sheets, which are not read.
+    /// First, the visible sheets of a workbook or the one table of a CSV file. Second, the names of
+    /// the hidden sheets, which are not read.
     Tables(Vec<Grid>, Vec<String>),
 }
 
-/// Opens a file. CSV is split at the separator whose headings fit best.
+/// Opens a file. For CSV, it tries each separator and keeps the one that gives the best headings.
 pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Result<Opened> {
     if bytes.starts_with(b"PK\x03\x04") {
         return workbook::read(bytes, bounds);

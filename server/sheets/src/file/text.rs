@@ -67,7 +67,7 @@ fn decode_strictly<'a>(encoding: &'static Encoding, bytes: &'a [u8]) -> Option<C
 
 /// Guesses the encoding of a text that has no byte-order mark.
 fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
-    // In UTF-16, every digit and separator has a zero byte, always on the same side.
+    // In UTF-16, each ASCII character has a zero byte, either always first or always second.
     let zeros = |first| {
         let every_other = bytes.iter().skip(first).step_by(2);
         every_other.filter(|byte| **byte == 0).count()
@@ -87,14 +87,14 @@ fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
     }
 }
 
-/// Whether the bytes of every non-ASCII character are also one common GBK character.
+/// Whether the UTF-8 bytes of each non-ASCII character also encode a common GBK character.
 fn could_be_gbk(text: &str) -> bool {
     let mut others = text.chars().filter(|c| !c.is_ascii());
     !text.is_ascii() && others.all(|c| c.len_utf8() == 2 && u32::from(c) & 0x3F > 0x20)
 }
 
-/// Decides between UTF-8 and GBK for bytes that are valid in both. For example, 茅台 in GBK is
-/// `é` followed by a combining mark in UTF-8.
+/// Decides between UTF-8 and GBK for bytes that are valid in both. For example, the GBK bytes of 茅台
+/// are also valid UTF-8, where they mean `é` and a combining mark.
 fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
     // The first code points of: Latin, rare Latin and marks, Greek, Cyrillic, Armenian, Hebrew,
     // Arabic, and the rare scripts after it.
@@ -120,8 +120,8 @@ fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
     (UTF_8, confidence)
 }
 
-/// Whether invalid UTF-8 is in a double-byte encoding. This rules out UTF-8 with a few damaged
-/// lines, and western code pages, in which most non-ASCII bytes stand alone.
+/// Whether bytes that are invalid as UTF-8 are in a double-byte encoding. False for UTF-8 with a
+/// few damaged lines. Also false for western code pages, where most non-ASCII bytes stand alone.
 fn is_double_byte(bytes: &[u8]) -> bool {
     let (mut valid, mut invalid) = (0, 0);
     for line in bytes.split(|byte| *byte == b'\n') {

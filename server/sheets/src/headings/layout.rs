@@ -17,8 +17,8 @@ use crate::{Result, Row, SheetError, Unread, Warning};
 /// The maximum number of notes in a report.
 pub(super) const NOTES_MAX: usize = 50;
 
-/// Scopes of a limit that are read as the limit per account, with a warning, because no other field
-/// is closer.
+/// Per-household limits. qiang has no such field, so they are read as the limit per account, with a
+/// warning.
 const HOUSEHOLDS: &str = "per household|per family|每户|每家|每个家庭";
 
 /// How the columns of a table are read.
@@ -192,8 +192,7 @@ impl Table<'_> {
         } else if row > self.heading_row {
             // The unused rows of a template keep their row numbers and formulas.
             let is_leftover = !text.contains(char::is_alphabetic) || is_error(text);
-            // In a shop's export, a product may have further rows. Only ignored columns are filled
-            // in them.
+            // In a shop's export, a product may have extra rows that fill only ignored columns.
             let is_ignored = self.ignored.contains(&at) && self.grid.rows[&row].filled.len() > 1;
             !is_leftover && !is_ignored && self.grid.at(self.heading_row, at) != text
         } else if let Some(column) = self.columns.iter().find(|column| column.at == at) {

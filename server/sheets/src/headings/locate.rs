@@ -112,8 +112,8 @@ impl Candidate {
         let mut rows: Vec<u32> = (self.row - u32::from(group.is_some())..=self.row).collect();
         rows.extend(continued.map(|(row, _)| *row));
         let last = rows[rows.len() - 1];
-        // A stray cell in a row of its own is a note, not a column. A CSV line with more fields
-        // than the headings is a problem of that row.
+        // A cell that is alone in its row is a note, and adds no column. Extra fields in a CSV line
+        // add no column either. They are reported as a problem of that row.
         let width = grid.rows[&last].fields;
         let mut columns = BTreeSet::new();
         for (row, cells) in grid.rows.range(self.row..) {

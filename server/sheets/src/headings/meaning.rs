@@ -116,7 +116,8 @@ impl Meaning {
         is_name
     }
 
-    /// Applies one of the [`QUALIFIERS`], or accepts one that agrees with the field.
+    /// Applies `word` if it is one of the [`QUALIFIERS`], and returns whether it is. A qualifier
+    /// that only confirms the current field counts too.
     fn qualify(&mut self, word: &str) -> bool {
         let found = QUALIFIERS.iter().find(|(names, words, field)| {
             is_one_of(word, words) && (self.is_among(names) || *field == self.field)

@@ -1,8 +1,8 @@
 //! Works out what each column and row of a table is.
 //!
 //! `locate` finds the heading rows, `meaning` parses a heading with the help of `name`, and
-//! `select` chooses a column for each field, following the user's `mapping`. `notes` checks the
-//! text that is not read for a unit that is not applied. `layout` is the report.
+//! `select` chooses a column for each field, following the user's `mapping`. `notes` searches the
+//! unread text for units that the import would ignore. `layout` is the report.
 //!
 //! Invariant: every cell with content is read, or is reported as unread, or is left out because the
 //! user said so.
@@ -135,8 +135,8 @@ impl<'a> Table<'a> {
             })
         };
         let holds = |row: &u32| self.holds_promotion(*row, &self.grid.rows[row]);
-        // If no row holds a promotion, the rows that look like categories are ids without
-        // quantities.
+        // If no row holds a promotion, keep the rows that have an id. They look like categories,
+        // but are probably promotions without a quantity.
         let has_any = self.rows.iter().any(holds);
         let id = self.column(Field::Id).map_or(0, |column| column.at);
         let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();
@@ -156,7 +156,7 @@ impl<'a> Table<'a> {
             return false;
         };
         let text = normalized(first);
-        // A code such as A-1 is an id whose other cells are missing.
+        // A code such as A-1 is not prose. It is the id of a row whose other cells are missing.
         let is_code = text.is_ascii() && !text.contains(' ') && text.contains(char::is_numeric);
         let is_prose = text.contains(char::is_alphabetic) && !is_code && unguarded(first).is_none();
         let quantity = self.column(Field::Quantity).map(|own| cells.at(own.at));
@@ -207,9 +207,9 @@ impl<'a> Table<'a> {
         cells.filter(|text| !trimmed(text).is_empty() && !is_none(text))
     }
 
-    /// A mapping that reads a table with these headings in the same way. It ignores everything that
-    /// is unread now. Notes are identified by their text, because the same cell of another file may
-    /// state a unit.
+    /// Builds a mapping that reads later files with these headings in the same way. It ignores
+    /// everything that is unread now. Notes are identified by their text, not their cell, because
+    /// in another file that cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
         let (flags, saved) = (&self.options.mapping, &self.options.saved);
         let name = |at: u32| {

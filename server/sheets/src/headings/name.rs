@@ -10,8 +10,8 @@ use qiang_api::fields::Field;
 pub(super) struct Name {
     pub(super) text: &'static str,
     pub(super) field: Field,
-    /// Its position among the headings of its field. Of several columns, the one with the lowest
-    /// rank is read.
+    /// Its position among the headings of its field. If several columns name the field, the one
+    /// with the lowest rank is read.
     pub(super) rank: usize,
 }
 

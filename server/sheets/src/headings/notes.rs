@@ -22,7 +22,7 @@ const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are |
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
 
-/// Headings that end like those, but name a part of a company.
+/// Headings that have such an ending, but name a department of a company.
 const DEPARTMENTS: &str = "business unit|operating unit|org unit|业务单位|填报单位|供货单位";
 
 /// Names of time zones that qiang cannot apply.
@@ -61,10 +61,10 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Whether a note states something that is not applied.
+    /// Whether a note states a unit, currency, discount or time zone that the import does not use.
     pub(super) fn lacks(&self, note: &str) -> bool {
         let text = normalized(note).replace(" +", "+").replace(" -", "-");
-        // The colon in an offset such as +05:30 separates nothing.
+        // A colon separates phrases, except in an offset such as +05:30.
         let markers = MARKERS.split('|');
         let split = markers.fold(text.replace(':', ","), |all, word| all.replace(word, ","));
         let split = split.replace(",30", ":30").replace(",45", ":45");
@@ -95,7 +95,7 @@ impl<'a> Applied<'a> {
 
     fn lacks_unit(&self, phrase: &str) -> bool {
         let zone = || time::zone(phrase).ok();
-        // Names such as Japan are time zones too, but not in a title.
+        // A name such as Japan is a valid time zone too, but in a title it only names a place.
         if mentions(phrase, "utc|gmt|/|北京时间|东八区|beijing time") && zone().is_some() {
             return self.lacks_zone(zone().as_ref());
         } else if is_one_of(phrase, OTHER_ZONES) {

@@ -1,8 +1,8 @@
 //! Chooses the column that each field is read from: first by the user's flags, then by the saved
 //! mapping, and then by the headings.
 //!
-//! A flag that names no column is an error. A saved mapping also serves files that lack some of its
-//! columns.
+//! It is an error if a flag names a column that does not exist. A saved mapping may name such
+//! columns, so that it also works for files that lack them.
 
 use qiang_api::fields::Field;
 
@@ -63,7 +63,8 @@ impl Table<'_> {
         known.sort_by_key(|column| rank(&column.meaning));
         let mut others = Vec::new();
         for column in known {
-            // A recommended price needs a sale price, and a release date yields to a start date.
+            // A recommended price is read only if there is a sale price. A release date is read
+            // only if there is no start date.
             let fits = match column.meaning.field {
                 _ if !is_fact(&column.meaning) => true,
                 Field::OriginalPrice => self.column(Field::Price).is_some(),
@@ -169,8 +170,8 @@ impl Table<'_> {
     }
 }
 
-/// The column with the meaning that the user has given it. Unless the user states a unit, the unit
-/// comes from the words of the heading that are understood.
+/// Builds the column that an assignment describes. If the assignment states no unit, the unit comes
+/// from the recognised words of the heading.
 fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     let mut meaning = assignment.meaning.clone();
     if let (Some(measure), true) = (meaning.field.measure(), meaning.unit.is_empty()) {

@@ -1,5 +1,5 @@
-//! Checks that a row says what a person sees in it. Hidden rows, struck-out or merged cells, number
-//! formats and broken CSV lines can all make the stored values misleading.
+//! Checks that a row's stored values match what a person sees. Hidden rows, struck-out or merged
+//! cells, number formats and broken CSV lines can all make the stored values misleading.
 
 use qiang_api::fields::{Field, Measure};
 
@@ -91,8 +91,8 @@ impl RowReader<'_> {
         }
     }
 
-    /// A price, time or limit that is merged over several rows applies to each of them. A quantity
-    /// could also be a pool that the rows share.
+    /// A price, time or limit that is merged over several rows applies to each row. A merged
+    /// quantity is refused, because it could also mean a total that the rows share.
     fn merge_problem(&self, column: &Column) -> Option<&'static str> {
         let grid = self.table.grid;
         let style = grid.style(self.row.number, column.at);

@@ -22,7 +22,7 @@ use super::headings::{Column, Table};
 use super::{Result, Row, SheetError, Unread, Warning, check_count};
 use totals::Totals;
 
-/// Approximate memory of one parsed SKU, in bytes. In its cell, it can take as little as two.
+/// Approximate memory of one parsed SKU, in bytes. In the cell, a SKU may take only two bytes.
 const SKU_BYTES: usize = 128;
 
 /// The maximum number of unread cells that a row lists. The layout lists all columns.

@@ -61,7 +61,7 @@ impl RowReader<'_> {
                 Some((from, until)) => (from, Some(until)),
                 None => (Written::parse(cell)?, None),
             };
-            // Nobody lives in a zone that is 12 or more hours behind UTC.
+            // No inhabited zone is 12 or more hours behind UTC, so such an offset may be an end.
             if may_end && Written::end_or_offset(cell).is_some_and(|hour| is_wide || hour >= 12) {
                 let reason = "could be a period or a time with an offset: write 10:00-12:00 for a \
                               period, or 2027-11-11T10:00:00-05:00 for an offset";
@@ -73,9 +73,9 @@ impl RowReader<'_> {
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    /// A date without a year means its next occurrence after this time. For an existing promotion,
-    /// this is the time of its first import, so that a repeated import reads the same date. An
-    /// update may move a start that lies ahead, but never into the past.
+    /// A date without a year means its next occurrence after the returned time. For an existing
+    /// promotion, that is the time of its first import, so a repeated import reads the same date.
+    /// An update counts from the current start, or from now if that start is still in the future.
     fn today(&self) -> Timestamp {
         let options = self.table.options;
         let known = (self.row.promotion_id.as_ref()).and_then(|id| options.existing.get(id));

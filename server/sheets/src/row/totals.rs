@@ -35,8 +35,9 @@ impl Totals {
         is_total
     }
 
-    /// Counts a promotion. Returns whether it might be a total: either its id contains a label, or
-    /// it has the sum as its quantity and lacks cells that all promotions above it have.
+    /// Counts a promotion, and returns whether it might be a total. That is so if its id contains a
+    /// total's label. It is also so if its quantity equals the sum, and it has fewer filled cells
+    /// than every promotion above it.
     pub(super) fn add(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let cells = row.cells.filled.len();
         let is_suspect = row.given(Field::Id).is_some_and(|(id, _)| is_label(id))

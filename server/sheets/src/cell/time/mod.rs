@@ -1,5 +1,5 @@
-//! Time zones, and the instants that cells and the API name. `parse` reads a date and a time of
-//! day, and `shape` combines them.
+//! Time zones, and the conversion of times in cells and in the API to timestamps. `parse` reads a
+//! date and a time of day, and `shape` combines them.
 //!
 //! Invariant: the time zone is never guessed.
 

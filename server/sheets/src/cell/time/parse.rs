@@ -72,7 +72,7 @@ impl Written {
     }
 }
 
-/// The number of the month whose English name starts with `word`, which needs three letters.
+/// The number of the month whose English name starts with `word`. `word` needs at least 3 letters.
 pub(in crate::cell) fn month_named(word: &str) -> Option<usize> {
     let found = MONTHS.split('|').position(|month| month.starts_with(word));
     found.filter(|_| word.len() >= 3).map(|index| index + 1)
@@ -178,7 +178,7 @@ fn clock(parts: &[Part<'_>], hours: Option<&Range<i8>>) -> Option<SignedDuration
     (clock <= SignedDuration::from_hours(24)).then_some(clock)
 }
 
-/// The hour of the day that `hour` means in a part of the day: 20 for 8 in the evening.
+/// Converts `hour` to the 24-hour clock, given the part of the day: 8 in the evening becomes 20.
 pub(super) fn in_part_of_day(hour: i8, hours: &Range<i8>) -> Option<i8> {
     let meanings = match hour {
         ..=12 => [hour % 12, hour % 12 + 12, hour + 12],

@@ -28,7 +28,7 @@ pub(crate) struct Written {
     pub(super) weekday: Option<i8>,
     /// The time since midnight.
     pub clock: Option<SignedDuration>,
-    /// The hours of the part of the day that it names, such as the evening.
+    /// If the cell names a part of the day, such as the evening: its range of hours.
     pub(super) hours: Option<&'static Range<i8>>,
     pub offset: Option<Offset>,
 }
@@ -58,8 +58,8 @@ impl Written {
         })
     }
 
-    /// For `2027-11-11 10:00:00-12:00`, which is either a period or a time with an offset: the hour
-    /// after the hyphen.
+    /// Detects a cell such as `2027-11-11 10:00:00-12:00`, which is either a period or a time with
+    /// an offset. Returns the hour after the hyphen.
     pub(crate) fn end_or_offset(cell: &str) -> Option<i64> {
         let start = Self::parse(cell).ok().filter(|own| own.offset.is_some())?;
         let text = normalized(cell);
@@ -98,9 +98,9 @@ impl Written {
         Ok(self)
     }
 
-    /// If this end is only a time of day, it gets the `date` of its `start`, provided that both
-    /// have the same offset. In `晚上8点-10点`, the end also takes the part of the day from the
-    /// start. In `晚上10点-2点`, it is on the next day.
+    /// Completes an end that is only a time of day. If `start` has the same offset, the end gets
+    /// `date`, the start's date. In `晚上8点-10点`, the end is also in the evening, like the start. In
+    /// `晚上10点-2点`, the end is on the next day.
     pub fn follow(&mut self, start: &Self, date: Date) {
         let (None, Some(clock), true) = (self.day, self.clock, self.offset == start.offset) else {
             return;
@@ -117,8 +117,8 @@ impl Written {
         }
     }
 
-    /// The instant in `zone`. A date without a year is the first one on or after `today`, and is an
-    /// error without it. A date without a time of day is at 0:00.
+    /// The instant in `zone`. A date without a year means its next occurrence on or after `today`.
+    /// Such a date is an error if `today` is `None`. The time of day defaults to 0:00.
     pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<Zoned> {
         let date = self.date(today).ok_or_else(not_a_time)?;
         if (self.weekday).is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {

@@ -60,8 +60,8 @@ impl Archive {
         Ok(Archive(parts))
     }
 
-    /// Visits the elements of the part whose path ends with `path`. Each comes with the name of its
-    /// top-level section. Returns whether the part exists.
+    /// Visits the elements of the part whose path ends with `path`. `visit` also gets the name of
+    /// the element's top-level section. Returns whether the part exists.
     pub(super) fn walk(
         &self,
         path: &str,

@@ -13,7 +13,7 @@ const CODE_BYTES_MAX: usize = 1024;
 /// Suffixes that undo a format's division by a power of ten, as in `#,##0,"k"`.
 const SCALES: [(usize, [&str; 2]); 3] = [(3, ["k", "千"]), (4, ["w", "万"]), (6, ["m", "百万"])];
 
-/// The code of a built-in format, as far as it rounds a number or changes its meaning.
+/// The format code for a built-in format id, reduced to what rounds a number or alters its meaning.
 pub(super) fn built_in(id: u32) -> &'static str {
     match id {
         1 | 3 | 37 | 38 => "0",
