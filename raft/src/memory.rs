@@ -1,13 +1,13 @@
 //! The memory budget: decides when a node has no room for more orders.
 //!
 //! A snapshot or a backup needs a second copy of the state. So the node counts the memory that it
-//! *needs*: what it uses, plus that copy, plus what the store's caches can still take. A follower
-//! cannot refuse log entries, so nodes report a full memory in their heartbeats, and the leader
-//! refuses new grabs while any node is full.
+//! *needs*: what it uses, plus that copy, plus how much the store's caches may still grow. A
+//! follower cannot refuse log entries, so nodes report a full memory in their heartbeats, and the
+//! leader refuses new grabs while any node is full.
 //!
 //! Invariants:
-//! - A copy of the state does not count twice, so building a snapshot does not stop a sale.
-//! - One copy may always be made. Another one waits unless it fits.
+//! - A copy is not counted again while it exists, so building a snapshot does not stop a sale.
+//! - One copy may always be made. A further copy waits until it fits into the budget.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,29 +20,29 @@ use tokio::time::sleep;
 
 use crate::node::Node;
 
-/// How often [`Node::record_memory`] should be called. A node at full speed needs about 10 MB more
-/// in this time.
+/// How often [`Node::record_memory`] should be called. At full load, a node's memory need grows by
+/// about 10 MB in this time.
 pub const MEMORY_READING_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The memory is full from this share of the budget. The rest covers grabs in flight, errors of the
-/// estimate, and the pages of the binary.
+/// The memory is full once the need reaches this share of the budget. The rest covers grabs in
+/// flight, errors of the estimate, and the pages of the binary.
 const FULL_PERCENT: u64 = 90;
 
-/// The memory stays full down to this share of the budget, so that a sale does not stop and resume
-/// with every reading.
+/// A full memory counts as full until the need falls below this share of the budget. Otherwise a
+/// sale could stop and resume with every reading.
 const RESUME_PERCENT: u64 = 85;
 
-/// The overhead is the lowest of this many readings. The allocator takes seconds to return freed
-/// memory to the system.
+/// The overhead (memory used besides the shards) is the minimum over this many readings, because
+/// the allocator takes seconds to return freed memory to the system.
 const OVERHEAD_READINGS: usize = 50;
 
-/// The most that saving or loading the state buffers, besides the state itself.
+/// The maximum buffer space for saving or loading the state, in addition to the state itself.
 const ENCODING_BYTES_MAX: u64 = 256 << 20;
 
 /// The store's caches count for at most this share of the budget.
 const CACHES_PERCENT_MAX: u64 = 25;
 
-/// How often a copy that does not fit checks again.
+/// The poll interval of a copy that waits for free memory.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A measurement of the process.
@@ -79,7 +79,7 @@ struct BudgetState {
     shards_bytes: u64,
     /// The number of copies of the shards that exist besides the live one.
     copies: u64,
-    /// The memory that was used besides the shards, in the last readings without a copy.
+    /// The memory used besides the shards, at each recent reading during which no copy existed.
     overheads: VecDeque<u64>,
     /// `None` until the first reading.
     status: Option<MemoryStatus>,
@@ -97,7 +97,8 @@ impl Drop for CopyPermit {
 }
 
 impl BudgetState {
-    /// The peak memory of one copy. With long ids, the encoded shards are nearly as large again.
+    /// The peak memory of one copy: the shards plus their encoding. With long ids, the encoding is
+    /// nearly as large as the shards.
     fn copy_bytes(&self) -> u64 {
         self.shards_bytes + ENCODING_BYTES_MAX.min(self.shards_bytes)
     }
@@ -159,7 +160,7 @@ impl MemoryBudget {
         self.is_any_node_full.load(Ordering::Relaxed)
     }
 
-    /// Counts a copy of the shards that cannot wait.
+    /// Counts a new copy of the shards at once, even if it does not fit into the budget.
     pub fn begin_copy(self: &Arc<Self>) -> CopyPermit {
         self.lock().copies += 1;
         CopyPermit(self.clone())

@@ -64,11 +64,11 @@ pub enum StartMode {
 pub struct DiscoveryOptions {
     /// The addresses at which to look. A name may stand for several nodes, or for none yet.
     pub peers: Vec<String>,
-    /// How many empty nodes must meet to found a cluster. With 0, the node founds none.
+    /// How many empty nodes must find each other to create a cluster. 0 disables creation.
     pub expect: usize,
     /// The shared secrets. The first signs discovery messages, and any of them is accepted.
     pub secrets: Vec<String>,
-    /// Whether the node adds the empty nodes that ask for it.
+    /// Whether this node adds empty nodes to the cluster when they ask to join.
     pub may_admit: bool,
 }
 
@@ -122,8 +122,8 @@ impl Timing {
         Duration::from_millis(self.election_ms_max())
     }
 
-    /// How long a group may be without contact between leader and quorum before a node treats the
-    /// quorum as lost. It outlasts a TCP retransmission, which a lease does not.
+    /// How long a leader and its quorum may be out of contact before a node treats the quorum as
+    /// lost. Unlike a lease, this timeout is longer than a TCP retransmission.
     pub fn quorum_timeout(self) -> Duration {
         2 * self.liveness_timeout()
     }
@@ -181,9 +181,9 @@ pub struct Policy {
     pub default_rate: Option<Rate>,
     /// The percentage of each rate limit that applies.
     pub rate_percent: u32,
-    /// The retention of closed orders, in milliseconds. For a paid order, it starts when its
-    /// promotions are closed. A returned order is kept for at least a day while one of its
-    /// promotions can still sell.
+    /// The retention of closed orders, in milliseconds. For a paid order, the period starts when
+    /// the order's promotions are closed. A returned order is kept for at least a day while one of
+    /// its promotions can still sell.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
@@ -236,8 +236,8 @@ pub enum StartError {
         /// The duplicate number.
         node_id: u64,
     },
-    /// An earlier version created the directory for a node that was about to join or had lost its
-    /// disk.
+    /// The directory is empty, and an earlier version created it for a node that was about to join
+    /// or had lost its disk.
     #[error(
         "{} was created by an earlier version for node {node_id} and holds no data: delete it, then start the node with --join and the peer address of a node of its cluster",
         .dir.display()
@@ -249,7 +249,7 @@ pub enum StartError {
         .dir.display(), .marker.display()
     )]
     SecondCluster {
-        /// The call that exposed it.
+        /// The call from the other cluster that revealed the conflict.
         evidence: String,
         dir: PathBuf,
         /// The file that keeps the node from starting.
@@ -280,7 +280,8 @@ pub enum StartError {
         /// The newest protocol that this binary supports.
         newest: u16,
     },
-    /// The node is registered in another data centre, and replica placement depends on that.
+    /// The node is registered in another data centre. It cannot move, because replica placement
+    /// depends on the data centres.
     #[error(
         "node {node_id} is in data centre {known:?}, not {given:?}: start it with --dc {known}. A node cannot change its data centre: add a new node in {given:?}, then remove this one"
     )]
@@ -294,7 +295,7 @@ pub enum StartError {
     /// A group's log, vote or snapshot cannot be used.
     #[error("group {group} cannot start: {why}")]
     Group {
-        /// The shard's number, or `meta`.
+        /// The group's name, such as `sales` or `meta`.
         group: String,
         why: String,
     },

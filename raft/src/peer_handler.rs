@@ -274,7 +274,7 @@ fn write_chunk(
             written.1, chunk.offset
         )));
     }
-    // Syncing the whole file at the end would keep the disk from syncing the log.
+    // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
     let appended = written.0.write_all(&chunk.bytes);
     if let Err(error) = appended.and_then(|()| written.0.sync_data()) {
         // The disk may be full. Delete the partial file to free its space.
@@ -314,7 +314,7 @@ async fn install(
         .map_err(error_text)?;
     node.groups()
         .check_snapshot(GroupId(group), &what.vote, last)?;
-    // Verify the file first: Raft would stop the group if it were damaged.
+    // Verify the file first, because Raft would stop the group on a damaged snapshot.
     let (snapshots, path) = (
         node.store().snapshots(GroupId(group)),
         received.path.clone(),
@@ -353,8 +353,9 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
     }
 }
 
-/// Accepts commands from known members only. A node restored from a copy made when it was the only
-/// node would otherwise commit them alone, and no other node would have them.
+/// Accepts forwarded commands from known members only. This node may run on an old copy of its
+/// data, from when it was the only node. It would then commit the commands alone, and no other node
+/// would have them.
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
         Ok(_) if !node.has_member(from) => {

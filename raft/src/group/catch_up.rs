@@ -1,5 +1,5 @@
-//! Which replicas have caught up: this node's own, for its readiness, and on a leader those of the
-//! followers, for membership changes and leadership transfers.
+//! Tracks which replicas have caught up. Every node tracks its own replica, for readiness. A leader
+//! also tracks its followers, for membership changes and leadership transfers.
 //!
 //! It uses only what Raft's own messages carry, so the other nodes may run any version.
 
@@ -74,7 +74,7 @@ impl Groups {
         let mut lags = self.lags.lock();
         let (lags, now) = (lags.entry(group).or_default(), Instant::now());
         raft.with_metrics(|metrics| {
-            // Without a recent leader, the commit index may be long out of date.
+            // Without recent contact with a leader or quorum, the commit index may be stale.
             let is_recent = follows || Leadership(metrics).has_recent_quorum(contact_timeout);
             let committed = metrics.cluster_committed.map(|it| it.index);
             let applied = applied.or(metrics.last_applied.map(|it| it.index));

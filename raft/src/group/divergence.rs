@@ -58,9 +58,9 @@ impl Groups {
                 log.last().map_err(error_text)?,
                 log.vote().map_err(error_text)?,
             );
-            // A candidate with a longer log does not always prove data loss here. Before a crash,
-            // this node may have sent entries that it had not synced. It proves data loss only if
-            // this node has become leader again since then.
+            // A candidate with a longer log does not always prove that this node has lost data.
+            // Before a crash, this node may have sent entries that it had not synced. The longer
+            // log is proof only if this node has become leader again since then.
             let leads = last.map(|last| last.leader_id) == vote.map(|vote| vote.leader_id);
             return Err(if leads && request.last_log_id > last {
                 self.stop_permanently(&name(group), request.vote.leader_id.node_id)
@@ -110,8 +110,9 @@ impl Groups {
         let is_deposed = vote.is_some_and(|vote| *leader < vote);
         let state = self.divergence(group);
         if commit.is_none_or(agrees) && (is_deposed || theirs.all(agrees)) {
-            // A heartbeat may show no contradiction. It must not give this leader a quorum, nor
-            // make this node look like its follower.
+            // This message shows no contradiction, which is possible for a heartbeat. If the leader
+            // is already rejected, reject the message anyway. Otherwise this node would count
+            // towards that leader's quorum, and would look like its follower.
             if state.rejected_leader() != Some(leader.leader_id) {
                 return Ok(());
             }
@@ -122,7 +123,7 @@ impl Groups {
         Err(self.log_rejection(group, node))
     }
 
-    /// Records that the sender of a snapshot has a contradicting log. Returns the error for it.
+    /// Records that a snapshot's sender has a contradicting log. Returns the error to send back.
     pub fn reject_snapshot_sender(&self, group: GroupId, sender: u64) -> String {
         let known =
             |metrics: &RaftMetrics<TypeConfig>| (metrics.vote.leader_id, metrics.cluster_committed);
@@ -135,8 +136,9 @@ impl Groups {
         self.log_rejection(group, sender)
     }
 
-    /// Logs the rejection of a leader or candidate once, and returns the error for it. It gives no
-    /// advice, because one message does not show which of the two logs has a quorum.
+    /// Returns the error for a rejected leader or candidate, and logs its first rejection. The log
+    /// line does not say which node to repair, because one message does not show which of the two
+    /// logs has a quorum.
     fn log_rejection(&self, group: GroupId, node: u64) -> String {
         let (name, number) = (name(group), node_number(node));
         if self.divergence(group).should_log(node) {
@@ -159,12 +161,12 @@ impl Groups {
         } else {
             log.id_at(index_max).ok()??
         };
-        // Up to the merge of the legacy logs, an index may have several ids.
+        // In the range of the legacy logs, one index may name a different entry in each log.
         let merged_at = self.store.log(group).ok()?.joined_up_to();
         (Some(last.index) > merged_at).then_some(last)
     }
 
-    /// Whether an entry that another node has committed cannot be in this node's log.
+    /// Whether `theirs`, an entry that another node has committed, conflicts with this node's log.
     pub fn contradicts(&self, group: GroupId, theirs: &LogId) -> bool {
         let own = self.committed_log(group);
         own.is_some_and(|(log, committed)| !log.is_compatible(theirs, &committed))

@@ -1,5 +1,6 @@
-//! What this node knows about leaders whose logs contradict its committed entries, for one group.
-//! `divergence` records each contradiction, and `control::divergence_monitor` draws the conclusion.
+//! One group's record of leaders whose logs contradict the entries committed on this node.
+//! `divergence` records each contradiction. `control::divergence_monitor` decides whether this
+//! replica has diverged.
 //!
 //! Invariant: a single contradiction rejects only its own message. The leader's other messages are
 //! rejected only while the contradictions continue.
@@ -31,7 +32,7 @@ pub fn divergence_in(stopped: &str) -> Option<&str> {
 #[derive(Debug, Clone, Copy)]
 pub struct Contradiction {
     pub leader: LeaderId<u64, u64>,
-    /// Whether the leader has committed an entry of its own term, so that a quorum has its log.
+    /// Whether the leader has committed an entry of its own term. If so, a quorum has its log.
     pub has_committed: bool,
     first_at: Instant,
     last_at: Instant,
@@ -43,7 +44,7 @@ impl Contradiction {
         self.last_at - self.first_at >= CONFIRMED_AFTER
     }
 
-    /// Whether the leader is still sending them.
+    /// Whether the leader is still sending contradicting messages.
     pub fn is_current(&self) -> bool {
         self.last_at.elapsed() < CURRENT_FOR
     }
@@ -52,7 +53,7 @@ impl Contradiction {
 /// The divergence state of one group.
 #[derive(Default)]
 pub struct DivergenceState {
-    /// Whether there is a description. Reads of promotions check it without the lock.
+    /// Whether `findings` has a description. Reads of promotions check this without the lock.
     is_diverged: AtomicBool,
     findings: Mutex<Findings>,
 }
@@ -96,7 +97,7 @@ impl DivergenceState {
         self.is_diverged.store(true, Ordering::Release);
     }
 
-    /// Records that a quorum has this replica's log.
+    /// Clears the contradiction and the diverged mark, because a quorum has this replica's log.
     pub fn clear(&self) {
         let mut findings = self.lock();
         (findings.contradiction, findings.description) = (None, None);

@@ -25,7 +25,7 @@ pub struct FlowNotifier([ShardState; SHARDS as usize]);
 struct ShardState {
     /// A log index. No applied entry after it has flows of this shard.
     last: AtomicU64,
-    /// The first recorded entry of which readers have not been notified.
+    /// The first recorded entry that readers have not been notified about.
     first_unnotified: AtomicU64,
     /// The channel of the waiting readers. Each channel is used for one notification only.
     /// Otherwise a second notification could overwrite the first before a slow reader has seen it.

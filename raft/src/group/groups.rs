@@ -91,8 +91,9 @@ struct Lifecycle {
     ends: BTreeMap<GroupId, oneshot::Receiver<Infallible>>,
 }
 
-/// Owned by a state machine, to signal when it is dropped. Raft's shutdown does not wait for the
-/// state machine, which may still be delivering entries.
+/// A state machine owns this guard, so dropping the state machine closes a channel. The signal is
+/// needed because Raft's shutdown does not wait for the state machine, which may still be
+/// delivering entries.
 #[derive(Debug)]
 pub struct AliveGuard {
     _end: oneshot::Sender<Infallible>,
@@ -356,7 +357,8 @@ impl Groups {
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
-        // The meta group does not answer clients under a lease, so nothing reads these two for it.
+        // Only the sales group responds to clients under a lease. So the meta group gets
+        // placeholders for `follower_acks` and `revealed_index`, which nothing reads.
         let shards = self.shard_group(group);
         let follower_acks = shards.map_or_else(Arc::default, |own| own.follower_acks.clone());
         let revealed_index = shards.map_or_else(Arc::default, |own| own.revealed_index.clone());

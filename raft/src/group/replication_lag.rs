@@ -1,23 +1,24 @@
-//! Measures in time how far a replica is behind its leader. A count of entries would say little,
-//! because one entry may hold one grab or thousands.
+//! Measures how far a replica is behind its leader, as a duration. A count of entries would say
+//! little, because one entry may hold one grab or thousands.
 //!
 //! The observer samples the leader's commit index. The lag is the age of the newest sample that the
 //! replica has reached.
 //!
-//! Invariant: a replica counts as caught up only after it has reached a sample. So it has
-//! everything that was committed before the observation began, however recently.
+//! Invariant: a replica counts as caught up only after it has reached a sample. So it has every
+//! entry that was committed before the sampling began, even the most recent ones.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The lag at which a replica has caught up. If a quorum then needs the replica, commits wait at
-/// most about this long. It is well above a round trip between data centres and a slow fsync.
+/// A replica has caught up if its lag is at most this. If a quorum then needs the replica, commits
+/// wait at most about this long. The value is well above a round trip between data centres and a
+/// slow fsync.
 const CAUGHT_UP_LAG: Duration = Duration::from_millis(500);
 
-/// The lag at which a replica that had caught up is behind again. It outlasts an election and a
-/// series of TCP retransmissions, so that readiness does not flap.
+/// A replica that had caught up counts as behind again once its lag exceeds this. The value is
+/// longer than an election and a series of TCP retransmissions, so that readiness does not flap.
 const BEHIND_LAG: Duration = Duration::from_secs(2);
 
 /// The lag of one replica of one group.

@@ -46,7 +46,7 @@ pub struct ShardGroup {
     raft: ShardedLock<Option<GroupRaft>>,
     /// Set during a leadership transfer. Commands wait in the mailbox and nothing new is decided.
     pub paused: AtomicBool,
-    /// Set while a restored cluster is in contact with its source. Commands are refused.
+    /// Set while a restored cluster is in contact with the original cluster. Commands are refused.
     pub suspended: AtomicBool,
     /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
@@ -56,8 +56,8 @@ pub struct ShardGroup {
     pub applied: watch::Sender<u64>,
     /// The log index up to which the read view is complete. It can briefly be below `applied`.
     pub read_view_index: AtomicU64,
-    /// The highest committed log index that this node has revealed, to its own sequencer or to a
-    /// follower. No client can have seen the effect of a later entry of this leader.
+    /// The highest committed log index that this node has passed to its own sequencer or sent to a
+    /// follower. No client can have seen the effect of this leader's later entries.
     pub revealed_index: Arc<AtomicU64>,
     /// Tracks which shards have flows in the applied entries.
     pub notifier: FlowNotifier,
@@ -95,8 +95,8 @@ struct ShardStats {
     orders: AtomicU64,
     /// Commands that the shard has decided since the process started.
     decisions: AtomicU64,
-    /// The last log index at which no change set was uncommitted, and the digest (hash) of the
-    /// shard's counters at that index.
+    /// The log index at the last moment when no change set was pending, and the digest (hash) of
+    /// the shard's counters at that index.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
@@ -174,7 +174,7 @@ impl ShardGroup {
     }
 
     /// Whether the read view has every committed entry that a client may have seen, for example in
-    /// the change feed of a follower. It is also false while an entry is partly published.
+    /// the change feed of a follower. The result is also false while an entry is partly published.
     pub fn is_read_view_current(&self) -> bool {
         let revealed = self.revealed_index.load(Ordering::Acquire);
         revealed <= self.read_view_index.load(Ordering::Acquire)
@@ -230,8 +230,8 @@ impl ShardGroup {
         stopped.clone()
     }
 
-    /// Records why the group was stopped, keeping only the first reason. `None` clears it on a
-    /// restart.
+    /// Records why the group was stopped, keeping only the first reason. A restart passes `None`,
+    /// which clears the reason.
     pub fn set_stopped(&self, why: Option<String>) {
         let mut stopped = self.stopped.write().unwrap_or_else(PoisonError::into_inner);
         *stopped = match why {
@@ -240,7 +240,8 @@ impl ShardGroup {
         };
     }
 
-    /// Notifies flow readers of a log event, before the sequencer handles it.
+    /// Records which shards a log event affects, so that their flow readers can be notified later.
+    /// Call this before the sequencer handles the event.
     pub fn record_event(&self, event: &LogEvent) {
         match event {
             LogEvent::ChangeSet { index, bytes } => self.notifier.record_change_set(*index, bytes),

@@ -56,7 +56,7 @@ pub struct ToSequencer {
     pub inherited_term: u64,
     /// Total bytes of the delivered change sets.
     pub log_bytes: Arc<AtomicU64>,
-    /// Raised to the index of each entry before it is delivered.
+    /// Before an entry is delivered, this value is raised to the entry's index.
     pub revealed_index: Arc<AtomicU64>,
     pub(crate) memory: Arc<MemoryBudget>,
 }

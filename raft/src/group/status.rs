@@ -41,9 +41,9 @@ pub struct GroupStatus {
     /// Whether this node is the leader and currently accepts writes.
     pub deciding: bool,
     /// The number of older log entries that this node has yet to fetch from other nodes (backfill).
-    /// They are missing because it received a snapshot in their place.
+    /// They are missing because the node received a snapshot instead of them.
     pub lacking_entries: u64,
-    /// Change sets proposed and not yet committed, of all shards that share the log.
+    /// Change sets that are proposed but not yet committed, for all shards together.
     pub pending_entries: usize,
     /// Commands queued in the mailbox, for all shards.
     pub mailbox_depth: usize,

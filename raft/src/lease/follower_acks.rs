@@ -1,10 +1,10 @@
 //! Records when each follower last acknowledged this node as leader. The recorded time is when the
 //! acknowledged request was sent.
 //!
-//! openraft tracks such times too, but its times can be too late. It counts one response for all
-//! requests up to the same entry, even for requests that the follower had not received yet. A
-//! delayed response could then extend the lease beyond what the follower promised. So a lease is
-//! valid only if both openraft's times and these times allow it.
+//! openraft tracks such times too, but its times can be too late. It treats one response as the
+//! acknowledgement of all requests that end at the same entry, even of requests that the follower
+//! has not received yet. A delayed response could then extend the lease beyond what the follower
+//! promised. So a lease is valid only if both openraft's times and these times allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,7 @@
 //! Node liveness. Each pair of nodes exchanges heartbeats a few times a second, once for all their
 //! groups. A heartbeat also carries the sender's lease duration, and its reasons to stop sales.
 //!
-//! Invariant: if a heartbeat is recorded with some time, its sender was alive at that time or
-//! later.
+//! Invariant: the sender of a heartbeat was alive at or after the time that is recorded for it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +15,9 @@ use tokio::time::Instant;
 use crate::options::Timing;
 use crate::peer::PeerIdentity;
 
-/// How long a silent node's last heartbeat still stops the sale. It outlasts a network stall, and
-/// lets an operator resume the sale by stopping that node.
+/// A heartbeat may report a reason to stop sales. If its sender then goes silent, the report stays
+/// in effect for this long. This is longer than a network stall. Because the report expires, an
+/// operator can resume the sale by stopping that node.
 const REPORT_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// A heartbeat between two nodes.
@@ -28,8 +28,8 @@ pub struct NodeHeartbeat {
     pub lease_ms: u64,
     /// Whether the sender has no memory for more orders.
     pub is_memory_full: Since<14, bool>,
-    /// Set while the sender is in contact with the source of its restored cluster. Such a cluster
-    /// starts with protocol 15 or later.
+    /// Set while the sender is in contact with the cluster that its own was restored from. A
+    /// restored cluster always starts with protocol 15 or later.
     pub source_member: Since<15, SourceMember>,
 }
 
@@ -37,7 +37,7 @@ pub struct NodeHeartbeat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceMember {
     pub identity: PeerIdentity,
-    /// Its peer address. Empty if the node is known only from its calls.
+    /// Its peer address. Empty if the node is known only from its incoming connections.
     pub address: String,
 }
 

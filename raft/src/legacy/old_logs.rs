@@ -1,7 +1,7 @@
-//! Migration from data formats in which the shards were spread over several logs. When the only
-//! node of such a cluster starts, it merges the logs. It replays each one to its end and writes one
-//! snapshot of all shards, from which the first log continues. The old entries stay in place for
-//! flow readers.
+//! Migration from data formats in which the shards were spread over several logs. The cluster must
+//! have a single node, which merges the logs when it starts. The node replays each log to its end
+//! and writes one snapshot of all shards. The first log then continues from that snapshot. The old
+//! entries stay in place for flow readers.
 //!
 //! Invariant: every step can be interrupted and repeated. Nothing changes until the identity file
 //! lists the old logs. From then on, every start continues the merge until the identity file marks
@@ -302,8 +302,8 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// The gaps of a log that other nodes may be able to fill. No node has entries between the end of
-/// the first legacy log and the index at which the merged log continues.
+/// The gaps of a log that other nodes may be able to fill. One range is excluded because no node
+/// has entries in it: from the end of the first legacy log to where the merged log continues.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
     let old = store

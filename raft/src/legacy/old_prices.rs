@@ -1,9 +1,9 @@
 //! Restores the prices of orders from data format 5, whose snapshots stored none.
 //!
 //! A replay of the log gives every order its price. Without this step, an order would have a price
-//! only on the nodes that had not yet taken a snapshot of it. Later versions copied such orders
-//! into their own snapshots. So the step runs at every start, until the revenue of those orders has
-//! been counted.
+//! only on the nodes that had not yet stored it in a snapshot. Later versions copied the unpriced
+//! orders into their own snapshots. So the step runs at every start, until the revenue of those
+//! orders has been counted.
 //!
 //! Invariant: a snapshot is replaced atomically, and only by one with the same digests.
 
@@ -16,8 +16,8 @@ use qiang_storage::{FIRST_START_FORMAT, GroupId, Store};
 
 use crate::snapshot::{self, ReplayState, replay_start};
 
-/// Rebuilds each snapshot that lacks prices from its log, if the log is complete. A failure leaves
-/// the snapshot as it was. Blocks.
+/// If a snapshot lacks prices and its log is complete, rebuilds the snapshot from the log. A
+/// failure leaves the snapshot as it was. Blocks.
 pub fn restore(store: &Store) {
     let identity = store.identity();
     if store.format() >= u64::from(protocol::EXACT_MONEY) || identity.old_logs.is_some() {

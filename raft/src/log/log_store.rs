@@ -168,8 +168,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         while next < to {
             let read = self.read(next, to, READ_BYTES_MAX)?;
             if read.is_empty() {
-                // Raft may apply entries before it learns that their append was refused. It would
-                // mistake a shorter list of entries for the complete list.
+                // Fail on a store fault. Raft may apply entries before it learns that their append
+                // was refused, and would mistake a partial list for the complete one.
                 self.log.check_fault().map_err(io::Error::other)?;
                 break;
             }

@@ -36,7 +36,7 @@ pub fn shard_of_grab(grab: &Grab) -> ShardId {
     first.map_or(ShardId(0), |item| shard_of(&item.promotion_id))
 }
 
-/// The shard of a command in a list that is not addressed to one shard.
+/// The shard that a command is routed to if the caller names no shard.
 pub fn own_shard(command: &Command) -> ShardId {
     match command {
         Command::Grab(grab) => shard_of_grab(grab),
@@ -150,8 +150,8 @@ impl AsRef<[Command]> for CommandList {
     }
 }
 
-/// Splits a list into chunks, which are ranges of consecutive commands that the sequencer takes at
-/// once. Each chunk comes with the handle for its reply.
+/// Splits a list into chunks. A chunk is a range of consecutive commands that the sequencer takes
+/// together. Each chunk comes with the handle for its reply.
 pub fn chunks_of(
     list: &Arc<CommandList>,
     shard: Option<ShardIndex>,

@@ -54,13 +54,13 @@ type Chunks = smallvec::IntoIter<[(CommandChunk, ReplySender); 1]>;
 struct MailboxState {
     /// A list is queued as one element, so that no other command gets between its chunks.
     commands: SegQueue<Chunks>,
-    /// The rest of the list that the sequencer has begun to take. Only the sequencer uses it.
+    /// The remaining chunks of the list that the sequencer is taking. Only the sequencer uses them.
     begun: Mutex<Chunks>,
     /// Order searches, which are taken one at a time.
     searches: SegQueue<(CommandChunk, ReplySender)>,
     commands_waiting: AtomicUsize,
     commands_max: usize,
-    /// Covers `commands`. Searches do not affect any grab.
+    /// Tracks the commands in `commands`. Searches are not tracked, because they affect no grab.
     undecided: Undecided,
     log: SegQueue<LogEvent>,
     log_waiting: AtomicUsize,
@@ -242,8 +242,8 @@ impl Mailbox {
         self.0.undecided.on_decided();
     }
 
-    /// How many undecided commands an early refusal of this order would overtake. `None` if it must
-    /// not overtake one of them. Call this before reading the Bloom filters and the read view.
+    /// How many undecided commands an early refusal of this order would overtake. `None` if any of
+    /// them must be decided first. Call this before reading the Bloom filters and the read view.
     pub(crate) fn overtaken_by(&self, order_id: &OrderId) -> Option<u64> {
         self.0.undecided.overtaken_by(order_id)
     }

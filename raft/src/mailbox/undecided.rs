@@ -1,11 +1,13 @@
 //! Tracks the commands that are queued or being decided. The Bloom filters and the read view do not
-//! reflect them yet, so an early refusal may overtake only those that cannot affect it.
+//! reflect them yet. So an early refusal may overtake a command only if that command cannot change
+//! the refusal.
 //!
 //! Commands are numbered from 1 in queue order, and are decided in that order. So tracking a
 //! command costs one atomic store when it is queued, and nothing when it is decided.
 //!
-//! Invariant: a refusal never overtakes a command that may free stock, change a promotion or join
-//! a waiting list. Nor does it overtake an earlier attempt of its grab, which may still be granted.
+//! Invariant: a refusal never overtakes a command that may free stock, change a promotion or join a
+//! waiting list. It also never overtakes an earlier attempt of the same grab, because that attempt
+//! may still be granted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,7 +33,7 @@ pub(super) struct Undecided {
     last_grabs: Box<[AtomicU64]>,
 }
 
-/// Which early refusals must not overtake a command.
+/// Which early refusals a command blocks while it is undecided.
 #[derive(PartialEq, Eq)]
 enum HoldsBack<'a> {
     Nothing,
@@ -104,7 +106,8 @@ impl Undecided {
     }
 
     fn last_grab(&self, order_id: &OrderId) -> &AtomicU64 {
-        // A client that provokes collisions only sends more grabs to the sequencer.
+        // The hash needs no secret seed. If a client provokes collisions, the only effect is that
+        // more grabs go to the sequencer.
         let hash = murmur_hash_64a(order_id.as_bytes(), 0);
         &self.last_grabs[(hash >> (u64::BITS - BUCKETS_LOG2)) as usize]
     }

@@ -144,7 +144,7 @@ pub struct NodeReport {
     pub fenced: Option<String>,
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
-    /// Why a quorum cannot rely on it yet, if it is behind or still has to become a voter.
+    /// Why a quorum cannot rely on this node yet: it is behind, or still has to become a voter.
     pub catching_up: Since<14, String>,
     /// The certificate that expires first, if it uses any.
     pub certificate: Since<15, CertificateExpiry>,
@@ -183,8 +183,8 @@ pub enum RecoverRequest {
         /// The new history id, if cursors may be reused for different flows.
         history: Option<String>,
     },
-    /// Restart the groups with new voters. Rejected unless the groups have been stopped ever since
-    /// this attempt fenced them.
+    /// Restart the groups with new voters. Rejected unless this attempt's `Fence` stopped the
+    /// groups, and they have not run since.
     Resume {
         /// The id of the attempt.
         attempt: u64,
@@ -224,10 +224,11 @@ impl SurvivorState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitBrain {
     pub node_id: u64,
-    /// Its peer address. Empty if the node is known only from its calls.
+    /// Its peer address. Empty if the node is known only from its incoming connections.
     pub address: String,
     pub incarnation: u64,
-    /// Its cluster, if this cluster was restored from that one. `None` if a recovery abandoned it.
+    /// The node's cluster id, if this cluster was restored from that cluster. `None` if the node
+    /// was abandoned by a recovery.
     pub source_cluster_id: Option<String>,
 }
 

@@ -66,11 +66,11 @@ pub(crate) struct NodeState {
     /// Numbers that this node has assigned to joining nodes.
     pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
-    /// A node that a recovery has abandoned, and that sells too.
+    /// A node that was abandoned by a recovery but is still selling.
     pub split_brain: Mutex<Option<messages::SplitBrain>>,
-    /// A member of the cluster from which this one was restored, and when this node last saw it.
+    /// A member of the cluster that this cluster was restored from, and when it was last seen.
     pub source_seen: Mutex<Option<(SourceMember, Instant)>>,
-    /// The evidence that another cluster has this node's stock, once the node has halted for that.
+    /// Set when this node halts because another cluster has the same stock. Holds the evidence.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,
     /// When this process first became ready, if that was during an upgrade.
@@ -138,9 +138,9 @@ impl Node {
     }
 
     /// Refuses a grab or reads a promotion at once, if this node is the leader and the result is
-    /// certain. `unsubmitted` are earlier commands that the caller will still
-    /// [submit](Node::submit). A refusal overtakes them only if that is harmless, but a read always
-    /// does.
+    /// certain. `unsubmitted` are earlier commands that the caller has yet to
+    /// [submit](Node::submit). A refusal overtakes them only if that is harmless. A read always
+    /// overtakes them.
     pub fn answer_early(
         &self,
         command: &Command,

@@ -1,5 +1,5 @@
-//! What could cost the cluster its redundancy: missing voters, their distribution over the data
-//! centres, and certificates that expire.
+//! Threats to the cluster's redundancy: missing voters, an uneven spread of voters over the data
+//! centres, and expiring certificates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

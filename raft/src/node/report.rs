@@ -15,7 +15,7 @@ use crate::legacy::old_logs::gaps_of;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::node::messages::{Introduction, Members, NodeReport};
 
-/// For readiness, a voter that is silent for this long does not count. It outlasts a network stall.
+/// For readiness, a voter counts as lost after this much silence. Network stalls are shorter.
 const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -24,19 +24,21 @@ impl Node {
         self.statuses_with(self.timing().lease())
     }
 
-    /// Like [`Node::group_statuses`], but a leader still counts as serving during an interruption
-    /// that only delays requests, such as a TCP retransmission. It may have no lease.
+    /// Like [`Node::group_statuses`], but tolerates interruptions that only delay requests, such as
+    /// a TCP retransmission. A leader then still counts as serving, even without a lease.
     pub fn readiness_statuses(&self) -> Vec<GroupStatus> {
         let timeout = self.timing().quorum_timeout();
         let mut statuses = self.statuses_with(timeout);
-        // The next write session needs the quorum to return, and then a commit.
+        // Allow time for the next write session to start. The quorum must return first, and then an
+        // entry must be committed.
         let ended = self.groups().shards.since_write_session_ended();
         if ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
             for status in &mut statuses[..usize::from(SHARDS)] {
                 status.deciding |= status.leads;
             }
         }
-        // A leader without a quorum still sends heartbeats half of the time, so they prove nothing.
+        // A leader's heartbeats do not prove that it has a quorum: without one, it still sends them
+        // half of the time. So a follower checks its own contact with the voters.
         for status in statuses.iter_mut().filter(|status| !status.leads) {
             status.has_quorum &= self.reaches_majority_of(&status.voters);
         }
@@ -52,7 +54,7 @@ impl Node {
         2 * voters.iter().filter(is_reached).count() > voters.len()
     }
 
-    /// The statuses if a quorum's acknowledgement is valid for `lease`.
+    /// The group statuses, treating a quorum's acknowledgement as valid for `lease`.
     fn statuses_with(&self, lease: Duration) -> Vec<GroupStatus> {
         let groups = &self.inner.groups;
         let shards = || (0..SHARDS).map(ShardId);
@@ -124,7 +126,7 @@ impl Node {
         report
     }
 
-    /// Why this node cannot yet stand in for another voter, if it cannot.
+    /// Why this node cannot yet replace another voter in a quorum. `None` if it can.
     fn catching_up(&self) -> Option<String> {
         let (groups, own) = (self.groups(), self.node_id());
         if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
@@ -144,8 +146,8 @@ impl Node {
         Some(format!("it is not a voter of group {group} yet"))
     }
 
-    /// Whether readers may use this node's sales log. The log of an excluded or diverged node would
-    /// look complete to them.
+    /// Whether readers may use this node's sales log. They must not if the node is excluded or has
+    /// diverged, because they would mistake its log for the complete one.
     pub(crate) fn is_log_readable(&self) -> bool {
         let groups = self.groups();
         let is_excluded = groups.peers.credentials().exclusion().is_some();

@@ -55,8 +55,9 @@ impl KnownSinks {
 }
 
 impl Node {
-    /// Records that a sink last made progress `stalled_ms` ago. It is `None` if the sink has made
-    /// no progress since it started. A sink that keeps restarting therefore does not look healthy.
+    /// Records that a sink last made progress `stalled_ms` ago. `stalled_ms` is `None` if the sink
+    /// has made no progress since it started. The previously recorded time then stays, so a sink
+    /// that keeps restarting does not look healthy.
     pub fn record_sink(&self, name: String, stalled_ms: Option<u64>) {
         let now = self.now();
         self.known_sinks().record(name, stalled_ms, now);

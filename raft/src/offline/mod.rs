@@ -207,8 +207,8 @@ impl Offline {
         })
     }
 
-    /// The accounts to redact in the flows of this directory. An erasure follows the flows that it
-    /// covers, so retention never deletes it before them.
+    /// The accounts to redact in the flows of this directory. An erasure is later in the log than
+    /// the flows that it covers, so retention never deletes the erasure before those flows.
     pub fn erased_pins(&self) -> Result<ErasedPins, OfflineError> {
         let mut erased_pins = ErasedPins::default();
         self.flows(ShardId(ERASED_PINS_SHARD.0.into()), 0, |flow| {
@@ -266,9 +266,9 @@ impl Offline {
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }
 
-    /// The first entry from which a shard's flows are contiguous. It is in the legacy log, if there
-    /// is one and the current log follows it without deleted entries. Otherwise it is in the
-    /// current log.
+    /// The index from which a shard's flows are contiguous. This is the first entry of the legacy
+    /// log, if there is one and retention has deleted nothing of the current log after it.
+    /// Otherwise it is the first entry of the current log.
     fn whole_from(&self, log: u16, old: Option<&LegacyShardLog>) -> Result<u64, OfflineError> {
         let first_index = self.first_index(log)?;
         match old {
@@ -318,8 +318,8 @@ impl Offline {
     }
 
     /// The entries of a log that are known to be committed. Later entries on this disk may have
-    /// been overwritten on the other nodes. With a single voter all entries are committed, and
-    /// entries covered by a snapshot always are.
+    /// been overwritten on the other nodes. Entries that a snapshot covers are always committed.
+    /// With a single voter, all entries are committed.
     fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
         let mut committed = entries.committed().map(|(index, _)| index).max(snapshot);

@@ -1,9 +1,9 @@
 //! Replays the flows of the shards that share a log, and compares the result with the newest
 //! snapshot.
 //!
-//! The log is read once for all these shards. At the snapshot's index the two states must be equal,
-//! which implies that the final states are equal too. If a shard differs there, both versions are
-//! replayed to the end, so that the final difference can be reported.
+//! The log is read once for all these shards. At the snapshot's index, the replayed state must
+//! equal the snapshot, which implies that the final states are equal too. If a shard differs there,
+//! both versions of it are replayed to the end, so that the final difference can be reported.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -91,7 +91,8 @@ impl Offline {
     /// All shards, divided into sets that are replayed together.
     pub fn parts(&self) -> Result<Vec<ShardRange>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
-            // Each shard has its first flows in a different log, or at a different index in it.
+            // Replay each shard alone: their first flows are in different legacy logs, or at
+            // different shard indexes of one log.
             let alone = |shard_index| (SALES_GROUP.0, shard_index..shard_index + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
@@ -108,7 +109,8 @@ impl Offline {
         Ok(parts)
     }
 
-    /// The only shard of a set and its legacy log, if it has one.
+    /// The shard in `shard_indexes` and its legacy log, if it has one. With legacy logs, the range
+    /// holds only one shard.
     pub(super) fn legacy_log_of(
         &self,
         log: u16,
@@ -322,7 +324,7 @@ struct Comparison {
     shard_indexes: Range<usize>,
     /// Whether to compare the full state, and not only counters and digests.
     is_thorough: bool,
-    /// The states derived from the snapshot, for the shards in which it differs.
+    /// The snapshot's version of each shard that differs from the replay, by shard index.
     differing: BTreeMap<usize, Replica>,
 }
 

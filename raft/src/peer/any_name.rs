@@ -1,9 +1,10 @@
 //! Verifies a server's certificate against a CA, but not against a host name. Discovery needs this,
-//! because a name in the list of peers may stand for many nodes. So do libpq's weaker TLS modes,
-//! which the SQL sink supports.
+//! because a name in the list of peers may stand for many nodes. The SQL sink needs it for libpq's
+//! weaker TLS modes.
 //!
-//! Invariant: between nodes, only the name check is left out. Every holder of such a certificate
-//! may already connect as a node, because client certificates have no name check either.
+//! Invariant: between nodes, only the name check is left out. This grants no new access: client
+//! certificates have no name check either, so any holder of a certificate from the CA can already
+//! connect as a node.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use tokio_rustls::rustls::{DigitallySignedStruct, Error, RootCertStore, Signatur
 /// Accepts a server certificate for any name.
 #[derive(Debug)]
 pub struct AnyNameVerifier {
-    /// One of these certificate authorities must have signed it. If `None`, nothing is verified.
+    /// One of these CAs must have signed the certificate. If `None`, nothing is verified.
     pub roots: Option<Arc<RootCertStore>>,
     /// The signature algorithms of the crypto provider.
     pub algorithms: WebPkiSupportedAlgorithms,

@@ -20,8 +20,8 @@ use super::peers::WeakPeers;
 use super::{Stream, TrafficClass};
 use crate::runtime::{random_below, yield_to_others};
 
-/// The first and the longest backoff after a failed connection. A restarted node is reached again
-/// within the longest.
+/// The initial and the maximum backoff after a failed connection. The maximum limits how long it
+/// takes to reach a restarted node again.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -138,13 +138,15 @@ async fn send_frames(
     is_current: impl Fn() -> bool,
 ) -> io::Result<()> {
     while let Some(mut frame) = link.take_frame() {
-        // Check after taking the frame, which may hold messages of a newer protocol.
+        // Check the protocol only after taking the frame. An upgrade may have happened just before,
+        // and the frame may then hold messages of the newer protocol.
         if !is_current() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         while !frame.is_empty() {
             let mut write = pin!(writer.write(&frame));
-            // The kernel buffers some bytes at once, which does not prove that the peer is alive.
+            // An immediate write only fills the kernel's buffer. It does not prove that the peer is
+            // alive, so only a write that had to wait counts as progress.
             let taken = if let Some(taken) = write.as_mut().now_or_never() {
                 taken?
             } else {

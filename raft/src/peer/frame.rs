@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// what could exhaust a node's memory.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// A frame of this size takes no further message, so that its first message is not delayed for
-/// long.
+/// Once a frame has reached this size, no more messages are added to it. This limits the delay of
+/// its first message.
 pub const FRAME_BYTES_FULL: usize = 256 << 10;
 
 const HEAD_BYTES: usize = 8;

@@ -204,7 +204,7 @@ impl Link {
 }
 
 impl LinkState {
-    /// Drops the large requests before the oldest outstanding one.
+    /// Removes completed requests from the front of `large`.
     fn forget_large(&mut self) {
         while let Some((id, _)) = self.large.front()
             && !self.callers.contains_key(id)

@@ -122,8 +122,8 @@ impl Peers {
         )
     }
 
-    /// Switches to a new incarnation. Queued requests of the old one are dropped, because the
-    /// receiver would attribute them to the new one.
+    /// Switches to a new incarnation. Requests that were queued in the old incarnation are dropped,
+    /// because the receiver would attribute them to the new one.
     pub fn begin_incarnation(&self, incarnation: u64) {
         self.credentials().set_incarnation(incarnation);
         let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);

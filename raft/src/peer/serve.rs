@@ -1,8 +1,8 @@
 //! The server side of the peer transport: one task per accepted connection.
 //!
 //! Invariant: the handler receives a connection's requests one at a time, in the order in which
-//! they were sent. So any work that it submits before returning stays in order, whenever the
-//! responses complete.
+//! they were sent. So any work that the handler submits before returning stays in that order, even
+//! if the responses complete in another order.
 
 use std::future::Future;
 use std::io;

@@ -1,6 +1,7 @@
 //! Opens TCP connections to peers.
 //!
-//! Invariant: if a name has several addresses, one that does not respond does not hide the others.
+//! Invariant: if a name has several addresses, an unresponsive address does not prevent a
+//! connection to the others.
 
 use std::io;
 use std::net::SocketAddr;

@@ -66,7 +66,7 @@ pub struct Tls {
     current: Arc<RwLock<Arc<LoadedFiles>>>,
 }
 
-/// What one reading of the files gives.
+/// The configuration built from the PEM files. A reload replaces it as a whole.
 struct LoadedFiles {
     /// The node's certificate, then any intermediates.
     chain: Vec<CertificateDer<'static>>,

@@ -1,5 +1,5 @@
-//! Randomly shrinks capacity limits in a simulation, so that it exercises the behaviour at limits
-//! that it would never reach otherwise.
+//! Randomly shrinks capacity limits in a simulation. The simulation would otherwise never reach
+//! these limits, and could not test the behaviour there.
 //!
 //! Invariant: outside a simulation, every limit keeps its value.
 

@@ -71,9 +71,10 @@ fn period_after(now: Instant) -> (Instant, Instant) {
 
 /// The delays of the sequencer's thread in a simulation.
 ///
-/// In slow periods, it is delayed between reading the log and deciding, and between deciding and
-/// performing the actions. While its node leads without a lease, it also stalls before half of its
-/// turns. In that state, one proposal may be refused while the next is decided on top of it.
+/// In slow periods, the thread is delayed between reading the log and deciding, and between
+/// deciding and performing the actions. While its node leads without a lease, the thread also
+/// stalls before half of its batches. In that state, one proposal may be refused while the next is
+/// decided on top of it.
 pub(crate) struct InjectedDelays {
     /// Absent outside a simulation.
     delay: Option<ThreadDelay>,
@@ -90,8 +91,8 @@ impl InjectedDelays {
     }
 
     /// Ends a loop iteration by yielding to other tasks, so that commands that arrive together
-    /// share a turn. It does not yield if a delay comes next. That simulates a fast thread that
-    /// reads the log before Raft has taken its proposal.
+    /// share a batch. If a delay comes next, it does not yield. That simulates a fast thread, which
+    /// reads the log before Raft has received the thread's proposal.
     pub async fn end_round(&mut self, in_doubt: impl FnOnce() -> bool) {
         if let Some(delay) = &mut self.delay {
             self.next = if in_doubt() && Random.random_range(0..2) == 0 {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// The tick interval. Raft checks its timeouts this often, so an election may start this much late.
 pub const TICK: Duration = Duration::from_millis(25);
 
-/// The resolution of tokio's timers. openraft waits one microsecond to batch disk completions. As a
-/// real timer, that would delay every commit a thousand times as long.
+/// The resolution of tokio's timers. Shorter waits are skipped. openraft waits one microsecond to
+/// batch disk completions, and a real timer would make that a millisecond in every commit.
 const SHORTEST: Duration = Duration::from_millis(1);
 
 /// Extends `wait` so that it ends on a tick.

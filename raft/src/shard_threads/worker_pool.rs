@@ -1,7 +1,7 @@
 //! The threads that run the shard actors.
 //!
-//! The thread that starts a job always works on it too. It invites workers through a channel, and
-//! each worker steps the job until nothing is ready.
+//! The thread that starts a job (its owner) always works on it too. The owner invites workers
+//! through a channel. Each worker runs steps of the job until no actor is ready.
 //!
 //! Invariant: a job never waits for a worker that has not started on it. Workers that are busy
 //! with another job only make it slower.
@@ -21,8 +21,8 @@ use qiang_engine::ShardIndex;
 use qiang_engine::executor::{Executor, Job, Step};
 use qiang_engine::routing::SHARDS;
 
-/// How long a thread polls a job for a ready actor before it leaves the job. Waking the thread
-/// again would take about as long.
+/// How long a thread polls a job for a ready actor before it leaves the job. Waking a sleeping
+/// thread would take about as long.
 const POLL_FOR: Duration = Duration::from_micros(100);
 
 /// For each shard, how long threads have been running its actor.
@@ -63,7 +63,8 @@ impl WorkerPool {
         let threads = threads.clamp(1, usize::from(SHARDS));
         let (invitations, receiver) = channel::bounded(threads);
         for number in 1..threads {
-            // The threads start their search at evenly spaced shards. The owner starts at 0.
+            // Each thread looks for ready actors from its own shard on. These shards are evenly
+            // spaced, and the owner's is 0.
             let preferred = ShardIndex::from_index(number * usize::from(SHARDS) / threads);
             let receiver = receiver.clone();
             let worker = thread::Builder::new().name(format!("qiang-shards-{number}"));
@@ -125,8 +126,9 @@ fn run_worker(invitations: &Receiver<Invitation>, preferred: ShardIndex) {
     }
 }
 
-/// Steps a job until it is done or has had nothing ready for [`POLL_FOR`]. With many carts, actors
-/// often wait for each other briefly, and a thread that left at once would not come back.
+/// Runs steps of a job until it is done, or no actor has been ready for [`POLL_FOR`]. The polling
+/// is needed because a thread that leaves a job does not come back. With many carts, actors often
+/// wait for each other briefly.
 fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> Step {
     let backoff = Backoff::new();
     let mut now = Instant::now();

@@ -6,7 +6,8 @@
 //! file's header holds its last log id and the membership at that point.
 //!
 //! The compactor writes snapshots, and Raft only adopts them. A snapshot is the largest file that a
-//! node writes, and Raft would stop the group permanently if its own write hit a full disk.
+//! node writes, so it may fill the disk. If Raft wrote the file itself, that error would stop the
+//! group permanently.
 
 mod meta_on_disk;
 
@@ -44,7 +45,7 @@ const _: () = assert!((SHARDS as usize).is_multiple_of(SHARDS_AT_ONCE));
 /// Snapshots kept per group: the newest, and a fallback in case its file is damaged.
 pub const SNAPSHOTS_KEPT: usize = 2;
 
-/// A snapshot file: in this node's snapshot directory, or received and to be moved there.
+/// A file in this node's snapshot directory, or a received snapshot that will be moved there.
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
     /// Last log index it contains.
@@ -55,9 +56,10 @@ pub struct SnapshotFile {
 
 /// Moves a snapshot file into the snapshot directory, unless it is already there, and reads it.
 ///
-/// Log entries that may conflict with it are removed first, so neither a flow reader nor a restart
-/// sees both. On return, the log durably continues after the snapshot. The sender may then make
-/// this node a voter, so the node must not lose the group in a crash.
+/// Log entries that may conflict with the snapshot are removed first, so neither a flow reader nor
+/// a restart sees both. When this function returns, it is durable that the log continues after the
+/// snapshot. This is required because the sender may then make this node a voter, and a voter must
+/// not lose the group in a crash.
 pub fn import<T>(
     log: &GroupLog,
     snapshots: &SnapshotDir,
@@ -225,8 +227,8 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The newest intact snapshot. If all are damaged and Raft's log needs one, a snapshot is
-    /// rebuilt from the retained flows. Otherwise Raft would stop the group.
+    /// The newest intact snapshot. If all are damaged and Raft has purged log entries, a snapshot
+    /// is rebuilt from the retained flows. Without a snapshot, Raft would stop the group.
     pub fn current(&self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
         let found = current(&self.snapshots)?;
         let floor = LogStore::new(self.log.clone()).floor()?;
@@ -370,8 +372,8 @@ impl BaseState {
 }
 
 /// Renames the damaged snapshots that are newer than the newest intact one, so that they do not
-/// count as kept. Each is verified again, because it may have just arrived or been unreadable only
-/// briefly.
+/// count towards `SNAPSHOTS_KEPT`. Each file is verified again first, because it may have just
+/// arrived, or may have been unreadable only briefly.
 fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
     let known = snapshots.list().map_err(io::Error::other)?;
     for SnapshotInfo { index, path, .. } in known {
@@ -401,8 +403,8 @@ impl SnapshotFile {
 }
 
 /// Rebuilds a missing snapshot. Raft can replay only the entries above its log's floor (the purge
-/// point). If no intact snapshot reaches the floor, one is built from the flows below it, which are
-/// kept much longer.
+/// point). If no intact snapshot reaches the floor, one is built from the flows below the floor.
+/// Retention keeps those flows long after Raft has purged their entries.
 pub fn repair(
     log: &GroupLog,
     snapshots: &SnapshotDir,

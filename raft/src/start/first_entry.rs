@@ -1,4 +1,5 @@
-//! Starts the logs of a founder with the membership that the founders have chosen.
+//! Writes the first log entries on a founder, which is one of a new cluster's first voters. The
+//! entries hold the membership that the founders have chosen.
 //!
 //! Invariant: all founders write the same first entry, with the same log id. So any majority of
 //! them can elect a leader, and no node is ever the only voter of a larger cluster.

@@ -1,8 +1,7 @@
-//! The requests of a node that is started with `--join` and has no data: for the cluster's
-//! identity, and for its own number.
+//! Joining with `--join`: a node without data requests the cluster's identity and its own number.
 //!
-//! Invariant: the node waits while any of its addresses may still get a member. It fails once all
-//! of them have refused it.
+//! Invariant: the node keeps waiting as long as a member may still appear at one of the join
+//! addresses. It fails once every address has refused it.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -27,9 +26,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before an address is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// After this many connections in a row that are closed before the handshake, the address counts as
-/// refusing. A proxy closes them while its node is starting. A node closes them for ever if only
-/// one side has TLS.
+/// If this many consecutive connections are closed before the handshake, the address counts as
+/// refusing. A proxy closes connections temporarily, while the node behind it is starting. A node
+/// always closes them if only one side has TLS.
 const CLOSED_CONNECTIONS_MAX: u32 = 12;
 
 impl Node {

@@ -3,7 +3,7 @@
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
-//! mistake, and `source_cluster` a cluster that was restored from one that still runs.
+//! mistake. `source_cluster` stops a restored cluster if the original is still running.
 //! `first_entry` starts the logs of a cluster that discovery has founded.
 
 mod first_entry;
@@ -224,8 +224,8 @@ impl Node {
 }
 
 /// Starts the groups that have local data. If this node bootstraps the cluster or is one of its
-/// founders, and is not initialized yet, it creates all groups. It serves no request until that is
-/// recorded, so an interrupted creation resumes at the next start.
+/// founders, and is not initialized yet, it creates all groups. The node serves no request until it
+/// is marked as initialized. An interrupted creation therefore resumes at the next start.
 async fn start_groups(
     groups: &Arc<Groups>,
     may_bootstrap: bool,
@@ -301,7 +301,8 @@ fn raft_config(options: &NodeOptions) -> Config {
         // Only this crate transfers leadership, with the sequencer paused. An election that
         // bypasses the lease must not happen while the old leader still decides.
         removed_leader_step_down: StepDownPolicy::Never,
-        // A restored leader reuses its term and can overwrite what others committed without it.
+        // If enabled, a restarted leader would resume its old term without an election. It could
+        // then overwrite entries that the followers had committed before its own disk had them.
         enable_leader_restore: Some(false),
         // A follower restored from an older copy still votes. If the leader did not resend its lost
         // entries, it would look healthy but never count towards a quorum.

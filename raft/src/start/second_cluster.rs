@@ -1,8 +1,8 @@
-//! Halts a node whose cluster could sell the stock of another cluster again.
+//! Halts a node if its cluster could sell the same stock as another cluster.
 //!
 //! A member that loses its volume and restarts with `--bootstrap` founds a new cluster at its old
-//! address. The other members expose it, because they keep calling that address. `source_cluster`
-//! halts a restored node in the same way.
+//! address. The node detects this because the old cluster's members keep calling that address.
+//! `source_cluster` halts a restored node in the same way.
 //!
 //! Invariant: after a halt, the data directory serves nothing until an operator intervenes.
 
@@ -27,9 +27,9 @@ const MARKER_FILE: &str = "second-cluster";
 /// Precedes the evidence in that file, if the node was restored.
 pub(super) const RESTORED: &str = "restored: ";
 
-/// For this long, a call for any node number halts a new node, because it may have been started
-/// without its number. Later, only a call for its own number does. Members call an unreachable node
-/// every second.
+/// For this long after a node has founded its cluster, any call from another cluster halts it,
+/// because it may have been started without its old node number. Later, only a call for its own
+/// number halts it. Members call an unreachable node every second.
 const NEW_FOR: Duration = Duration::from_mins(1);
 
 /// Fails if an earlier process found that this directory holds a second cluster.
@@ -54,8 +54,8 @@ pub(super) fn has_one_node(cluster: &Cluster) -> bool {
     cluster.nodes.len() <= 1 && cluster.removed.is_empty()
 }
 
-/// Halts a node that has founded its cluster alone, if another cluster calls it as a member while
-/// it still has no other node. `is_new` says whether this process has founded the cluster.
+/// For a node that has founded its cluster alone: halts it if another cluster calls it as a member
+/// before a second node has joined. `is_new` is true if this process founded the cluster.
 pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
     let new_since = is_new.then(Instant::now);
     let exposes =
@@ -64,7 +64,7 @@ pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
     node.halt(call.to_string()).await;
 }
 
-/// Whether the caller probably means this node's machine, and does not just use an old address.
+/// Whether the call is probably meant for this machine, rather than sent to an outdated address.
 pub(super) fn is_meant_for(node: &Node, call: &ForeignCall, new_since: Option<Instant>) -> bool {
     node_number(call.to) == node_number(node.node_id())
         || new_since.is_some_and(|since| since.elapsed() < NEW_FOR)
@@ -78,7 +78,8 @@ impl ForeignCalls {
         ForeignCalls(node.groups().peers.credentials().foreign_calls())
     }
 
-    /// Waits for a call that `matters`. Of several waiting calls, it sees only the latest.
+    /// Waits for a call for which `matters` returns true. If several calls arrive between two
+    /// checks, only the latest is seen.
     pub async fn next(&mut self, matters: impl Fn(&ForeignCall) -> bool) -> ForeignCall {
         while self.0.changed().await.is_ok() {
             let call = self.0.borrow_and_update().clone();
@@ -92,7 +93,7 @@ impl ForeignCalls {
 }
 
 impl Node {
-    /// Stops the groups, and keeps the data directory from starting again.
+    /// Stops the groups, and marks the data directory so that no node starts on it again.
     pub(super) async fn halt(&self, evidence: String) {
         self.groups().stop_all().await;
         let (dir, line) = (self.store().dir().to_owned(), evidence.clone());

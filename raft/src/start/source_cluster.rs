@@ -1,10 +1,11 @@
-//! Keeps a restored or rebuilt cluster from selling beside its source cluster, which has the same
-//! stock. A node detects the source if one of its members connects, or responds at a listed peer
-//! address. A node contacts no other address, so a staging copy does not find its source.
+//! Keeps a restored or rebuilt cluster from selling at the same time as its source cluster, which
+//! has the same stock. A node detects the source if a member of the source connects to it, or
+//! responds at a listed peer address. A node contacts no other address, so a staging copy does not
+//! find its source.
 //!
-//! A node that is alone in its cluster [halts](super::second_cluster). A cluster that has grown may
-//! have newer orders than its source, so it [suspends](crate::control::suspension) its sales
-//! instead, for as long as the contact lasts.
+//! A node that is alone in its cluster [halts](super::second_cluster). A restored cluster with
+//! several nodes may have newer orders than its source. So it only
+//! [suspends](crate::control::suspension) its sales, for as long as the contact lasts.
 //!
 //! Invariant: after each start, a node of a restored cluster is on *probation* and decides nothing.
 //! The probation ends once the node has surveyed its peers and waited for calls, or follows a
@@ -76,7 +77,7 @@ impl Node {
         self.cluster().restored_from.0.unwrap_or_default()
     }
 
-    /// Completes when another node leads. That node looks for the source itself.
+    /// Completes when another node leads. That leader looks for the source cluster itself.
     async fn follow_leader(&self) {
         while self.groups().since_leader_contact(SALES_GROUP).is_none() {
             sleep(LEADER_POLL_INTERVAL).await;
@@ -145,8 +146,8 @@ impl SourceWatch {
     }
 
     /// Surveys the peers once. Listens for calls during the survey, and for at least `duration`. A
-    /// node that is alone reports any other cluster, which may be an earlier restore of the same
-    /// source.
+    /// node that is alone reports every other cluster, not only its source. The other cluster may
+    /// be an earlier restore of the same source.
     async fn look_for(&mut self, duration: Duration) -> Option<Sighting> {
         let (node, source_id, started_at) = (&self.node, &self.source_id, self.started_at);
         let is_alone = self.is_alone();

@@ -70,9 +70,9 @@ pub(super) async fn open_store(
     Ok(store)
 }
 
-/// Rejects an empty, joined directory whose id is just the node's number. Older versions created
-/// such ids. It may replace a voter's lost directory, and the other nodes would mistake it for that
-/// voter.
+/// Rejects the empty directory of a joining node if its id is just the node's number. Older
+/// versions created such ids. The directory may be the replacement for one that a voter has lost,
+/// and the other nodes would then mistake this node for that voter.
 fn check_id(store: &Store) -> Result<(), StartError> {
     let identity = store.identity();
     let node_id = identity.node_id;

@@ -78,8 +78,8 @@ impl SentAppend {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
         // Ignore a follower that claims to be the leader itself. It may have lost its log and
-        // elected itself, and must not depose this node. A real new leader would send its own
-        // appends, and the other followers would report it too.
+        // elected itself, and must not depose this node. If it really is the new leader, this node
+        // learns that from its appends, or from the other followers.
         if let AppendEntriesResponse::HigherVote(vote) = &response
             && vote.committed
             && vote.leader_id.node_id == self.to
@@ -177,8 +177,8 @@ impl InFlight<'_> {
 }
 
 /// Drops an append request that has no entries, if another request follows within [`COMMIT_WAIT`].
-/// This is safe because the later request carries the same or a higher commit index. openraft also
-/// counts the response to it as a response to the earlier requests.
+/// This is safe because the later request carries the same or a higher commit index. Also, openraft
+/// counts the response to the later request as a response to the dropped ones.
 pub(super) fn coalesce_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {

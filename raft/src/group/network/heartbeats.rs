@@ -22,7 +22,7 @@ use crate::peer::{CallError, TrafficClass};
 /// comes within this time. On a healthy network, the duplicates stop.
 const DUPLICATE_FOR: Duration = Duration::from_mins(1);
 
-/// The connections for duplicated heartbeats. Otherwise only the first one is used.
+/// The two connections that carry duplicated heartbeats. A single heartbeat uses the first.
 const CLASSES: [TrafficClass; 2] = [TrafficClass::Control, TrafficClass::Log];
 
 impl RaftConnection {

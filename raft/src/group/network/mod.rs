@@ -62,7 +62,7 @@ pub struct Network {
     pub group: GroupId,
     pub peers: Peers,
     pub follower_acks: Arc<FollowerAcks>,
-    /// Raised to each commit index before it is sent to a follower.
+    /// Before a commit index is sent to a follower, this value is raised to that index.
     pub revealed_index: Arc<AtomicU64>,
 }
 

@@ -53,8 +53,8 @@ impl Credentials {
         Self::with_persistence(cluster_id, incarnation, node_id, Box::new(|_| {}), None)
     }
 
-    /// Credentials that name no cluster. The id is random, because that of a removed node would be
-    /// rejected.
+    /// Credentials without a cluster id. The node id is random, because a fixed id might belong to
+    /// a removed node, and would then be rejected.
     pub(crate) fn of_non_member(protocols: RangeInclusive<u16>) -> Self {
         let node_id = new_node_id(0, random_u64()).expect("0 is a small number");
         let credentials = Self::new("", 0, node_id);
@@ -62,8 +62,8 @@ impl Credentials {
         credentials
     }
 
-    /// The credentials of the node that owns `store`. They persist a superseding incarnation and
-    /// the active protocol in that store.
+    /// The credentials of the node that owns `store`. They persist two things in that store: the
+    /// active protocol, and any incarnation that supersedes the node's own.
     pub fn of(store: &Store) -> Self {
         let (identity, written) = (store.identity(), store.clone());
         let persist = move |by| {
@@ -143,8 +143,9 @@ impl Credentials {
         self.read(|state| state.active)
     }
 
-    /// Switches to `protocol`, or to the newest supported one, if that is newer than the active
-    /// one. The data directory records it first. If that fails, the store stops accepting writes.
+    /// Switches to `protocol`, capped at the newest supported one. Does nothing unless that is
+    /// newer than the active protocol. The data directory records the switch first. If recording
+    /// fails, the store stops accepting writes.
     pub async fn upgrade_protocol(&self, protocol: u16) -> io::Result<()> {
         let protocol = protocol.min(self.newest_protocol());
         if protocol <= self.active_protocol() {
@@ -231,7 +232,7 @@ impl Credentials {
         self.read(|state| Some(state.exclusion.as_ref()?.0))
     }
 
-    /// Subscribes to the latest call that a member of another cluster meant for one of its nodes.
+    /// Subscribes to the latest misdirected call: one that another cluster meant for its own node.
     pub(crate) fn foreign_calls(&self) -> watch::Receiver<Option<ForeignCall>> {
         self.0.foreign_call.subscribe()
     }
@@ -250,7 +251,7 @@ impl Credentials {
 
     pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {
         let is_news = self.write(|state| {
-            // This node may have entered that incarnation meanwhile.
+            // Ignore the exclusion if this node has entered the superseding incarnation meanwhile.
             let is_own = matches!(exclusion, Exclusion::SupersededBy(by) if by <= state.identity.incarnation);
             let known = state.exclusion.as_ref().map(|(known, _)| *known);
             let is_news = !is_own && Some(exclusion) > known;

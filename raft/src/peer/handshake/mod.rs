@@ -5,10 +5,10 @@
 //! incarnations, except recovery messages between incarnations. So a node that was cut off and
 //! abandoned by a recovery is rejected by all recovered nodes.
 //!
-//! Two nodes agree on the newer of their active protocols, and both data directories record it
-//! before any other message passes. The id field of a handshake message carries a protocol: in the
-//! request the newest that the sender supports, in the response the agreed one. Binaries of
-//! protocol 12 send 0 there and ignore the field.
+//! Each node has an active protocol version, and the two nodes agree on the newer one. Both data
+//! directories record it before any other message passes. The id field of a handshake message
+//! carries a version. In a request, it is the sender's newest supported version. In a response, it
+//! is the agreed version. Binaries of protocol 12 send 0 there and ignore the field.
 
 mod credentials;
 
@@ -52,7 +52,7 @@ pub struct PeerIdentity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandshakeRequest {
     magic: [u8; 5],
-    /// Its active protocol. After the handshake is accepted, the protocol of the connection.
+    /// The sender's active protocol. After acceptance, it holds the protocol of the connection.
     pub protocol: u16,
     pub identity: PeerIdentity,
     /// The id of the node that it expects. `None` accepts any node.
@@ -84,7 +84,7 @@ pub enum Exclusion {
     Removed,
 }
 
-/// A connection that a member of another cluster meant for one of its own nodes.
+/// A misdirected connection: a member of another cluster expected one of its own nodes here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignCall {
     /// The caller.
