@@ -1,7 +1,7 @@
 //! The command line of the `qiang` binary. [`cli`] parses arguments and prints, and `demo` runs a
-//! cluster on one machine. The node and the programs that they start are crates of their own.
+//! cluster on one machine. The node and the other programs are in separate crates.
 
-// These macros panic on a closed pipe. `cli::Output` and `terminal::print_stderr` do not.
+// The print macros panic on a closed pipe. Use `cli::Output` and `terminal::print_stderr`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod cli;

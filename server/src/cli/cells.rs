@@ -9,7 +9,7 @@ use qiang_sheets::cell::money::amount;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// A value as [`cell`] formats its JSON.
+/// Converts a value to JSON, and formats it with [`cell`].
 pub(crate) fn shown(value: impl Serialize) -> String {
     cell(&json!(value))
 }
@@ -29,8 +29,8 @@ pub(crate) fn time_cell(at: Option<Time>) -> String {
     shown(at.map(local_time))
 }
 
-/// The cell of any field. Its name decides whether it is a time, because a title or an id may look
-/// like one.
+/// Formats the value of any field. The field's name decides whether the value is a time, because a
+/// title or an id may look like a time.
 pub(crate) fn field_cell(name: &str, value: &Value) -> String {
     let is_time = name == "pay_by" || name.rsplit(['_', '.']).next() == Some("at");
     let at = Time::deserialize(value).ok().filter(|_| is_time);

@@ -94,7 +94,7 @@ pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), 
             }
         }
         left = left.saturating_sub(page.changes().len() as u64);
-        // New changes may keep arriving, so stop at the end that the feed had at first.
+        // New changes may keep arriving, so stop where the feed ended when the command started.
         if !args.follow && (page.next >= end || page.is_last()) {
             break;
         }

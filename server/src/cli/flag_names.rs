@@ -11,7 +11,7 @@ use clap::{Arg, ArgMatches, Command};
 use qiang_api::fields::Field;
 use qiang_programs::program::Failure;
 
-/// The arguments that are not named like their field, besides the flags of a [`Field`].
+/// Fields whose arguments have a different name. Flags that a [`Field`] declares are not listed.
 const RENAMED: [(&str, &[&str]); 10] = [
     ("order_id", &["order"]),
     ("promotion_id", &["promotion"]),
@@ -25,15 +25,15 @@ const RENAMED: [(&str, &[&str]); 10] = [
     ("original_cents", &["original-price"]),
 ];
 
-/// Each entry has a piece of advice in the API's words, the flag that replaces it, and the words to
-/// put before that flag.
+/// Replacements for advice in API errors: the API's wording, the flag that replaces it, and the
+/// words to put before that flag.
 const ADVICE: [(&str, &str, &str); 3] = [
     ("send \"refund\": true", "refund", "add "),
     ("?promotion_id=", "promotion", ""),
     ("the option wait", "wait", ""),
 ];
 
-/// The message of a failure of the command line `arguments`.
+/// The error message for `failure`, in terms of the command line `arguments`.
 pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsString]) -> String {
     let text = failure.to_string();
     let is_code = |code: &str| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'));
@@ -128,7 +128,7 @@ impl Call<'_> {
         }
     }
 
-    /// Of the arguments with these names, the one that was given, or else the first.
+    /// The argument with one of these names that the user gave, or else the first that exists.
     fn argument(&self, names: &[&str]) -> Option<&Arg> {
         let named = |name: &&str| {
             let mut all = self.command.get_arguments();

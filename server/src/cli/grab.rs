@@ -61,7 +61,7 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
     if out.is_json() {
         return out.json(response.text()?);
     }
-    // A grant has these fields too.
+    // The response to a granted order has these fields too, so parse them first.
     let head: WaitingJson<'_> = response.read()?;
     let mut columns = vec!["ORDER", "OUTCOME", "REPLAYED"];
     let mut start = vec![

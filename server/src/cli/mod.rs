@@ -201,7 +201,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
     }
 }
 
-/// What a command that talks to a node works with.
+/// The client, the prompt and the output of a command that sends requests to a node.
 struct Session {
     client: Client,
     prompt: Prompt,

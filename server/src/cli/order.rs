@@ -325,7 +325,7 @@ fn items(order: &OrderJson<'_>) -> Vec<String> {
     order.items.iter().map(text).collect()
 }
 
-/// What the order got back for each promotion, such as `A:5.00 CNY`.
+/// The refunded amount for each promotion of the order, such as `A:5.00 CNY`.
 fn refunds(order: &OrderJson<'_>) -> Vec<String> {
     let text = |refund: &RefundJson<'_>| {
         let amount = money_cell(refund.refunded_cents, &refund.currency);

@@ -58,12 +58,12 @@ fn target(text: &str) -> Result<RestoreTarget, String> {
 }
 
 fn cursor(text: &str) -> Result<u64, String> {
-    // Requiring all digits keeps a Unix time or a date from passing as a cursor.
+    // Require a cursor's full length, so that a Unix time or a date is not mistaken for a cursor.
     let cursor = text.parse().ok().filter(|_| text.len() == Cursor::DIGITS);
     cursor.ok_or_else(|| format!("write a cursor with all its {} digits", Cursor::DIGITS))
 }
 
-/// Shows the call-off, and asks before other changes are discarded with it.
+/// Prints the call-off. Asks for confirmation if the restore would discard other changes too.
 fn confirm_undo(call_off: &ArchivedCallOff, prompt: Prompt) -> Result<(), Failure> {
     print_stderr(format_args!(
         "the call-off began at {}",

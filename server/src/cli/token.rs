@@ -1,6 +1,7 @@
 //! `qiang token`: generates a named token, or shows what a token may do.
 //!
-//! Invariant: a new token is printed once and stored nowhere. Its line contains only a hash.
+//! Invariant: a new token is printed once and stored nowhere. Its line for the tokens file contains
+//! only a hash of it.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -77,7 +78,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.read(true).append(true).create(true).mode(0o640);
     let mut file = options.open(path)?;
-    // This also rejects a UTF-16 file, because appending the line would damage it.
+    // Reading it as UTF-8 also rejects a UTF-16 file, which the appended line would damage.
     let mut present = String::new();
     file.read_to_string(&mut present)?;
     let is_at_line_start = present.is_empty() || present.ends_with('\n');

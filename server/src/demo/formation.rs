@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the first progress message, and between later ones.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
-/// The demo fails when this many requests to add a node were refused. A refusal is retried, because
-/// a new node that responds slowly is refused too.
+/// The demo fails after this many refused requests to add a node. Earlier refusals are retried,
+/// because the cluster also refuses a new node that merely responds slowly.
 const REFUSALS_MAX: u32 = 10;
 
 /// Starts every node. Nodes without data join through the first node, so it must be running first.
@@ -131,7 +131,8 @@ impl AddedNodes {
         let client = &nodes[serving].client;
         for spec in nodes.iter().map(|node| &node.spec) {
             let id = spec.id;
-            // The node's view may not yet include an addition that it has already acknowledged.
+            // The serving node may have acknowledged an addition that its view does not show yet.
+            // So check `confirmed` too.
             let is_known = view.node(id).is_some() || view.removed.contains(&id);
             if is_known || self.confirmed.contains(&id) {
                 continue;

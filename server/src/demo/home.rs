@@ -1,8 +1,8 @@
 //! The demo's directory, with the nodes' data and logs.
 //!
 //! Invariant: existing data is reused only with the same node count and ports. Another count would
-//! move nodes between data centres or omit some; other ports would stop the nodes from finding each
-//! other.
+//! move nodes between data centres, or leave nodes out. With other ports, the nodes would not find
+//! each other.
 
 use std::path::{Path, PathBuf};
 

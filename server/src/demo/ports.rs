@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use qiang_programs::program::Failure;
 use tokio::net::TcpSocket;
 
-/// A port that the system gives to no other socket, but on which a node can still listen.
+/// A reserved port. The system assigns it to no other socket, but a node can still listen on it.
 ///
 /// The socket is bound with `SO_REUSEADDR` and does not listen. If it were closed instead, another
 /// process could get the port before the node binds it.

@@ -128,7 +128,7 @@ pub(super) struct NodeProcess {
     pub(super) spec: NodeSpec,
     pub(super) client: Client,
     child: Child,
-    /// Also kept while the node is down, so that the printed restart command works.
+    /// The port stays reserved while the node is down, so that the printed restart command works.
     _redis_port: ReservedPort,
 }
 

@@ -132,7 +132,7 @@ impl SimulatedBuyers {
         let seconds = f64::from(self.tick % TICKS_PER_RUSH) / f64::from(TICKS_PER_SECOND);
         let mut arrivals = buyers_per_second(seconds) / f64::from(TICKS_PER_SECOND);
         arrivals *= self.random.random_range(0.5..1.5);
-        // The fraction of a buyer arrives with that probability.
+        // Round at random: for example, 2.3 arrivals become 3 with a probability of 0.3.
         arrivals += self.random.random_range(0.0..1.0);
         while arrivals >= 1.0 {
             requests.push(self.next_grab());

@@ -56,7 +56,7 @@ struct Gaps {
     /// The time from which the export is complete: the latest start time of any truncated shard.
     complete_from: Option<Time>,
     missing: Vec<Missing>,
-    /// The shard and cursor of the last exported flow, for shards whose log has lost its end.
+    /// For each shard whose log has lost its end: the shard, and its last exported cursor.
     ends: Vec<(u16, u64)>,
     is_damaged: bool,
 }

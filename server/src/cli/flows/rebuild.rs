@@ -35,7 +35,8 @@ impl RebuiltShard<'_> {
 }
 
 /// Rebuilds every counter from the flows alone and compares it with the state derived from the
-/// newest snapshot. For damaged data, uses whichever of the two reaches the later log entry.
+/// newest snapshot. If data is damaged, uses the flows or the snapshot, whichever reaches the later
+/// log entry.
 pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let fail = |error: OfflineError| unreadable(dir, &error);

@@ -18,8 +18,8 @@ use crate::cli::progress::{Progress, Stage};
 use crate::cli::stalls::Stalls;
 use crate::cli::values::Prompt;
 
-/// The time limit for counting the orders in one state for the confirmation prompt. If the time
-/// runs out, the prompt shows the count as "at least".
+/// The time limit for counting the orders of one state, which the confirmation prompt shows. If the
+/// time runs out, the prompt shows the count as "at least".
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -88,7 +88,7 @@ async fn release(
 
 fn units_left(promotion: &PromotionJson<'_>, refund: bool) -> usize {
     let paid = if refund { promotion.confirmed } else { 0 };
-    // A waiting order counts as one unit, so that returning a long list shows as progress.
+    // A waiting order counts as one unit, so that clearing a long waiting list shows as progress.
     (promotion.held + u64::from(promotion.waiting.unwrap_or(0)) + paid) as usize
 }
 

@@ -12,7 +12,7 @@ use ring::digest::{Context, SHA256};
 /// An entry's place in the waiting list. The lowest is served first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// An order that was moved to the front. The latest move counts most.
+    /// An order that was moved to the front. The most recently moved order ranks first.
     Moved(Reverse<usize>),
     /// An entry of the draw: the SHA-256 of the seed and its order id.
     Drawn([u8; 32]),
@@ -34,9 +34,9 @@ pub(super) struct DrawCheck {
     late_entries: u64,
     /// The ranks of all entries of the draw.
     entries: Vec<Rank>,
-    /// The entries of the draw that were served, in that order.
+    /// The entries of the draw that were served, in the sequence in which they were served.
     served: Vec<(Rank, String)>,
-    /// The order of each move to the front.
+    /// The ids of the orders that were moved to the front, once for each move.
     pub(super) moved: Vec<String>,
     /// The first violation of the rules.
     pub(super) fault: Option<String>,
@@ -92,7 +92,8 @@ impl DrawCheck {
         self.entries.len()
     }
 
-    /// The entries of the draw that were served by their rank, each with that rank from 1, sorted.
+    /// The winners, sorted by rank: each served entry's rank (from 1) and order id. Entries that
+    /// were moved to the front are not included.
     pub(super) fn into_winners(mut self) -> Vec<(usize, String)> {
         self.entries.sort_unstable();
         self.served.sort_unstable();
@@ -150,7 +151,8 @@ impl DrawCheck {
         let Some((rank, quantity)) = self.leave(order_id) else {
             return;
         };
-        // A larger entry may be skipped, because too few units may have been free for it.
+        // Only entries of the same or a smaller quantity must be served first. A larger entry may
+        // have been skipped because too few units were free.
         let fitting = self.by_quantity.range(..=quantity);
         let first = fitting.filter_map(|(_, orders)| orders.first()).min();
         if let Some((_, skipped)) = first.filter(|(other, _)| *other < rank) {

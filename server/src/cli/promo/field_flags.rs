@@ -1,4 +1,4 @@
-//! The flags that the table of promotion fields declares, and their values as JSON.
+//! The flags that are generated from the table of promotion fields, and their values as JSON.
 //!
 //! Invariant: the JSON has only the given flags, so it can be used as a merge patch.
 
@@ -20,7 +20,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// The fields that `promo update` cannot set.
 const FIXED: [Field; 2] = [Field::Quantity, Field::Kind];
 
-/// The given flags as the body of a request: of `promo create` if `IS_NEW`, or of `promo update`.
+/// The given flags as a request body: for `promo create` if `IS_NEW`, otherwise for `promo update`.
 #[derive(Debug)]
 pub(super) struct FieldFlags<const IS_NEW: bool>(pub(super) Value);
 

@@ -116,8 +116,8 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     tally.end(mode, args.skip_bad)
 }
 
-/// Reads a file. If its rows depend on the cluster's channels or on promotions that exist, it is
-/// read again with those.
+/// Reads a file. Its rows may depend on the cluster's channels or on existing promotions. If so,
+/// fetches those and reads the file again.
 async fn read_file(
     file: &[u8],
     options: &SheetOptions,
@@ -138,7 +138,8 @@ async fn read_file(
     sheets::read(file, &informed)
 }
 
-/// Not every role may read the configuration. The node then checks the names in its dry run.
+/// The cluster's channels. `None` if the configuration cannot be read, which some roles may not do.
+/// The node then checks the channel names in its dry run.
 async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     let config: Value = client.get("/v1/config").await.ok()?.json().ok()?;
     let names = config["channels"].as_array().into_iter().flatten();
@@ -146,8 +147,8 @@ async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     Some(channels.collect())
 }
 
-/// Looks up the promotions whose rows have a date without a year. It stops at the first failure,
-/// which the dry run then reports.
+/// Fetches the existing promotions for rows that have a date without a year. Stops at the first
+/// failed request, and leaves it to the dry run to report the failure.
 async fn existing(rows: &[Row], client: &Client) -> HashMap<String, Value> {
     let mut existing = HashMap::new();
     for id in rows.iter().filter_map(Row::id_if_year_is_assumed) {
@@ -260,8 +261,8 @@ async fn import_sheet(
     if sends && prompt.has_person() {
         prompt.confirm(&question(&tally, sheet.rows.len(), has_unread))?;
     }
-    // A saved mapping ignores everything that is unread now. So the mapping is not saved if the
-    // import is refused.
+    // A saved mapping would ignore all content that was not read in this run. So the mapping is not
+    // saved if the import is refused.
     if !is_held_back {
         args.save_mapping(sheet.mapping)?;
     }
@@ -287,7 +288,7 @@ async fn import_sheet(
     Ok(tally)
 }
 
-/// The one question that a person is asked about a sheet.
+/// The confirmation prompt for a sheet. An interactive import asks nothing else.
 fn question(tally: &Tally, rows: usize, has_unread: bool) -> String {
     let action = match (tally.created, tally.updated) {
         (created, 0) => format!("Create {created}"),
@@ -312,7 +313,7 @@ async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Fa
         .collect::<Vec<_>>()
         .join("\n");
     let mut valid = valid.into_iter();
-    // The changes that a node would accept, but that their rows refuse.
+    // The number of updates that the node accepts but `Row::record` refuses.
     let mut withheld = 0;
     let note = |result: &LineResult, _: &str| {
         let surplus =

@@ -81,8 +81,8 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     Ok(())
 }
 
-/// The old and new values of an update, with times in `zone`. Amounts are money if the new `price`
-/// is known.
+/// Describes the old and new values of an update, with times in `zone`. Amounts are formatted with
+/// their currency if the new `price` is known.
 pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone) -> String {
     let currency = changes.iter().find(|own| own["field"] == "price.currency");
     let old_price = currency.map_or(price.clone(), |own| json!({"currency": own["old"]}));
@@ -132,7 +132,7 @@ pub(super) fn print_left_out(sheet: &Sheet) -> bool {
     if sheet.rows.is_empty() && !sheet.filtered_rows.is_empty() {
         print_stderr("warning: no row matches the filter, so nothing is imported");
     }
-    // A column is named once, with its first value.
+    // Warn only once about each unread column, and show its first value.
     let mut seen = HashSet::new();
     for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
         let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());

@@ -23,7 +23,7 @@ use crate::cli::output::Output;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Mode {
     pub(super) dry_run: bool,
-    /// Promotions that exist are corrected.
+    /// Whether existing promotions are updated.
     pub(super) update: bool,
 }
 

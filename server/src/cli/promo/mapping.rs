@@ -1,4 +1,4 @@
-//! The flags of `qiang promo import` that say how a table is read, and the file that keeps them.
+//! The flags of `qiang promo import` that control how a table is read, and the mapping file.
 
 use std::path::PathBuf;
 
@@ -76,8 +76,8 @@ impl MappingArgs {
         serde_json::from_str(&text).map_err(|error| invalid(format!("it is not valid: {error}")))
     }
 
-    /// Writes the file that `--save-mapping` names, if any. It replaces only an earlier mapping, so
-    /// that swapped arguments cannot destroy the spreadsheet.
+    /// Writes the file that `--save-mapping` names, if any. An existing file is replaced only if it
+    /// is a mapping or empty, so that swapped arguments cannot destroy the spreadsheet.
     pub(super) fn save(&self, mapping: &Mapping) -> Result<(), Failure> {
         let Some(path) = &self.save_mapping else {
             return Ok(());

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::field_flags::FieldFlags;
 use crate::cli::values::read_json;
 
-/// A payment timeout or a period of fewer milliseconds was probably meant in another unit.
+/// A payment timeout or a period below this value was probably meant in another unit.
 const PLAUSIBLE_MS_MIN: u64 = 1000;
 
 /// The flags of both commands that the table of fields does not declare.
@@ -122,8 +122,8 @@ impl TermsArgs {
         self.price.is_some() || self.original_price.is_some()
     }
 
-    /// The price fields from the flags. A price that is not given keeps its value from `before`,
-    /// except that a promotion with one price keeps having one price.
+    /// The price fields from the flags. A price that is not given keeps its value from `before`.
+    /// The exception: if the original price equalled the sale price, it follows the new sale price.
     fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
         let mut price = json!({"currency": self.currency});
         let mut amounts = [self.promotion_cents, self.original_cents];
@@ -164,8 +164,8 @@ impl TermsArgs {
         Ok(Some(price))
     }
 
-    /// Adds these flags to the `fields` from the table's flags. `before` is the promotion that is
-    /// changed or copied, or null.
+    /// Adds these flags to `fields`, which holds the values of the `FieldFlags`. `before` is the
+    /// promotion that is changed or copied, or null.
     fn body(&self, fields: &Value, before: &Value) -> Result<Value, Failure> {
         warn_of_slips(fields);
         let mut body = fields.clone();
@@ -225,7 +225,7 @@ impl CreateArgs {
     }
 }
 
-/// Copies the terms of `model`. With a new `start`, the end and the draw move as far as the start.
+/// Copies the terms of `model`. A new `start` shifts the end and the draw by the same duration.
 fn duplicate(model: &Value, start: &Value) -> Value {
     let paths = Field::ALL.iter().map(|field| field.spec().path);
     let names = paths.filter_map(|path| path.split('.').next());
@@ -240,7 +240,7 @@ fn duplicate(model: &Value, start: &Value) -> Value {
     if let Some(end) = moved(&model["ends_at"]) {
         copy["ends_at"] = end;
     }
-    // The copy gets a seed of its own.
+    // Copy only the draw's time, so that the new promotion gets its own seed.
     if let Some(at) = model["draw"].get("at") {
         copy["draw"] = json!({"at": moved(at).unwrap_or_else(|| at.clone())});
     }

@@ -20,7 +20,7 @@ use super::path;
 use crate::cli::Session;
 use crate::cli::cells::{local_time, shown};
 
-/// How long to wait for a follower's feed to reach the draw that the leader has reported.
+/// The leader has reported the draw, but a follower's feed may lag. Wait this long for it.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
 /// The binary search for the creation ends when its bounds are at most one log entry apart.
@@ -122,7 +122,7 @@ async fn replay(
         let page = reader.next(wait).await?;
         for change in page.changes() {
             let change: FeedLineJson = client.read_line(change)?;
-            // A purged promotion may have had the same id.
+            // Compare the time too, because a purged promotion may have had the same id.
             if change.kind == "promotion.created" && change.at == created_at {
                 check = Some(start(&shown(change.draw.map(|draw| draw.commitment)))?);
             } else if let Some(check) = &mut check {

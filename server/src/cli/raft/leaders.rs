@@ -28,7 +28,8 @@ pub(crate) struct TransferArgs {
 }
 
 impl TransferArgs {
-    /// All shards move together, so the default shard is as good as any.
+    /// The shard and the node from the arguments. The shard defaults to 0; any shard would do,
+    /// because all shards share one leader.
     pub(super) fn shard_and_node(&self) -> Result<(u16, u64), Failure> {
         let (shard, node) = self
             .second
@@ -88,9 +89,9 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
     done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// Counts how many shards `node` already leads, out of those that it is planned to lead. Normally
-/// it is planned to lead all shards; only an older cluster with several logs differs. Fails if
-/// `node` is no longer the planned leader of `shard`.
+/// Counts how many of its planned shards `node` already leads. Normally the plan gives it all
+/// shards. Only in an older cluster with several logs may it get fewer. Fails if `node` is no
+/// longer the planned leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;

@@ -144,7 +144,7 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
     done(out, revision, &message)
 }
 
-/// The confirmation prompt of a removal, with what it puts at risk.
+/// The confirmation prompt for removing a node, including the risks of the removal.
 pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
     let question = format!(
         "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
@@ -163,7 +163,7 @@ fn is_diverged(view: &ClusterView, node: u64) -> bool {
     view.node(node).is_some_and(|node| node.state == "diverged")
 }
 
-/// A client that uses a node other than `node`, which cannot observe its own removal.
+/// A client that is connected to another node, because `node` cannot observe its own removal.
 async fn observer_of_removal(node: u64, client: &Client) -> Result<Client, Failure> {
     let mut client = client.clone();
     while client.cluster(true).await?.told_by == node {

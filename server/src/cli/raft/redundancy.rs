@@ -64,9 +64,9 @@ fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
     })
 }
 
-/// The data centre that can commit alone, in a cluster that has two or has lost one. With
-/// `removed`, the result is for the cluster without that node, after a learner has replaced it as a
-/// voter.
+/// The data centre that has a majority of the voters. Reported only if the cluster has two data
+/// centres, or has lost one. If `removed` is given, that node is left out, and an eligible learner
+/// in its data centre is assumed to replace it as a voter.
 pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Option<String> {
     let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
     for node in &view.nodes {

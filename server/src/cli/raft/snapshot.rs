@@ -160,8 +160,9 @@ async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
     ))
 }
 
-/// Renames `file` if it is a backup of another cluster than `new`. After the loss of all disks, a
-/// scheduled backup of the empty cluster would otherwise replace the only copy of the orders.
+/// Renames `file` if it is a backup of a different cluster than the backup `new`. This protects
+/// against the loss of all disks: a scheduled backup of the new, empty cluster would otherwise
+/// replace the only copy of the orders.
 fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
     let old = file.is_file().then(|| Reader::begin(File::open(file)?));
     let Some(Ok(old)) = old else {

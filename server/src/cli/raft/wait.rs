@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// transfer makes progress continuously.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Polls the cluster until `judge` reports completion, and returns the final view. Views older than
-/// `revision`, which contains the change, are ignored.
+/// Polls the cluster until `judge` reports completion, and returns the final view. `revision` is
+/// the first revision that contains the change. Older views are ignored.
 pub(super) async fn wait(
     client: &Client,
     revision: u64,
