@@ -30,6 +30,10 @@ const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
 /// A restored node crashes within this time of its first start, so some crash on probation.
 const RESTORED_CRASHES_WITHIN_MS: u64 = 3_000;
 
+/// A member is down for up to this long before a restored node takes its address. The other members
+/// call it less and less often, so the restored node can lead before their next call.
+const MEMBER_DOWN_MS_MAX: u64 = 5_000;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a restored node is connected to its source cluster.
@@ -97,6 +101,8 @@ impl Deployment {
         self.site.trace.note(format_args!("a restore: {contact:?}"));
         let number = if contact == Contact::IsCalled {
             self.hosts[place].crash();
+            let down_ms = Random.random_range(0..MEMBER_DOWN_MS_MAX);
+            sleep(Duration::from_millis(down_ms)).await;
             self.hosts[place].number
         } else {
             self.free_number()
