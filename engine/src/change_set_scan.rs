@@ -6,8 +6,7 @@
 
 use crate::change_set::{ChangeSet, details_of, sections_in};
 use crate::codec::{self, DecodeError};
-use crate::ids::{PromotionId, UnixMs};
-use crate::order::Item;
+use crate::ids::UnixMs;
 use crate::record::FlowRecord;
 
 /// The variant index of [`FlowRecord::Granted`] in the stored format.
@@ -20,8 +19,12 @@ const DECLARED_CHANNEL: u64 = 4;
 /// A record, possibly only partly decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScannedRecord<'a> {
-    /// An order of this one item was granted at this time.
-    Grant(&'a Item, UnixMs),
+    /// An order of one item was granted.
+    Grant {
+        promotion_id: &'a str,
+        quantity: u32,
+        at: UnixMs,
+    },
     /// Any other record.
     Record(&'a FlowRecord),
 }
@@ -39,9 +42,9 @@ pub fn scan_change_set(
         let mut needs_details = false;
         for _ in 0..codec::take::<usize>(&mut bytes)? {
             let mut rest = ByteReader(bytes);
-            if let Some((item, at)) = rest.take_grant() {
+            if let Some(grant) = rest.take_grant() {
                 bytes = rest.0;
-                visit(ScannedRecord::Grant(&item, at));
+                visit(grant);
                 continue;
             }
             let record = codec::take(&mut bytes)?;
@@ -67,7 +70,7 @@ pub fn scan_change_set(
 struct ByteReader<'a>(&'a [u8]);
 
 impl<'a> ByteReader<'a> {
-    fn take_grant(&mut self) -> Option<(Item, UnixMs)> {
+    fn take_grant(&mut self) -> Option<ScannedRecord<'a>> {
         self.take_number().filter(|kind| *kind == GRANTED)?;
         let (_order_id, _pin) = (self.take_text()?, self.take_text()?);
         let ip_bytes = if self.take_number()? == 0 { 4 } else { 16 };
@@ -76,13 +79,15 @@ impl<'a> ByteReader<'a> {
             self.take_text()?;
         }
         self.take_number().filter(|items| *items == 1)?;
-        let item = Item {
-            promotion_id: PromotionId::new(str::from_utf8(self.take_text()?).ok()?).ok()?,
-            quantity: self.take_number()?.try_into().ok()?,
-        };
+        let promotion_id = str::from_utf8(self.take_text()?).ok()?;
+        let quantity = self.take_number()?.try_into().ok()?;
         let (at, _pay_within_ms) = (self.take_number()?, self.take_number()?);
         self.take_number().filter(|has_cart| *has_cart == 0)?;
-        Some((item, UnixMs(at)))
+        Some(ScannedRecord::Grant {
+            promotion_id,
+            quantity,
+            at: UnixMs(at),
+        })
     }
 
     fn take_text(&mut self) -> Option<&'a [u8]> {
@@ -113,7 +118,7 @@ mod tests {
     use super::*;
     use crate::change_set::ChangeSetId;
     use crate::ids::{ShardIndex, TryId};
-    use crate::order::{CartRole, SubOrderLink};
+    use crate::order::{CartRole, Item, SubOrderLink};
     use crate::record::GrantRecord;
 
     fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
@@ -157,7 +162,11 @@ mod tests {
             let change_set = ChangeSet::decode(&bytes).unwrap();
             let mut expected = change_set.records().map(|(_, record)| match record {
                 FlowRecord::Granted(one) if one.items.len() == 1 && one.cart.is_none() => {
-                    ScannedRecord::Grant(&one.items[0], one.at)
+                    ScannedRecord::Grant {
+                        promotion_id: one.items[0].promotion_id.as_str(),
+                        quantity: one.items[0].quantity,
+                        at: one.at,
+                    }
                 }
                 other => ScannedRecord::Record(other),
             });

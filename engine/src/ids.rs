@@ -4,6 +4,7 @@
 //! characters, line breaks, or whitespace at either end. Ids are not normalised: two ids are equal
 //! if their bytes are equal.
 
+use std::borrow::Borrow;
 use std::fmt;
 
 use compact_str::CompactString;
@@ -170,6 +171,12 @@ text_id! {
 text_id! {
     /// Identifies a buyer's account. It is not a PIN code.
     Pin
+}
+
+impl Borrow<str> for PromotionId {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
 }
 
 impl<'de> Deserialize<'de> for PromotionId {

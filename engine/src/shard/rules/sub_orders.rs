@@ -27,6 +27,16 @@ impl Shard {
         let slot = self.order_slot(order_id);
         slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
     }
+
+    /// Whether the order whose first sub-order is at `slot` has an item of this promotion.
+    fn has_item(&self, slot: u32, id: &PromotionId) -> bool {
+        match self.cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::First { items, .. }) => {
+                items.iter().any(|item| item.promotion_id == *id)
+            }
+            _ => (self.lines(slot)).any(|line| self.promotion_at(line.promotion).id == *id),
+        }
+    }
 }
 
 impl ShardSet<'_> {
@@ -79,11 +89,8 @@ impl ShardSet<'_> {
         let slot = self.shard(shard_index).order_slot(order_id)?;
         let sub_order = SubOrderRef { shard_index, slot };
         let order = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        let items = self.shard(order.shard_index).order_items(order.slot);
-        items
-            .iter()
-            .any(|item| item.promotion_id == *promotion_hint)
-            .then_some(order)
+        let shard = self.shard(order.shard_index);
+        shard.has_item(order.slot, promotion_hint).then_some(order)
     }
 
     fn is_tombstone(&self, sub_order: SubOrderRef) -> bool {

@@ -12,6 +12,7 @@ use qiang_engine::money::Cents;
 use qiang_engine::order::{Addition, GrantedItem, Order, OrderState, UnitPrice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use smallvec::SmallVec;
 
 use super::Text;
 use super::money_json::RefundJson;
@@ -181,7 +182,7 @@ pub struct GrantedJson<'a> {
     pub outcome: Text<'a>,
     pub replayed: bool,
     pub pay_by: Time,
-    pub items: Vec<GrantedItemJson<'a>>,
+    pub items: SmallVec<[GrantedItemJson<'a>; 1]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

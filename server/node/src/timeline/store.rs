@@ -74,7 +74,11 @@ impl TimelineStore {
     /// Counts one flow of the current entry.
     pub(super) fn apply(&mut self, flow: ScannedRecord<'_>) {
         match flow {
-            ScannedRecord::Grant(item, at) => self.grant(std::slice::from_ref(item), true, at),
+            ScannedRecord::Grant {
+                promotion_id,
+                quantity,
+                at,
+            } => self.grant_item(promotion_id, quantity.into(), 1, at),
             ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
     }
@@ -138,7 +142,7 @@ impl TimelineStore {
 
     /// Starts the timeline of a new promotion. Its id may have belonged to a purged promotion.
     pub(super) fn create(&mut self, id: &PromotionId, units: u64, at: UnixMs) {
-        self.change(id, |sale| {
+        self.change(id.as_str(), |sale| {
             if std::mem::take(&mut sale.flows) != FlowTotals::default() {
                 sale.refusals.forget_before(second_of(at));
             }
@@ -149,16 +153,33 @@ impl TimelineStore {
     }
 
     fn grant(&mut self, items: &[Item], is_first_shard: bool, at: UnixMs) {
-        if is_first_shard {
-            self.entry_totals.push((CountKind::Orders, 1, at));
+        for (position, item) in items.iter().enumerate() {
+            let orders = u64::from(is_first_shard && position == 0);
+            self.grant_item(item.promotion_id.as_str(), item.quantity.into(), orders, at);
         }
-        for item in items {
-            let units = item.quantity.into();
-            self.entry_totals.push((CountKind::Granted, units, at));
-            self.change(&item.promotion_id, |Sale { flows, .. }| {
-                flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
-            });
+    }
+
+    /// Counts one granted item. `orders` is 1 for the first item of an order, and otherwise 0.
+    fn grant_item(&mut self, id: &str, units: u64, orders: u64, at: UnixMs) {
+        match &mut self.entry_totals[..] {
+            // An entry's grants mostly follow each other, and their sum is cheaper to add.
+            [
+                ..,
+                (CountKind::Orders, all_orders, first_at),
+                (CountKind::Granted, all_units, last_at),
+            ] if *first_at == at && *last_at == at => {
+                *all_orders += orders;
+                *all_units += units;
+            }
+            _ => {
+                let order = (orders > 0).then_some((CountKind::Orders, orders, at));
+                self.entry_totals.extend(order);
+                self.entry_totals.push((CountKind::Granted, units, at));
+            }
         }
+        self.change(id, |Sale { flows, .. }| {
+            flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
+        });
     }
 
     /// Counts a grab that joined a waiting list.
@@ -167,7 +188,7 @@ impl TimelineStore {
             self.entry_totals.push((CountKind::Waiting, 1, at));
         }
         for item in &entry.items {
-            self.change(&item.promotion_id, |sale| {
+            self.change(item.promotion_id.as_str(), |sale| {
                 sale.flows.add(CountKind::Waiting, 1, at)
             });
         }
@@ -200,16 +221,17 @@ impl TimelineStore {
             } else {
                 self.weight += self.all.flows.add(kind, units, at);
             }
-            self.change(id, |sale| sale.flows.add(kind, units, at));
+            self.change(id.as_str(), |sale| sale.flows.add(kind, units, at));
         }
     }
 
     /// Updates a promotion's counts. `change` returns the number of buckets that it added.
-    fn change(&mut self, id: &PromotionId, change: impl FnOnce(&mut Sale) -> usize) {
+    fn change(&mut self, id: &str, change: impl FnOnce(&mut Sale) -> usize) {
         self.weight += if let Some(sale) = self.promotions.get_mut(id) {
             change(sale)
         } else {
-            let sale = self.promotions.entry(id.clone()).or_default();
+            let id = PromotionId::new(id).expect("the id is that of a promotion");
+            let sale = self.promotions.entry(id).or_default();
             sale.weight() + change(sale)
         };
     }
@@ -221,7 +243,7 @@ impl TimelineStore {
                 let add = |sale: &mut Sale| sale.refusals.add(cell.second, cell.kind, cell.count);
                 self.weight += add(&mut self.all);
                 if let Some(id) = id {
-                    self.change(id, add);
+                    self.change(id.as_str(), add);
                 }
             }
         }

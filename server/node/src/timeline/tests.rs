@@ -6,7 +6,6 @@ use std::path::Path;
 
 use qiang_engine::change_set_scan::ScannedRecord;
 use qiang_engine::command::Code;
-use qiang_engine::order::Item;
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 
 use super::file::{StoreFile, block};
@@ -26,13 +25,12 @@ fn id(name: &str) -> PromotionId {
     name.parse().unwrap()
 }
 
-fn grant(store: &mut TimelineStore, name: &str, quantity: u32, second: Second) {
-    let promotion_id = id(name);
-    let item = Item {
+fn grant(store: &mut TimelineStore, promotion_id: &str, quantity: u32, second: Second) {
+    store.apply(ScannedRecord::Grant {
         promotion_id,
         quantity,
-    };
-    store.apply(ScannedRecord::Grant(&item, at(second)));
+        at: at(second),
+    });
     store.end_entry();
 }
 
