@@ -433,7 +433,7 @@ impl Shard {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
-            // The count could no longer tell whether these lines served as pools.
+            // Without this order, the revenue count cannot tell whether these lines were pools.
             for item in &order.items {
                 self.forget_refunds(&item.promotion_id);
             }

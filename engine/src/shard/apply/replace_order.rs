@@ -36,7 +36,7 @@ impl Shard {
             .filter(|state| state.holds_units())
             .map(Units::of)
             .next();
-        // An order that holds no units before or after moves none.
+        // If the order holds no units before or after, none move, so any value works.
         let held = held.unwrap_or(Units::Held);
         for (promotion_id, before, after) in replaced.units() {
             let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));

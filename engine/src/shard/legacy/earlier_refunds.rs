@@ -1,8 +1,9 @@
-//! Remembers the refunds of promotions that are older than the bookings, for the count of their
-//! revenue. Their orders do not show which returned units had been paid, but their records do.
+//! Tracks the refunds of promotions that were created before the cluster wrote bookings. The
+//! revenue count needs these totals. Old orders do not show which of their returned units had been
+//! paid, so the refunds are taken from the records.
 //!
-//! Invariant: this is no replicated state. It depends on the snapshot that the replica loaded, so
-//! it is not saved, compared or shown. It reaches the state only through the leader's count.
+//! Invariant: these refunds are not replicated state. They depend on the snapshot that the replica
+//! loaded, so they are not saved, compared or shown. Only the leader's revenue count reads them.
 
 use crate::ids::{OrderId, PromotionId};
 use crate::money::{Cents, Revenue, Total, amounts_between};
@@ -10,8 +11,8 @@ use crate::order::{Order, OrderState};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Starts to remember the refunds of a promotion that was just inserted, unless the replica may
-    /// have missed some.
+    /// Starts to track the refunds of a promotion that was just inserted. It is not tracked if its
+    /// revenue is counted already, or if the replica may have missed some refunds.
     pub(crate) fn watch_refunds(&mut self, number: u32) {
         let promotion = self.promotion_at(number);
         if !promotion.revenue.is_counted() && promotion.counters.returned == 0 {
@@ -21,7 +22,7 @@ impl Shard {
         }
     }
 
-    /// Gives up on knowing all refunds of a promotion.
+    /// Stops tracking a promotion's refunds, because their total can no longer be known.
     pub(crate) fn forget_refunds(&mut self, promotion_id: &PromotionId) {
         if let Some(number) = self.promotion_number(promotion_id) {
             self.earlier_refunds.remove(&number);
@@ -67,7 +68,8 @@ impl Shard {
         Ok(())
     }
 
-    /// What this shard knows of an order, if it is paid. The line of a pool may look like an item.
+    /// This shard's part of an order, if the order is paid. Only the first shard has the links to
+    /// pools, so on other shards a pool's line looks like an item.
     fn paid_lines(&self, order_id: &OrderId) -> Option<Order> {
         let slot = self.order_slot(order_id)?;
         let is_paid = matches!(self.orders.get(slot).state(), OrderState::Confirmed { .. });

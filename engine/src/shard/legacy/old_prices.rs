@@ -6,11 +6,11 @@ use crate::order::UnitPrice;
 use crate::promotion::Promotion;
 use crate::shard::Shard;
 
-/// A price that was changed and changed back takes two versions after the first.
+/// A promotion starts at version 1. Changing its price and changing it back reaches version 3.
 const VERSION_WITH_ONE_PRICE_MAX: u64 = 2;
 
 impl Promotion {
-    /// The price of all its grants, if it cannot have had another.
+    /// The price of all its grants, if the promotion's price cannot have changed.
     pub(crate) fn only_price(&self) -> Option<UnitPrice> {
         let is_unchanged = self.terms.price == self.created_terms.price;
         let price = self.terms.price.as_ref().and_then(UnitPrice::of);
@@ -19,7 +19,7 @@ impl Promotion {
 }
 
 impl Shard {
-    /// Whether a granted order has no price for a promotion that `expects_price`.
+    /// Whether any granted order lacks the price of a promotion for which `expects_price` is true.
     pub fn lacks_prices(&self, expects_price: impl Fn(&Promotion) -> bool) -> bool {
         (0..self.orders.end()).any(|slot| {
             let order = self.orders.get(slot);

@@ -90,7 +90,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The first shard's record that the other shards have acknowledged the step `after`.
+    /// The `Told` record for the first shard: the other shards have acknowledged the step `after`.
     fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<FlowRecord> {
         let SubOrderLink { try_id, role, .. } = self.cart(slot)?;
         let CartRole::First { told, .. } = role else {

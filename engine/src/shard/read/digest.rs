@@ -48,8 +48,8 @@ pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
     murmur_hash_64a(order_id, u64::MAX)
 }
 
-/// What a promotion's revenue adds to the digest. It is 0 before the first booking and the count,
-/// so older nodes have the same digest. A grab does not change it.
+/// What a promotion's revenue adds to the digest. It is 0 until there is a booking or the revenue
+/// is counted, so older nodes have the same digest. A grab does not change it.
 pub(crate) fn revenue_term(promotion: &Promotion) -> u64 {
     let revenue = &promotion.revenue;
     if *revenue == Revenue::default() {

@@ -3,7 +3,7 @@
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
 //! bucket. Closed and waiting orders are found by scanning the slots. The entries of one waiting
-//! list are found in its order.
+//! list are found in list order.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -89,7 +89,7 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The entries that a filter asks for, if their order is public: that of a pending draw is not.
+    /// The waiting list that a filter selects. `None` before a draw, because the ranking is secret.
     fn entries_of(&self, filter: &OrderFilter) -> Option<&EntryTree> {
         let id = filter.promotion_id.as_ref()?;
         let shard = self.shard_of(id);
@@ -99,7 +99,8 @@ impl ShardSet<'_> {
         (is_public && is_wanted).then_some(&shard.waiting.get(number)?.tree)
     }
 
-    /// Whether all matching orders are on one list. Those of a pool include its members' entries.
+    /// Whether all matching orders are on one list. A filter by pool also matches the entries on
+    /// its members' lists.
     fn is_one_list(&self, filter: &OrderFilter) -> bool {
         let has_members = |id| {
             let shard = self.shard_of(id);

@@ -87,7 +87,7 @@ pub struct ViewUpdate {
 enum UpdateKind {
     /// Only the counters and the number of waiting entries have changed.
     Counters(Counters, u32),
-    /// A new promotion, or a new version or revenue that replaces the one given here.
+    /// A new promotion, or a new version or revenue. The field holds the value that it replaces.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
 }
@@ -238,8 +238,8 @@ impl Shard {
         updates
     }
 
-    /// The updates that remove promotions from the read view if this shard has them and
-    /// `replacement` does not.
+    /// The updates that remove this shard's promotions from the read view, except those that
+    /// `replacement` also has.
     pub(crate) fn unpublish_missing(self, replacement: &Shard) -> impl Iterator<Item = ViewUpdate> {
         let published = (0..)
             .zip(self.published)

@@ -2,7 +2,7 @@
 //!
 //! The first block has the numbers of promotions and orders and the digest. Blocks of promotions
 //! and blocks of orders follow. If the shard has erased accounts, the first block also has their
-//! number, and their blocks precede the orders. Loading must arrive at the saved digest.
+//! number, and their blocks precede the orders. The loaded shard must have the saved digest.
 
 use std::io::{self, Read, Write};
 

@@ -28,7 +28,7 @@ impl ShardSet<'_> {
         Order::join(stored(first), others.map(stored))
     }
 
-    /// The order with this first sub-order, as a response has it.
+    /// The order with this first sub-order, prepared for a response.
     pub(crate) fn order_response(&self, first: SubOrderRef) -> Order {
         let position = || self.shard(first.shard_index).position_at(first.slot);
         self.whole_order(first).into_response(position)

@@ -1,7 +1,7 @@
-//! Adds the money to a decision that pays an order, or returns or changes a paid one.
+//! Adds bookings to a decision that confirms an order, or that returns or changes a paid order.
 //!
-//! Invariant: a counted promotion's payments minus its refunds equal the value of its paid units,
-//! including those of purged orders.
+//! Invariant: once a promotion's revenue is counted, its payments minus its refunds equal the value
+//! of its paid units, including those of purged orders.
 
 use smallvec::SmallVec;
 
@@ -16,8 +16,8 @@ use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
-    /// The decision with these records, and with a booking after each one that moves money. `first`
-    /// is the order's first sub-order.
+    /// Builds a decision from `records`, and adds a booking after each record that moves money.
+    /// `first` is the order's first sub-order.
     pub(super) fn with_bookings(
         &self,
         first: SubOrderRef,
@@ -30,7 +30,7 @@ impl ShardSet<'_> {
         Decision::Records(records)
     }
 
-    /// A quick check that spares most decisions the reading of the whole order.
+    /// A quick check, so that most decisions need not read the whole order.
     fn may_move_money(&self, first: SubOrderRef, record: &FlowRecord) -> bool {
         let shard = self.shard(first.shard_index);
         let order = shard.orders.get(first.slot);
@@ -51,8 +51,9 @@ impl ShardSet<'_> {
             Some(_) if is_returned => amounts_between(Some(&order), None),
             Some(_) => amounts_between(Some(&order), Some(&changed(&order, records))),
         };
-        // A counted revenue proves that the cluster has switched, even if this node has not noticed
-        // yet. The booking then makes the command wait, so that no payment is missed.
+        // A counted revenue proves that the cluster uses `EXACT_MONEY`, even if this node does not
+        // know that yet. Add the booking anyway: the command is then retried until the node has
+        // switched, so no payment is missed.
         let is_counted = |amount: &Amount| {
             let id = &amount.promotion_id;
             let promotion = self.shard_of(id).promotion(id);

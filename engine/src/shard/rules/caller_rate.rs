@@ -1,7 +1,7 @@
 //! The rate limit for each pin and IP address.
 //!
 //! Invariant: a caller's attempts are counted exactly when they count for the promotion's shared
-//! rate limit. So a grab that either limit refuses uses up neither.
+//! rate limit. So if either limit refuses a grab, the grab counts towards neither.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,10 +11,10 @@ use crate::promotion::CallerRate;
 use crate::shard::state::caller_windows::{CallerWindows, LimitedCaller};
 use crate::shard::{Shard, ip_bytes};
 
-/// The windows of a shard's pins, then those of its IP addresses. They are separate, so that a
-/// flood of pins cannot displace the address that it comes from. A clone of the shard shares them.
+/// A shard's rate limit windows: one table for pins and one for IP addresses. So a flood of pins
+/// from one address cannot evict that address's window. Clones of the shard share the tables.
 ///
-/// Only the shard's actor takes the lock. It lets a decision count through a shared reference.
+/// Only the shard's actor takes the lock. The lock allows counting attempts through `&Shard`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CallerAttempts(Arc<Mutex<[CallerWindows; 2]>>);
 
@@ -52,7 +52,7 @@ impl Shard {
         }
     }
 
-    /// The grab's pin and IP address, each if it is limited.
+    /// The grab's pin and IP address as callers. Each is `None` if it has no rate limit.
     fn callers(&self, number: u32, rate: &CallerRate, grab: &Grab) -> [Option<LimitedCaller>; 2] {
         let scope = (number, self.promotions.generation(number), rate.window_ms);
         let caller = |attempts_max: Option<u32>, name: &[u8]| {

@@ -56,8 +56,8 @@ impl ShardSet<'_> {
             .map(Decision::Records)
     }
 
-    /// The ticket that puts an entry ahead of all others on the lists that compete with its own.
-    /// `None` if it is there already.
+    /// The ticket that puts an entry ahead of all others, on its own list and on competing lists.
+    /// `None` if the entry is already first.
     fn front_ticket(&self, entry: SubOrderRef, now: UnixMs) -> Result<Option<Ticket>, Rejection> {
         let shard = self.shard(entry.shard_index);
         let own = shard.promotion_at(shard.orders.get(entry.slot).line.promotion);

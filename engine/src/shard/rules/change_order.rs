@@ -269,8 +269,8 @@ impl Shard {
         let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
         let wants_more =
             change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
-        // Units that were returned with the whole order are still listed, and were restocked. The
-        // items of a tombstone are unknown.
+        // A returned order still lists the units that were restocked, and lists 0 for the others.
+        // The items of a tombstone are unknown.
         let is_tombstone = self.orders.get(slot).tombstone();
         let is_returned = |named: &Item| {
             let mut items = items.iter();

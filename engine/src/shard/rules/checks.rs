@@ -1,4 +1,4 @@
-//! The checks on one shard, for promotion commands and for each item of a grab, and the responses.
+//! The checks and responses on one shard, for promotion commands and for each item of a grab.
 //! Nothing here changes replicated state.
 
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
@@ -73,7 +73,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     }
 }
 
-/// The record that grants these items of `grab`, all checks having passed.
+/// The record that grants these items of `grab`. All checks must have passed.
 #[expect(
     clippy::inline_always,
     reason = "the calls cost a plain grab 2 % of its instructions"
@@ -159,8 +159,8 @@ impl Shard {
     }
 
     /// The response to the command that produced `record`. The record must be applied already. For
-    /// a change of an order, [`ShardSet::answer_to`](super::shard_set::ShardSet::answer_to)
-    /// responds.
+    /// a change of an order, use [`ShardSet::answer_to`](super::shard_set::ShardSet::answer_to)
+    /// instead.
     pub(crate) fn answer(&self, record: &FlowRecord, context: &DecisionContext) -> Answer {
         match record {
             FlowRecord::PromotionCreated { promotion } => {

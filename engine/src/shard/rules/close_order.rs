@@ -174,8 +174,8 @@ impl ShardSet<'_> {
         Ok(Decision::Records(smallvec![(shard_index, record)]))
     }
 
-    /// The records that close these sub-orders with `outcome`. They must start with the first
-    /// sub-order.
+    /// The records that close these sub-orders with `outcome`. `sub_orders` must start with the
+    /// first sub-order.
     pub(crate) fn close_sub_orders(
         &self,
         sub_orders: &[SubOrderRef],

@@ -1,12 +1,14 @@
-//! Counts the revenue of the promotions that are older than the bookings, once, from their orders.
+//! Counts the revenue of promotions that were created before the cluster wrote bookings. The count
+//! runs once, and reads their orders.
 //!
 //! Those orders do not show whether returned units had been paid, and some may be purged. The
-//! leader knows the refunds of a promotion only if it has applied all its returns (see `legacy`).
+//! leader knows the refunds of a promotion only if it has applied all returns of that promotion
+//! (see `legacy`).
 //!
 //! The count takes many batches, and orders change in the meantime. So it keeps a subtotal for each
 //! small chunk of order slots, and counts a chunk again when one of its orders has changed.
 //!
-//! Invariant: a revenue is complete only if every paid and every returned unit is explained.
+//! Invariant: a revenue is marked complete only if the count covers every paid or returned unit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +22,13 @@ use crate::record::FlowRecord;
 use crate::shard::Shard;
 use crate::shard::state::orders::Line;
 
-/// Order slots with one subtotal. Counting them again takes about as long as deciding one command.
+/// The order slots in one chunk. Recounting a chunk takes about as long as deciding one command.
 const CHUNK_SLOTS: u32 = 64;
 
 /// The progress of the count on one shard. It is not replicated.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RevenueCount {
-    /// The numbers of the promotions from which other promotions take units.
+    /// The numbers of this shard's promotions that are pools.
     pools: BTreeSet<u32>,
     /// How many chunks have been counted.
     chunks: u32,
@@ -38,14 +40,14 @@ pub(crate) struct RevenueCount {
     changed: BTreeSet<u32>,
 }
 
-/// What some orders show of one promotion.
+/// The totals of one promotion over a set of orders.
 #[derive(Debug, Clone, Default)]
 struct OrderCount {
     /// The value of the units that are paid now.
     revenue: Revenue,
     /// The units in paid orders.
     confirmed: u64,
-    /// The returned units for which nobody can have paid.
+    /// The returned units that were certainly not paid for.
     returned_unpaid: u64,
     /// The lots that have a price.
     priced: u64,
@@ -59,7 +61,7 @@ impl Shard {
         self.promotions.uncounted().next().is_some()
     }
 
-    /// Tells a count in progress that the order in this slot changes.
+    /// If a count has already passed this slot, marks the slot's chunk for a recount.
     pub(crate) fn note_change_for_revenue(&mut self, slot: u32) {
         if let Some(count) = &mut self.revenue_count
             && slot / CHUNK_SLOTS < count.chunks
@@ -70,7 +72,7 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// Counts the changed orders of a shard again, and new slots until `budget` is used up. Returns
+    /// Recounts a shard's changed chunks, then counts new slots until `budget` is used up. Returns
     /// whether the count is complete. It needs all shards.
     pub(crate) fn continue_count(
         &self,

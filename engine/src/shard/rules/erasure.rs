@@ -27,9 +27,10 @@ impl ShardSet<'_> {
     /// Decides a step. Only the first step checks all of the account's orders. If `is_resumed`, it
     /// is enough that the orders of this step are closed.
     ///
-    /// An account is redacted only up to [`DecisionContext::log_index`], but a later, uncommitted
-    /// entry may have taken its last order away. So the first step that finds no order only reports
-    /// that. Its reply waits until those entries are applied, and the next step covers them.
+    /// An account is redacted only up to [`DecisionContext::log_index`]. A later, uncommitted entry
+    /// may have removed the account's last order, and would not be redacted. So the first step that
+    /// finds no order does not complete the erasure. Its reply waits until the pending entries are
+    /// applied, so the next step has a log index that includes them.
     pub(crate) fn decide_erasure(
         &self,
         pin: &Pin,
@@ -157,8 +158,8 @@ impl ShardSet<'_> {
 impl Shard {
     /// The account's current orders, then the changed orders that were first granted to it.
     ///
-    /// The account's chains normally list all its orders. A purge can cut a long chain (see
-    /// `holders`), and only then are all slots of the shard scanned.
+    /// The account's chains (see `holders`) normally list all its orders. A purge can truncate a
+    /// long chain. Only then are all slots of the shard scanned.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
         let entries: BTreeMap<u32, u32> = self.usages_of_pin(pin).collect();
         let chained = entries.clone().into_iter();
@@ -198,7 +199,7 @@ impl Shard {
         })
     }
 
-    /// The account to which the order with this first sub-order was granted.
+    /// The original buyer of the order whose first sub-order is at `slot`.
     fn granted_pin(&self, slot: u32) -> Pin {
         let granted = self.as_granted.get(slot);
         granted.map_or_else(|| self.pin_of(slot), |granted| granted.pin.clone())

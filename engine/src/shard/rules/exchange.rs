@@ -1,9 +1,9 @@
 //! Decides an exchange: a change of an order that adds units, or releases units that an earlier
 //! exchange added. Each sub-order is replaced, and the order may spread to further shards.
 //!
-//! Invariant: an order never loses a sub-order. A line without units stays, so that a retry of the
-//! change is recognised, until the order has too many lines. A swap that keeps the prices leaves
-//! the order with as many units at each price as before.
+//! Invariant: an order never loses a sub-order. An emptied line is kept, so that a retry of the
+//! change is recognised. It is dropped only if the order has too many lines. A swap that keeps the
+//! prices leaves the order with as many units at each price as before.
 
 use super::checks::reject;
 use super::purchase_limits::Purchase;
@@ -138,7 +138,7 @@ impl ShardSet<'_> {
             if added > 0 {
                 self.check_growth(&order, change, wanted, added, &mut extras.keys, now)?;
             }
-            // A pool's withdrawn units cannot be reused for another member.
+            // Units that are withdrawn from sale cannot be reused for another member of the pool.
             let needed = (wanted.quantity).saturating_add(units_in(target.withdrawn, id));
             if needed > had {
                 self.check_stock(shard, number, needed - had, now)?;
@@ -189,9 +189,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Whether an order may forget its line of a promotion, if the line has no units afterwards.
-    /// The line must stay if this change releases its units, if a limit may still count it as
-    /// unpaid, or if it has a refund.
+    /// Whether an order may drop its emptied line of a promotion. The line must stay if this change
+    /// releases its units, if a limit may still count it as unpaid, or if it has a refund.
     fn may_drop_line(&self, before: &Order, id: &PromotionId) -> bool {
         let may_count = |promotion: &Promotion| {
             before.state.has_deadline() && promotion.terms.limits.unpaid_counts_cancels
@@ -226,8 +225,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Applies the terms of an item that grows. Its pools must be on sale, even if a swap leaves
-    /// their units unchanged. Its units may stay unpaid no longer than those of a grab.
+    /// Applies the terms of an item that gains units. The item's pools must be on sale, even if a
+    /// swap leaves their units unchanged. Unless the change sets a deadline, the order's deadline
+    /// is shortened to at most the promotion's payment timeout.
     fn apply_terms(
         &self,
         order: &mut Order,
@@ -276,7 +276,7 @@ impl ShardSet<'_> {
     }
 }
 
-/// The order with the change's buyer and deadline. It is returned if it keeps no units.
+/// A copy of the order with the change's buyer and deadline, or in state `Returned` if it is empty.
 fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: UnixMs) -> Order {
     let mut order = order.clone();
     if lines.iter().all(|line| line.quantity == 0) {

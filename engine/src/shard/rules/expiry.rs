@@ -49,7 +49,7 @@ impl Shard {
 
     /// The record that reopens a promotion that was ended too early because a clock was ahead. Such
     /// a promotion has an end time after `latest`, the latest possible current time. A margin for
-    /// clock skew keeps leaders with correct clocks from undoing each other's work. After the
+    /// clock skew prevents a leader from reopening what another leader ended correctly. After the
     /// record is applied, the next call returns another.
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<FlowRecord> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);

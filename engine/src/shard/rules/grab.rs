@@ -3,8 +3,8 @@
 //! The order id is checked first. A retry of a granted grab gets the original response, even if the
 //! promotions have changed since. The other checks run item by item, in the documented order: the
 //! promotion's state, the channel, the rate limit, the purchase limits, then the stock. The pools
-//! of the items are checked last. A grab that waits joins the waiting list if only stock is
-//! lacking.
+//! of the items are checked last. A grab with `wait` joins the waiting list if it fails only the
+//! stock check.
 
 use super::checks::{attempts_of, check_memory, grant_record, reject};
 use super::pools::links_of;
@@ -202,7 +202,7 @@ impl ShardSet<'_> {
         check_memory(context)?;
         let pay_within_ms = if ticket.is_some() { 0 } else { pay_within_ms };
         let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
-            // A waiting order takes no units, so nothing "remains after its grant".
+            // A waiting order takes no units, so it records no remaining stock.
             if ticket.is_some()
                 && let Some(CartRole::First { items, .. }) =
                     grant.cart.as_mut().map(|cart| &mut cart.role)
@@ -227,7 +227,7 @@ impl ShardSet<'_> {
         Ok(grants.map(record).collect())
     }
 
-    /// Divides the lines of an order among their shards, in the order of their first lines.
+    /// Groups the lines of an order by shard. The shards are listed in order of first appearance.
     fn divide(
         &self,
         first_shard: ShardIndex,

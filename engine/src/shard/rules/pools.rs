@@ -44,8 +44,8 @@ impl Shard {
         self.promotions.has_members() || self.waiting.has_members()
     }
 
-    /// The lines of the order whose first sub-order is at `slot`, with the units that the buyer
-    /// requested. A line that only serves as a pool has none.
+    /// The order's lines, with the quantities that the buyer requested. `slot` is its first
+    /// sub-order. A line that only serves as a pool has quantity 0.
     pub(crate) fn requested_items(&self, slot: u32) -> Items {
         let (lines, links) = (self.order_items(slot), self.pool_links(slot));
         if links.is_empty() {
@@ -98,7 +98,7 @@ impl<'a> ShardSet<'a> {
         shards.any(|shard| shard.promotions.has_member_of(id))
     }
 
-    /// The smallest remainder of a promotion's pools. `None` if it has no pools.
+    /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.
     pub(crate) fn pool_remaining(&self, member: &Promotion) -> Option<u64> {
         let remaining = |id: &PromotionId| {
             let pool = self.shard_of(id).promotion(id);

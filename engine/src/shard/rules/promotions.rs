@@ -329,8 +329,8 @@ fn check_change(
     }
 }
 
-/// The units that a change to `terms` adds: those that it names, and the difference between the
-/// new and the previous imported quantity.
+/// The units that a change adds: its `add_quantity`, plus the new imported quantity in `terms`,
+/// minus the previous imported quantity.
 fn units_to_add(
     promotion: &Promotion,
     change: &PromotionChange,

@@ -45,7 +45,7 @@ impl Shard {
         self.check_usage(number, purchase, keys, known_keys)
     }
 
-    /// Whether a waiting sub-order would exceed a limit that has not counted it.
+    /// Whether serving a waiting sub-order would exceed a limit that ignores waiting orders.
     pub(crate) fn is_entry_over_limit(&self, slot: u32, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.extras_at(slot).map_or(&[][..], |extras| &extras.keys);
@@ -105,7 +105,7 @@ impl Shard {
         self.check_keys(number, purchase, keys, known_keys)
     }
 
-    /// If the purchase would take its IP address over `limit`, the orders that count for it.
+    /// If the purchase would exceed the IP address's `limit`, returns the orders that use it up.
     #[inline]
     fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
         let (ip, new_units) = (purchase.ip, purchase.new_units);
@@ -118,8 +118,8 @@ impl Shard {
             .then(|| self.holders(number, self.entries_from(number, ip), UsageKind::Ip))
     }
 
-    /// If `new_units` would take a pin over `limit`, the orders that count for it. `pin` is the
-    /// slot of the pin's usage.
+    /// If adding `new_units` would exceed the pin's `limit`, returns the orders that use it up.
+    /// `pin` is the slot of the pin's usage.
     #[inline]
     fn pin_over_limit(
         &self,
@@ -149,8 +149,8 @@ impl Shard {
         Some((period, limits.period_start(now)))
     }
 
-    /// Checks the limits per key. The order had the first `known_keys` of its `keys` before. A key
-    /// that is new to a line counts for all of the line's units.
+    /// Checks the limits per key. The order already had `keys[..known_keys]`; the rest are new. A
+    /// key that is new to a line counts for all of the line's units.
     #[inline(never)]
     fn check_keys(
         &self,
@@ -164,7 +164,7 @@ impl Shard {
         let start = limits.period_start(purchase.now);
         for limit in &limits.per_key {
             let is_limited = |key: &OrderKey| key.promotion_id == *id && key.name == limit.name;
-            // An entry lacks a key that was limited after it joined.
+            // A waiting order lacks the key if the limit was added after the order joined.
             let Some(at) = keys.iter().position(is_limited) else {
                 continue;
             };

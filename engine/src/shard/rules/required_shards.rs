@@ -3,9 +3,9 @@
 //! A command requires the shards that it names, the shards that pools tie to those, and the shards
 //! that hold its order.
 //!
-//! Invariant: deciding a command over its required shards gives the same result as deciding it
-//! over all shards. A rule that reads any other shard panics, except for the lookup of an order id,
-//! which covers only the shards found here. `tests/engine/required_shards.rs` checks that lookup.
+//! Invariant: deciding a command over its required shards gives the same result as deciding it over
+//! all shards. A rule that reads any other shard panics. The lookup of an order id does not panic,
+//! but searches only the shards found here. `tests/engine/required_shards.rs` checks that lookup.
 
 use super::pools::new_pools;
 use super::shard_set::ShardSet;

@@ -212,7 +212,7 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// Adds to a response what other shards know: a grant's prices, and the remainder of pools.
+    /// Completes a response with data from other shards: a grant's prices, and the stock of pools.
     pub(crate) fn complete(&self, mut answer: Answer) -> Answer {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {

@@ -5,9 +5,9 @@
 //! claim them even while its first entry does not fit.
 //!
 //! Invariants:
-//! - A list's claim is at least the units that serving it now would take.
+//! - A list claims at least as many units as it would get if it were served now.
 //! - When a list is removed or closed, all its entries are returned. That takes several batches
-//!   too, and the change cannot be undone until they are done.
+//!   too, and the list cannot be restored or reopened until it is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -155,9 +155,9 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The ticket of a grab's new entry. Rejects the entry if the list is full. If some limits do
-    /// not count entries, it also rejects the pin's second entry. While units remain, a strict list
-    /// rejects an entry that is larger than the whole offer.
+    /// The ticket of a grab's new entry. Rejects the entry if the list is full. If any limits
+    /// ignore waiting orders, each pin may have only one entry. While units remain, a strict list
+    /// rejects an entry that wants more than the total stock of the promotion or of a pool.
     pub(crate) fn next_ticket(
         &self,
         shard: &'a Shard,
@@ -259,7 +259,7 @@ impl<'a> ShardSet<'a> {
         promotion.terms.pools.iter().chain([&promotion.id])
     }
 
-    /// The first entry of a list that fits, or the very first of a strict list.
+    /// A list's first entry that fits. For a strict list, the first entry even if it does not fit.
     pub(crate) fn next_entry(
         &self,
         list: ListRef,
@@ -283,7 +283,8 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The free units to keep for the first entry of a strict list, if they are too few for it.
+    /// If the first entry of a strict list needs more units than are free, returns the free units.
+    /// They are reserved for that entry.
     pub(crate) fn units_to_keep(
         &self,
         entry: NextEntry,
@@ -296,8 +297,8 @@ impl<'a> ShardSet<'a> {
         (free < shard.orders.get(entry.slot).line.quantity).then_some(free)
     }
 
-    /// The records that grant a waiting order its units, at today's prices. If that would exceed a
-    /// limit, they return the order instead.
+    /// The records that grant a waiting order its units, at current prices. If the grant would
+    /// exceed a limit, the records close the order as `NotServed` instead.
     pub(crate) fn serving_records(&self, entry: NextEntry, now: UnixMs) -> Records {
         let (shard_index, slot) = (entry.list.shard_index, entry.slot);
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
@@ -366,8 +367,8 @@ impl<'a> ShardSet<'a> {
         sub_orders.iter().map(record).collect()
     }
 
-    /// The records that return the first entry of a list that can never be served: its promotion
-    /// or one of its pools is closed, or the list was removed. `None` for any other list.
+    /// The records that dismiss a list's first entry, if the list can never be served. That is so
+    /// if the list was removed, or if its promotion or a pool is closed. Otherwise `None`.
     pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
         let (shard_index, shard) = (list.shard_index, self.shard(list.shard_index));
         let promotion = shard.promotion_at(list.number);
@@ -387,8 +388,8 @@ impl<'a> ShardSet<'a> {
 
 impl Shard {
     /// Whether a record would stop the dismissal of a list half-way, by restoring the list or by
-    /// reopening its promotion or a pool. The back of the list would then get the units of its
-    /// front. Such a record must wait until the list is empty.
+    /// reopening its promotion or a pool. Later entries would then get the units that were due to
+    /// the dismissed ones. Such a record must wait until the list is empty.
     #[inline]
     pub(crate) fn interrupts_dismissal(&self, record: &FlowRecord) -> bool {
         match record {

@@ -1,7 +1,7 @@
 //! Abandoned orders, for `unpaid_counts_cancels`: held orders that their buyer cancelled.
 //!
-//! A returned order does not show whether it was paid before. So it is marked when it is returned,
-//! for each of its promotions that has the option then.
+//! A returned order does not show whether it was paid before. So the order is marked when it is
+//! returned. It gets one mark for each promotion that has the option at that time.
 //!
 //! Invariant: a line counts as expired or as abandoned, never as both.
 
@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use crate::shard::state::orders::Line;
 
 impl Promotion {
-    /// Whether a held order that is returned with `units` of this promotion is marked for it.
+    /// Whether returning a held order with `units` of this promotion marks the order as abandoned.
     pub(crate) fn is_abandoned_by(&self, reason: ReturnReason, units: u32) -> bool {
         self.terms.limits.unpaid_counts_cancels && reason.abandons_line(units > 0)
     }

@@ -20,8 +20,8 @@ pub struct DecisionContext {
     pub rate_percent: u32,
     /// The protocol version that all nodes support. Records of a later version are not written.
     pub protocol_version: u16,
-    /// A log index that is below that of the batch's own entry. Unless Raft has written entries of
-    /// its own in the meantime, it is the index of the last entry decided before the batch.
+    /// The log index of the last entry decided before this batch. It may be lower if Raft has added
+    /// its own entries in the meantime. It is always below the index of this batch's entry.
     pub log_index: u64,
     /// Whether some node has no memory for more orders.
     pub is_memory_full: bool,

@@ -2,7 +2,7 @@
 //! they exist only in the leader's memory.
 //!
 //! A hash selects a bucket of a few windows. If the bucket is full, a new caller replaces the one
-//! with the fewest attempts. So a flood of new callers mostly replaces itself.
+//! with the fewest attempts. So a flood of new callers mostly evicts other new callers.
 //!
 //! Invariants:
 //! - A caller that has reached its limit is kept until its window ends.

@@ -1,8 +1,8 @@
 //! The earliest closing time in each chunk of order slots. The purge skips the chunks in which no
 //! order can be past its retention.
 //!
-//! Invariant: no order was closed before the time of its chunk. The time may be too early, because
-//! removing an order does not raise it.
+//! Invariant: a chunk's time is at most the closing time of each of its orders. The time may be too
+//! early, because removing an order does not update it.
 
 use crate::ids::UnixMs;
 use crate::shard::Shard;
@@ -24,8 +24,8 @@ impl ClosingTimes {
         self.0[chunk] = self.0[chunk].min(closed_at);
     }
 
-    /// The first slot of the next chunk, if no order in the chunk of `slot` has been closed for
-    /// `closed_ms`.
+    /// If no order in the chunk of `slot` has been closed for at least `closed_ms`, returns the
+    /// first slot of the next chunk.
     pub(crate) fn skip(&self, slot: u32, closed_ms: u64, now: UnixMs) -> Option<u32> {
         let chunk = slot / CHUNK_SLOTS;
         let earliest = self.0.get(chunk as usize).copied().unwrap_or(NEVER);
@@ -35,7 +35,7 @@ impl ClosingTimes {
 
 impl Shard {
     /// Recomputes the times of the chunks that the purge has just scanned between two cursors, so
-    /// that it does not scan them again before they are due.
+    /// that the purge skips those chunks until they are due.
     pub(crate) fn update_closing_times(&mut self, from: u32, to: u32, closed_ms: u64, now: UnixMs) {
         let end = self.orders.end();
         let from = if from < end { from } else { 0 };

@@ -1,5 +1,5 @@
-//! The entries of one waiting list, in a B-tree whose nodes know their number of entries and their
-//! smallest entry. An entry's position and the first entry that fits take logarithmic time.
+//! The entries of one waiting list, in a B-tree. Each node stores its entry count and its smallest
+//! quantity. So finding an entry's position, or the first entry that fits, takes logarithmic time.
 //!
 //! Nodes are removed when they become empty, and never merged. Entries mostly leave from the front.
 //!
@@ -27,7 +27,7 @@ struct ListEntry {
 pub(crate) struct EntryTree {
     from: EntryKey,
     len: u32,
-    /// The fewest units of an entry.
+    /// The smallest quantity of any entry in this subtree.
     units_min: u32,
     children: Children,
 }
@@ -111,7 +111,7 @@ impl EntryTree {
 
     /// The position of the entry with this key, from 1.
     pub(crate) fn position(&self, key: EntryKey) -> u32 {
-        // Counting the entries behind it makes the position of a new entry the cheapest.
+        // Count from the end. That is cheapest for a new entry, which is usually last.
         self.len - self.count_after(key)
     }
 

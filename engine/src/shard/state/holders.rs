@@ -3,8 +3,8 @@
 //!
 //! The orders of each pin and address form a singly linked list (a *chain*), newest first. A new
 //! order is added at the front without reading any other order, so grabs are not slowed down. To
-//! remove a purged order, only the newest entries are searched. If it is not among them, the chain
-//! is cut off after those entries.
+//! remove a purged order, only the newest entries are searched. If the order is not among them, the
+//! chain is truncated after those entries.
 //!
 //! Invariant: a chain holds only orders of its promotion and its pin or address, each once.
 

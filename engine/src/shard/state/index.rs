@@ -2,9 +2,9 @@
 //! elsewhere.
 //!
 //! The index is partitioned by hash. Each partition uses ordered linear probing: it is an array
-//! with gaps, sorted by *tag*, the upper half of the hash. An entry's *home* is the position that
-//! its tag would have if all tags were evenly spread. The entry is at its home or to the right of
-//! it. So a search scans right from the home until it meets a gap or a greater tag.
+//! with gaps, sorted by *tag*, the upper half of the hash. An entry's *home* is its tag, scaled to
+//! the size of the partition. The entry is at its home or to the right of it. So a search scans
+//! right from the home until it meets a gap or a greater tag.
 //!
 //! An entry contains its tag, so a partition is resized by copying it in order, without reading any
 //! key. It grows by half each time. An entry is therefore copied two to three times on average, and
@@ -239,7 +239,7 @@ impl Partition {
     }
 
     /// Removes an entry and shifts the following entries left, up to the next gap or the next entry
-    /// that is at its ideal position.
+    /// that is at its home.
     fn remove(&mut self, position: usize) {
         let at_home = |(position, entry): (usize, &u64)| {
             *entry == GAP || self.home(tag_of(*entry)) == position
@@ -255,8 +255,8 @@ impl Partition {
         }
     }
 
-    /// Changes the nominal size to `homes`. Each entry moves as close to its new ideal position as
-    /// the sort order allows.
+    /// Changes the nominal size to `homes`. Each entry moves as close to its new home as the sort
+    /// order allows.
     fn resize(&mut self, homes: usize) {
         self.homes = HOMES_MIN.max(homes);
         let mut entries = vec![GAP; self.homes + SPILL];

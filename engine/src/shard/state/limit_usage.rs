@@ -1,8 +1,8 @@
 //! The usage that only some promotions need: grants by time for `period_ms`, units per key, and
 //! abandoned orders per pin.
 //!
-//! Invariant: all of it follows from the shard's orders and the present terms. An order is removed
-//! from it before the order changes, and added again afterwards.
+//! Invariant: this usage is derived from the shard's orders and the current terms. An order is
+//! subtracted from the usage before the order changes, and added again afterwards.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::order::OrderState;
 use crate::promotion::Limits;
 use crate::shard::Shard;
 
-/// The time under which a waiting order is counted, so that it is in every period.
+/// The grant time used for a waiting order, so that the order counts in every period.
 const WHILE_WAITING: UnixMs = UnixMs(u64::MAX);
 
 /// The usage of a shard for limits by period, by key and on abandoned orders.
@@ -85,7 +85,7 @@ impl Shard {
         state.holds_units() || state.is_waiting() && !limits().ignores_waiting
     }
 
-    /// Adds a line to the usage of its pin and IP address if it counts, or removes it.
+    /// If the line counts towards limits, adds or subtracts its units for its pin and IP address.
     #[inline]
     pub(crate) fn count_line(&mut self, line: Line, state: OrderState, add: bool) {
         if self.counts(line, state) {
@@ -93,14 +93,14 @@ impl Shard {
         }
     }
 
-    /// Whether these new limits of a promotion change how its present entries count.
+    /// Whether switching to `limits` changes how the promotion's waiting orders are counted.
     pub(crate) fn recounts_entries(&self, number: u32, limits: &Limits) -> bool {
         limits.ignores_waiting != self.promotion_at(number).terms.limits.ignores_waiting
             && self.waiting.depends_on(number)
     }
 
-    /// Counts a promotion's entries as the limits that it is about to get require. This scans every
-    /// order on the shard, which is acceptable for a rare operator action.
+    /// Recounts a promotion's waiting orders for `limits`, which are about to take effect. This
+    /// scans every order on the shard, which is acceptable for a rare operator action.
     pub(crate) fn recount_entries(&mut self, number: u32, limits: &Limits) {
         if !self.recounts_entries(number, limits) {
             return;
@@ -123,7 +123,7 @@ impl Shard {
         count(self, true);
     }
 
-    /// Adds an order in its present state, or removes it.
+    /// Adds an order to the usage by period, key and abandonment, or subtracts it.
     #[inline]
     pub(crate) fn count_for_limits(&mut self, slot: u32, add: bool) {
         if !(self.extras.is_empty() && self.limit_usage.periods.is_empty()) {
@@ -190,9 +190,9 @@ impl Shard {
         })
     }
 
-    /// Updates the index of a promotion that has just been inserted, or whose limits were `before`.
-    /// Starting a period scans every order on the shard, which is acceptable for a rare operator
-    /// action.
+    /// Updates a promotion's period index after it was inserted or its limits changed from
+    /// `before`. Starting a period scans every order on the shard, which is acceptable for a rare
+    /// operator action.
     pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
         let limits = &self.promotion_at(number).terms.limits;
         if limits.period_ms.is_none() {

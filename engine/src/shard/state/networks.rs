@@ -11,7 +11,7 @@ use crate::erasure::known_ip;
 use crate::promotion::Limits;
 use crate::shard::{Shard, ip_bytes, ip_of};
 
-/// The addresses of a network that have units of a promotion.
+/// The usage of one promotion by the addresses of one network.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NetworkUsage {
     /// The total units of these addresses.
@@ -99,7 +99,7 @@ impl Shard {
         limits.network_of(ip)
     }
 
-    /// The address under which a promotion counts `ip`: that of its network, or `ip` itself.
+    /// The address that a promotion's limits use for `ip`: its network address, or `ip` itself.
     pub(crate) fn counted_ip(&self, promotion: u32, ip: IpAddr) -> IpAddr {
         self.network_from(promotion, ip).map_or(ip, IpAddr::V6)
     }

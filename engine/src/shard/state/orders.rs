@@ -1,7 +1,7 @@
 //! Order slots of 56 bytes each, and the intrusive linked lists that group them by deadline.
 //!
-//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise.
-//! Its two link words store the ticket of a waiting order, and the closing time of a closed one.
+//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise. A
+//! waiting order reuses the two link words for its ticket, and a closed order for its closing time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -68,7 +68,7 @@ const CART: u64 = 1 << 9;
 const MORE_LINES: u64 = 1 << 10;
 const EXTRAS: u64 = 1 << 11;
 const IN_DRAW: u64 = 1 << 12;
-/// A three-bit field: 0 without a listing, and otherwise 1 more than its stored stage.
+/// A three-bit field: 0 if the order has no `Listing`, or else the listing's encoded stage plus 1.
 const LISTING_SHIFT: u32 = 13;
 
 const REASONS: [ReturnReason; 5] = [
@@ -290,7 +290,7 @@ impl Deadlines {
         later.next().map(|(number, _)| *number)
     }
 
-    /// The order that follows one in its list.
+    /// The order after `slot` in its deadline list.
     pub(crate) fn after(orders: &Slab<OrderSlot>, slot: u32) -> Option<u32> {
         let [_, next] = orders.get(slot).links;
         (next != NONE).then_some(next)

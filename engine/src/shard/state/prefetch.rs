@@ -36,7 +36,7 @@ pub struct Prefetcher<'a> {
 }
 
 impl<'a> Prefetcher<'a> {
-    /// Adds what deciding a command will read on `shard`.
+    /// Adds the memory that a command will read on `shard`.
     pub(crate) fn command(&mut self, shard: &'a Shard, command: &Command) {
         if let Command::Grab(grab) = command {
             let promotions = grab.items.iter().map(|item| &item.promotion_id);
@@ -46,13 +46,13 @@ impl<'a> Prefetcher<'a> {
         }
     }
 
-    /// Adds what one item of a grab will read on its shard.
+    /// Adds the memory that one item of a grab will read on its shard.
     pub(crate) fn item(&mut self, shard: &'a Shard, grab: &Grab, item: &Item) {
         let promotion = std::iter::once(&item.promotion_id);
         self.grab(shard, &grab.order_id, &grab.pin, grab.ip, promotion);
     }
 
-    /// Adds what applying `record` to `shard` will read.
+    /// Adds the memory that `shard` will read to apply `record`.
     pub fn record(&mut self, shard: &'a Shard, record: &FlowRecord) {
         match record {
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
@@ -79,7 +79,7 @@ impl<'a> Prefetcher<'a> {
         }
     }
 
-    /// Adds what inserting a saved order into `shard` will read.
+    /// Adds the memory that `shard` will read to insert a saved order.
     pub(crate) fn saved_order(&mut self, shard: &'a Shard, order: &SubOrder) {
         let Some(buyer) = &order.buyer else {
             return self.order(shard, &order.order_id);
@@ -145,7 +145,7 @@ impl<'a> Prefetcher<'a> {
     }
 }
 
-/// Loads what inserting these keys into `filter` will read.
+/// Loads the memory that `filter` will read to insert these keys.
 pub(super) fn prefetch_keys(filter: &KeyFilter, keys: &[Key]) {
     let words = keys.iter().filter_map(|key| filter.word_for(*key));
     load_all(words.map(|word| word.load(Ordering::Relaxed)));

@@ -14,7 +14,7 @@ use crate::promotion::{CloseReason, Promotion, PromotionState};
 
 #[cfg(test)]
 thread_local! {
-    /// Counts work for the tests of how it grows with the number of promotions.
+    /// Counts reads of promotions. Tests use it to check how work grows with their number.
     pub(crate) static PROMOTION_READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
@@ -43,8 +43,8 @@ impl PromotionStage {
     }
 }
 
-/// All promotions of a shard. To change a promotion's terms, or to close, reopen or count it, call
-/// [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
+/// All promotions of a shard. To change a promotion's terms, close or reopen it, or count its
+/// revenue, call [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
     slots: Vec<Slot>,
@@ -55,7 +55,7 @@ pub(crate) struct Promotions {
     timed_out: BTreeSet<(UnixMs, u32)>,
     /// Open promotions with a pending draw, sorted by its time.
     draws: BTreeSet<(UnixMs, u32)>,
-    /// The pools of these promotions, each with the number of its members here.
+    /// The pools that this shard's promotions use, each with its number of members on this shard.
     pools: BTreeMap<PromotionId, u32>,
     /// Promotions whose revenue is not counted yet.
     uncounted: BTreeSet<u32>,
@@ -84,7 +84,7 @@ impl Promotions {
         self.slots.len() - self.free.len()
     }
 
-    /// The promotion that has this number, if one has.
+    /// The promotion with this number, if there is one.
     pub(crate) fn get(&self, number: u32) -> Option<&Promotion> {
         self.slots.get(number as usize)?.promotion.as_ref()
     }

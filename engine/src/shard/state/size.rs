@@ -33,7 +33,7 @@ impl Shard {
     pub fn heap_bytes(&self) -> usize {
         let orders = self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY);
         let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
-        // The lists behind these entries are assumed to be short.
+        // Each of these map entries owns a list, which is assumed to be short.
         let more_lines = map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len());
         let carts = map_bytes::<SubOrderLink>(self.carts.len())
             + self.carts.len() * size_of::<GrantedItem>();

@@ -61,7 +61,7 @@ impl<T: Copy + Default> Slab<T> {
         items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
     }
 
-    /// The content of a slot that is taken, to change.
+    /// Mutable access to an occupied slot.
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
         let slot = slot as usize;
         &mut self.chunks.items_mut(slot / CHUNK_SLOTS)[slot % CHUNK_SLOTS]

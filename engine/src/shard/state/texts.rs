@@ -113,7 +113,7 @@ impl Texts {
         !self.nearly_full || self.classes.iter().all(room)
     }
 
-    /// Whether a class may have space for no more than the strings of one record.
+    /// Whether some class is almost full, so that the strings of several records may not fit.
     pub(crate) fn is_nearly_full(&self) -> bool {
         self.nearly_full
     }

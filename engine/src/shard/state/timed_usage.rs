@@ -1,8 +1,8 @@
 //! Usage with the time of each grant, so that the units of any recent period can be summed.
 //!
-//! Invariant: the content depends only on which grants were added and not removed. Nothing is
-//! dropped as time passes, so a revert, a longer period or a clock that steps back finds every
-//! grant.
+//! Invariant: the content depends only on the current set of grants. Nothing is dropped as time
+//! passes. So no grant is missing after a revert, a change to a longer period, or a clock step
+//! back.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ struct Total {
     earlier: AtomicCell<Earlier>,
 }
 
-/// The units that were granted before a time, in milliseconds of Unix time.
+/// The units that were granted before the time `than`, which is in milliseconds of Unix time.
 #[derive(Debug, Clone, Copy, Default)]
 struct Earlier {
     than: u64,

@@ -92,7 +92,7 @@ impl Usages {
         self.find(texts, hash, promotion, key).ok()
     }
 
-    /// Units in live orders of an entry, and its orders that were not paid in time.
+    /// An entry's units in live orders, and its number of orders that expired unpaid.
     pub(crate) fn used(&self, entry: Option<u32>) -> (u32, u32) {
         entry.map_or((0, 0), |slot| {
             let usage = self.slots.get(slot);
@@ -172,7 +172,7 @@ impl Usages {
     }
 
     /// Adds units to an entry. Stock does not bound the units of waiting orders, so the sum may
-    /// wrap. It cannot while a limit is in effect.
+    /// wrap. While a limit is in effect, the limit prevents that.
     pub(crate) fn add(&mut self, slot: u32, units: u32) {
         let usage = self.slots.get_mut(slot);
         usage.units = usage.units.wrapping_add(units);

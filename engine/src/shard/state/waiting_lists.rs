@@ -13,17 +13,17 @@ use crate::order::{CartRole, OrderState};
 use crate::shard::Shard;
 use crate::waiting_list::{Draw, Ticket};
 
-/// The first word of the rank of an entry with a ticket. It sorts them behind those of a draw.
+/// `rank[0]` of an entry that is sorted by its ticket. Such entries sort after those of a draw.
 const BY_TICKET: u64 = u64::MAX;
 
-/// The first word of the rank of an entry that was moved to the front.
+/// `rank[0]` of an entry that was moved to the front.
 const MOVED: u64 = 0;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WaitingLists {
     /// By promotion number.
     lists: BTreeMap<u32, WaitingEntries>,
-    /// By the number of a pool on this shard: the members that have entries, and how many.
+    /// By the number of a pool on this shard: each member that has entries, with its entry count.
     members: BTreeMap<u32, BTreeMap<PromotionId, u32>>,
     /// Every entry: the slot of its pin's usage, and its own slot.
     by_pin: BTreeSet<(u32, u32)>,
@@ -51,7 +51,7 @@ impl WaitingLists {
         self.lists.get(&promotion)
     }
 
-    /// Whether an entry waits for units of this promotion, on its own list or on that of a member.
+    /// Whether an entry waits for units of this promotion, on its own list or on a member's list.
     pub(crate) fn depends_on(&self, promotion: u32) -> bool {
         self.lists.contains_key(&promotion) || self.members.contains_key(&promotion)
     }
