@@ -71,7 +71,7 @@ impl Availability {
             })
         };
         let list = promotion.terms.waiting_list;
-        // A strict list that has entries keeps all free units for its first entry.
+        // A strict waiting list reserves all free units for its first entry, if it has one.
         let is_kept = waiting > 0 && list.is_some_and(|list| list.strict);
         let sold_out = is_kept.then_some(Code::SoldOut { remaining: 0 });
         Availability {
@@ -81,7 +81,7 @@ impl Availability {
     }
 }
 
-/// One of the promotion's channels, if possible one that all its pools share.
+/// One of the promotion's channels. A channel that all its pools allow is preferred.
 fn best_channel(promotion: &Promotion, pools: &[Option<Promotion>]) -> Channel {
     let is_shared = |channel: &Channel| {
         let mut pools = pools.iter().flatten();

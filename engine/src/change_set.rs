@@ -7,8 +7,8 @@
 //! to a state that never existed.
 //!
 //! The records of each shard are stored together, so a reader of one shard can skip the others.
-//! The order details for the change feed have sections of their own, which replicas skip. So do
-//! the audit marks, which replicas append to the audit trail.
+//! Order details and audit marks are in separate sections. Replicas skip the details, which are
+//! only for the change feed, and append the marks to the audit trail.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -55,7 +55,7 @@ pub struct ShardRecords {
 pub(crate) struct EncodedRecords {
     count: usize,
     bytes: Vec<u8>,
-    /// Order details, each after the position of its record.
+    /// Pairs of a record's position and its order details.
     details: Vec<u8>,
     audit: Vec<u8>,
 }
@@ -171,8 +171,8 @@ impl ChangeSet {
         self.encode_with(&[])
     }
 
-    /// Encodes a change set that has the first records of each shard in the encoded change set
-    /// `whole`, together with the audit marks of those records.
+    /// Encodes this change set, and copies the audit marks of its records from `whole`. On each
+    /// shard, the records must be a prefix of those in the encoded change set `whole`.
     pub fn encode_as_part_of(&self, whole: &[u8]) -> Result<Bytes, DecodeError> {
         Self::peek(whole)?;
         Ok(self.encode_with(&marks_in(whole)?))

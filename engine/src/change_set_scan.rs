@@ -12,8 +12,8 @@ use crate::record::FlowRecord;
 /// The variant index of [`FlowRecord::Granted`] in the stored format.
 const GRANTED: u64 = 3;
 
-/// The variant index of [`Channel::Declared`](crate::promotion::Channel::Declared), which a name
-/// follows.
+/// The variant index of [`Channel::Declared`](crate::promotion::Channel::Declared). The channel's
+/// name is stored after it.
 const DECLARED_CHANNEL: u64 = 4;
 
 /// A record, possibly only partly decoded.

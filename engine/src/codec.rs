@@ -100,7 +100,7 @@ const fn is_known(version: u8) -> bool {
     version == VERSION || ADDED_FIELDS_PROTOCOL_MIN <= protocol && protocol <= protocol::NEWEST
 }
 
-/// Runs `work` under this encoding version. Returns its result and the version that it needs.
+/// Runs `work` with this encoding version. Returns the result and the version that `work` needs.
 fn with_version<T>(version: u8, work: impl FnOnce() -> T) -> (T, u8) {
     let outer = CURRENT_VERSION.replace(Some(version));
     let done = work();

@@ -52,12 +52,12 @@ impl OrderDetails {
         }
     }
 
-    /// The number of order items that take as many bytes as its optional parts.
+    /// The size of the order's optional parts, counted in order items.
     pub(crate) fn item_count(&self) -> usize {
         self.extras().map_or(0, OrderExtras::item_count)
     }
 
-    /// The order's optional parts after the decision. Those of a grant are in its record.
+    /// The order's optional parts after the decision. A grant has them in its record instead.
     pub(crate) fn extras(&self) -> Option<&OrderExtras> {
         match &self.more {
             MoreDetails::WithExtras(_, extras) => Some(extras),

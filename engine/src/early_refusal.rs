@@ -16,8 +16,8 @@ pub struct EarlyRefusal {
     pub rejection: Rejection,
     /// Whether it counts as an attempt in the promotion's current rate window.
     pub counts_as_attempt: bool,
-    /// How many undecided grabs of other orders it may overtake, without changing their results or
-    /// its own. None of them may be one that waits.
+    /// The refusal may overtake this many undecided grabs of other orders without changing any
+    /// result. This holds only if none of those grabs has `wait`.
     pub overtakes_max: u64,
 }
 
@@ -115,7 +115,7 @@ fn overtakes_max(published: &PublishedPromotion, grab: &Grab, context: &Decision
     if published.counters().remaining > 0 {
         return 0;
     }
-    // The earlier grabs have the first claim on the attempts of the window.
+    // Earlier grabs use the rate window's remaining attempts first. This grab needs one too.
     let left = published
         .attempts()
         .left(terms, grab.caller_limits.attempts, context);

@@ -37,7 +37,7 @@ pub struct KeyLimit {
 /// The first 128 bits of the salted SHA-256 of a key.
 pub type KeyHash = [u8; 16];
 
-/// A key under which one line of an order is counted.
+/// A hashed key. The order's units of this promotion count towards the key's limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderKey {
     pub promotion_id: PromotionId,

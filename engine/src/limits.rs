@@ -67,16 +67,16 @@ pub const ORDERS_MAX: usize = 1 << 26;
 pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
 /// The most orders that expire in a batch that also serves commands, so that mass expiry does not
-/// delay grabs. If the commands produced more records than this, as many orders may expire as there
-/// are records.
+/// delay grabs. If the commands produced more records than this, their number of records is the
+/// limit instead.
 pub const EXPIRY_BUDGET: usize = 1024;
 
-/// The most expiry records in any batch, reached when there are no commands. Such a batch takes a
-/// few milliseconds, which is the longest that a new command waits for it.
+/// The most expiry records in any batch. It applies when there are few or no commands. Such a batch
+/// takes a few milliseconds, so expiry never delays a new command for longer.
 pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 
-/// The most items in the records that serve or dismiss waiting entries in one batch. A typical
-/// entry counts as six. One list gets at most half, so that a large draw does not delay the others.
+/// The budget of one batch for serving or dismissing waiting entries, counted in record items. A
+/// typical entry costs six. One list gets at most half, so that a large draw does not delay others.
 pub const WAITING_BUDGET: usize = 8192;
 
 /// Order slots that the purge scans in one tick. Skipping a chunk of slots counts as one.
@@ -115,7 +115,7 @@ pub const PROMOTION_END_BUDGET: usize = 256;
 /// longest ids, the records take about 4 MB, which delays the grabs in the same log entry.
 pub const PURGE_BUDGET: usize = 1024;
 
-/// The most promotions of one shard that get their earlier revenue in one batch.
+/// The most `RevenueCounted` records for one shard in one batch.
 pub const REVENUE_COUNT_BUDGET: usize = 256;
 
 /// The number of order slots that one batch scans while it counts earlier revenue.
@@ -132,13 +132,12 @@ pub const CHECKPOINT_RECORDS: u64 = 10_000;
 /// commands queue up in the mailbox, so batches grow with the load.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// Up to this many uncommitted changes, any queued command starts a new log entry. With more, the
-/// sequencer waits until the number of queued commands reaches half the number of uncommitted
-/// changes.
+/// While at most this many changes are uncommitted, any queued command starts a new log entry. With
+/// more, the sequencer waits until half as many commands are queued as changes are uncommitted.
 pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
 
-/// The number of commands that justifies waking one more thread, not counting those of the busiest
-/// shard. With fewer, waking the thread and moving shards between caches costs more than it saves.
+/// One more thread is woken for this many commands. The busiest shard's commands do not count. With
+/// fewer, waking the thread and moving shards between caches costs more than it saves.
 pub const COMMANDS_PER_THREAD_MIN: usize = 96;
 
 /// The minimum number of encoded bytes that justifies one more thread, when applying log entries or
@@ -165,7 +164,7 @@ pub const COMMAND_RECORDS_MAX: usize = 3 * SHARDS as usize + 1 + ITEMS_MAX;
 /// the whole order twice, and its refunds three times.
 pub const COMMAND_ITEMS_MAX: usize = 18 * ORDER_LINES_MAX;
 
-/// A chunk ends before the items that its commands can add would exceed this number.
+/// The most items that the commands of one chunk can add to a log entry.
 pub const CHUNK_ITEMS_MAX: usize = 8_192;
 
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.

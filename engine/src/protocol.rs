@@ -48,7 +48,7 @@ pub const REDIS_ADDRESSES: u16 = 14;
 /// Nodes compare their logs, and can start a new history.
 pub const LOG_COMPARISON: u16 = 14;
 
-/// The leader finds the shard of a promotion read by itself.
+/// A read of a promotion need not name its shard. The leader finds the shard.
 pub const READS_ON_ANY_SHARD: u16 = 14;
 
 /// A node's report has the field `certificate`.
@@ -63,6 +63,6 @@ pub const REVISIONS: u16 = 15;
 /// Call-offs have a command and a record of their own.
 pub const CALL_OFFS: u16 = 15;
 
-/// Strict lists, offers, limits that ignore waiting orders, changes and ordered lists of entries,
-/// and swaps at the paid price.
+/// Strict waiting lists, offers, and limits that ignore waiting orders. Also changing a waiting
+/// order, reading a waiting list in order, and swaps at the paid price.
 pub const LIST_OPTIONS: u16 = 15;

@@ -84,18 +84,18 @@ impl fmt::Debug for Draw {
 }
 
 /// The sequence number of a waiting entry. Among the lists that share a pool, a later entry has a
-/// higher ticket. Tickets start with the time, so that they can be compared with that of a draw.
+/// higher ticket. The upper bits hold the time, so a ticket can be compared with a draw's time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// The ticket of every entry of a draw. Its rank decides its position.
+    /// The ticket that all entries of a draw share. They are ordered by their rank in the draw.
     pub const DRAW: Ticket = Ticket(0);
 
     /// Marks an entry that was moved to the front. Among those, the highest ticket is served first.
     const MOVED: u64 = 1 << 62;
 
-    /// The lowest ticket of a point in time. Times fit 46 bits.
+    /// A lower bound for the tickets that are issued at `time`. Times fit 46 bits.
     pub(crate) fn first_at(time: UnixMs) -> Self {
         Ticket(time.0 << 16)
     }
@@ -126,14 +126,14 @@ pub struct Listing {
     /// Whether it was granted its units.
     pub served: bool,
     /// Whether it was served as an *offer*, which does not count as unpaid if the buyer ignores or
-    /// cancels it. An exchange takes the offer up.
+    /// cancels it. An exchange accepts the offer and clears this flag.
     pub is_offer: bool,
     /// Whether it was served fewer units than its grab requested.
     pub is_shrunk: bool,
 }
 
-/// The number is 0 for an entry that was not served, and otherwise 1 to 4. Earlier protocols stored
-/// `served` alone in its place.
+/// The `u8` is the *stage*: 0 for an entry that was not served, and otherwise 1 to 4. Earlier
+/// protocols stored only `served` in that byte.
 impl From<Listing> for (bool, u8) {
     fn from(listing: Listing) -> Self {
         let options = u8::from(listing.is_offer) | u8::from(listing.is_shrunk) << 1;

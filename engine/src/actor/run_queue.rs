@@ -1,7 +1,7 @@
 //! Holds the actors of a job while no thread is running them.
 //!
 //! Invariant: an actor is either in its slot or owned by exactly one thread. A thread may take an
-//! actor only after it has cleared the actor's `ready` bit, or as the last to reach a barrier.
+//! actor only after it has cleared the actor's `ready` bit, or if it reached a barrier last.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 

@@ -79,7 +79,7 @@ pub struct CallOffProgress {
     pub held_orders: u32,
     /// The number of paid orders.
     pub paid_orders: u32,
-    /// The units that all of them released.
+    /// The total units that these orders released.
     pub units: u64,
 }
 
@@ -113,7 +113,7 @@ impl AuditedChange {
         }
     }
 
-    /// Whether it is about this promotion, or about an order with units of it.
+    /// Whether the change concerns this promotion, or an order that has units of the promotion.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             Self::Promotion(promotion) => promotion.promotion_id == *id,

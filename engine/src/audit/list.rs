@@ -93,7 +93,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
         }
     }
 
-    /// The entries on one side of the position after the entry `seq`, nearest first.
+    /// The entries up to and including `seq`, newest first, or those after `seq`, oldest first.
     pub fn entries(&self, seq: u64, direction: Direction) -> impl Iterator<Item = EntryResult<C>> {
         let split = self.blocks.partition_point(|block| block.last_seq <= seq);
         let mut blocks = match direction {

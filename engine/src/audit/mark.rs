@@ -1,4 +1,4 @@
-//! Audit marks: the part of a log entry that names the token behind some of its records.
+//! Audit marks: in a log entry, each mark names the token that requested a range of records.
 //!
 //! Invariant: every record of an audited command is covered by a mark, and exactly one of the
 //! command's marks describes the change.

@@ -1,9 +1,9 @@
 //! The audit trail: which token changed a promotion or an order, with the old and the new values.
 //!
-//! The leader describes each accepted [audited command](crate::command::AuditedCommand) (`change`)
-//! and stores the description in the same log entry, beside the records (`mark`). Every replica
-//! appends it to its trail when the entry is committed. The trail is saved in snapshots, so it
-//! outlives the log's retention, and a query never reads the log.
+//! The leader describes each accepted [audited command](crate::command::AuditedCommand); see
+//! `change`. It stores the description in the same log entry as the records; see `mark`. Every
+//! replica appends the description to its trail when the entry is committed. The trail is saved in
+//! snapshots, so it outlives the log's retention, and a query never reads the log.
 //!
 //! Invariants: the trail is a function of the committed log, and no decision depends on it. It
 //! never holds a buyer's pin or IP address.
@@ -39,7 +39,7 @@ const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
 pub struct AuditTrail {
     last_seq: u64,
     promotions: EntryList<AuditedChange>,
-    /// Refunds, hand-overs, moved entries and erasures.
+    /// Refunds, transfers to another buyer, moves to the front of a waiting list, and erasures.
     refunds: EntryList<AuditedChange>,
     other_orders: EntryList<AuditedChange>,
 }
@@ -50,7 +50,7 @@ impl AuditTrail {
         self.last_seq
     }
 
-    /// The entries on one side of the position after the entry `seq`, nearest first.
+    /// The entries up to and including `seq`, newest first, or those after `seq`, oldest first.
     pub fn entries(
         &self,
         seq: u64,

@@ -56,7 +56,7 @@ pub struct AuditedEntry {
 }
 
 impl AuditedEntry {
-    /// The change, if this record of an order's first shard changes an entry.
+    /// Describes the record from an order's first shard, if it changes a waiting order.
     pub(super) fn of(record: &FlowRecord) -> Option<Self> {
         let FlowRecord::OrderReplaced(replaced) = record else {
             return None;
@@ -76,7 +76,7 @@ impl AuditedEntry {
 pub(super) struct OrderEffect<'a> {
     /// The order's state before.
     pub(super) stage: OrderStage,
-    /// The released units of each line, also of pools. Negative if the order took more.
+    /// The released units of each line, including pool lines. Negative if the order gained units.
     lines: Vec<(&'a PromotionId, i64)>,
     pay_by: Option<(UnixMs, UnixMs)>,
     is_handed_over: bool,
@@ -176,7 +176,8 @@ impl AuditedOrder {
         let mut pools: Vec<PromotionId> = links.iter().map(|link| link.pool.clone()).collect();
         pools.sort_unstable();
         pools.dedup();
-        // The order no longer lists a pool whose directly requested units were all released.
+        // A buyer can also request a pool as an item. Once all its units are released, the order no
+        // longer lists that item, so add it here.
         for emptied in pools.iter().map(|pool| item(pool, 0, None)) {
             let is_same = |item: &AuditedItem| item.promotion_id == emptied.promotion_id;
             if emptied.before > 0 && !items.iter().any(is_same) {

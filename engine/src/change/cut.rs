@@ -29,7 +29,7 @@ pub fn request_starts(change_set: &[u8]) -> Result<Vec<usize>, DecodeError> {
     Ok(starts)
 }
 
-/// An encoded change set, with only the requests that have an event at or before `position`.
+/// Decodes a change set, and keeps only the requests that have an event at or before `position`.
 pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, DecodeError> {
     if position == LAST {
         return ChangeSet::decode(change_set);
@@ -73,8 +73,7 @@ struct Requests {
 
 struct Withdrawal {
     promotion_id: PromotionId,
-    /// `None` for an exchange, whose record has only the difference between the released and the
-    /// taken units.
+    /// `None` for an exchange. Its record shows only the net change, not the released units.
     units: Option<u32>,
 }
 
@@ -87,7 +86,7 @@ impl Requests {
         if let Some(start) = self.take_withdrawal(decision[0]) {
             return start;
         }
-        // Entries without details do not say whether the units were restocked.
+        // A log entry without order details does not show whether the units were restocked.
         let details = decision.iter().find_map(|stored| stored.details.as_ref());
         let release = details.and_then(OrderDetails::release);
         for stored in decision {

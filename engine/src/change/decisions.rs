@@ -1,8 +1,8 @@
 //! Finds the decisions in a change set, which stores each shard's records separately.
 //!
-//! A decision about an order writes a record on each of the order's shards. So the n-th record
-//! about an order on one shard belongs to the n-th record about it on the others. An exchange can
-//! add shards, so the count starts again wherever the number of sub-orders changes.
+//! A decision about an order writes a record on each of the order's shards. So an order's n-th
+//! record on each shard belongs to the same decision. An exchange can add shards, so the count
+//! starts again wherever the number of sub-orders changes.
 //!
 //! Invariant: every record is in exactly one decision, and the decisions keep the order of each
 //! shard's records. Applying them one after the other therefore passes only through valid states.
@@ -33,7 +33,7 @@ pub(super) struct StoredRecord {
     pub(super) by: Option<Box<str>>,
     /// The position of its shard's section in the change set.
     section: usize,
-    /// Its position in that section, in which bookings count too.
+    /// The record's position in that section. Bookings also occupy positions.
     position: usize,
 }
 
@@ -63,8 +63,8 @@ pub(super) fn decisions_in(
             }
         }
         if !has_advanced {
-            // Legacy orders may share an id. Records of two such orders were joined, and now wait
-            // for each other. Treat each as a decision of its own.
+            // Legacy orders may share an id. Records of two such orders were joined by mistake, and
+            // now block each other. Treat each record as a separate decision.
             for member in members[unvisited[first_left].start].clone() {
                 members[member] = smallvec![member];
             }
@@ -73,7 +73,7 @@ pub(super) fn decisions_in(
     Ok(())
 }
 
-/// All records of a change set, and the range that each shard's section takes among them.
+/// Decodes all records of a change set. Also returns the index range of each shard's section.
 fn decode(change_set: &[u8]) -> Result<(Vec<StoredRecord>, Vec<Range<usize>>), DecodeError> {
     ChangeSet::peek(change_set)?;
     let (mut records, mut sections) = (Vec::new(), Vec::new());
@@ -178,7 +178,7 @@ fn join_erasure_steps(records: &[StoredRecord], members: &mut [Positions]) {
     }
 }
 
-/// The order of a record that may be one part of a decision over several shards.
+/// The record's order id, if the record may be part of a decision over several shards.
 fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
     match record {
         FlowRecord::GrantedTogether(granted) => Some(&granted.order_id),

@@ -27,7 +27,7 @@ impl ErasureEvent {
     }
 }
 
-/// The step of an erasure that a record is a part of.
+/// The content of an `OrdersErased` record, or `None` for any other record.
 pub(super) fn step_of(record: &FlowRecord) -> Option<&OrdersErased> {
     match record {
         FlowRecord::OrdersErased(erased) => Some(erased),

@@ -5,7 +5,7 @@
 //! shortens an entry for a restore.
 //!
 //! Invariant: the events of an entry and their order depend on the entry's bytes alone, and are the
-//! same in every version. Cursors of the change feed number them.
+//! same in every version. Cursors of the change feed refer to events by position.
 
 mod cut;
 mod decisions;
@@ -97,7 +97,7 @@ impl ChangeEvent {
         }
     }
 
-    /// Whether it is about this promotion, or about an order with an item or a pool of it.
+    /// Whether the event concerns this promotion, or an order that has it as an item or a pool.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             ChangeEvent::Order(order) => {
@@ -163,7 +163,7 @@ pub fn events_in(change_set: &[u8]) -> Result<Vec<ChangeEvent>, DecodeError> {
     Ok(events.map(|(event, _)| event).collect())
 }
 
-/// An event, and the name of the token that requested it if its command was audited.
+/// An event and, if its command was audited, the name of the token that requested it.
 pub type AttributedEvent = (ChangeEvent, Option<Box<str>>);
 
 /// Like [`events_in`], with the name of each event's token.

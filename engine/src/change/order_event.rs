@@ -27,8 +27,8 @@ pub struct OrderEvent {
     pub items: SmallVec<[EventItem; 1]>,
     /// The units that these items take from each pool. A pool has no price.
     pub pools: Vec<EventItem>,
-    /// The order's optional parts after the decision. They include the keys only if the order was
-    /// placed or served. An exchange includes the keys that it added.
+    /// The order's optional parts after the decision. All keys are included if the order was placed
+    /// or served. For an exchange, only the added keys are. Otherwise there are no keys.
     pub extras: Option<Box<OrderExtras>>,
     /// What the decision pays and refunds.
     pub amounts: Vec<Amount>,
@@ -80,7 +80,7 @@ pub enum OrderEventKind {
         /// Whether the cancel arrived before the grab.
         before_grab: bool,
     },
-    /// The order keeps some units, and has other units, another deadline or another buyer.
+    /// The order's units, deadline or buyer changed, and it still has some units.
     Changed {
         /// Set if units were released.
         release: Option<Release>,
@@ -197,7 +197,7 @@ impl<'a> DecisionRecords<'a> {
             line.map_or(0, |line| line.quantity)
         };
         let links = self.extras().map_or(&[][..], |extras| &extras.pools);
-        // The details omit a pool once the buyer has no units of it directly.
+        // The details list a pool only while the order has units that were requested directly.
         for link in links {
             if items.iter().all(|item| item.promotion_id != link.pool) {
                 items.push(EventItem::of(link.pool.clone(), 0, None));
@@ -312,7 +312,7 @@ impl<'a> DecisionRecords<'a> {
 }
 
 impl EventItem {
-    /// An item that the decision neither releases nor adds to.
+    /// An item whose quantity the decision does not change.
     pub(super) fn of(promotion_id: PromotionId, quantity: u32, price: Option<UnitPrice>) -> Self {
         EventItem {
             promotion_id,

@@ -1,5 +1,5 @@
-//! Describes the decisions whose records hold the whole order: an order with pools or keys or on a
-//! waiting list is placed, a waiting order is served or changed, or an order is exchanged.
+//! Describes the decisions whose records hold the whole order. Such a decision places an order with
+//! pools or keys, adds an order to a waiting list, serves or changes an entry, or is an exchange.
 
 use smallvec::SmallVec;
 
@@ -137,7 +137,7 @@ fn kind_of(
         let is_moved = replaced.moves_entry();
         OrderEventKind::EntryChanged { is_moved }
     } else if let OrderState::Returned { reason, .. } = after.state {
-        // An order whose units are all restocked is returned by a record of its own.
+        // If the units had been restocked, the record would be `Returned`, not `OrderReplaced`.
         let restocked = false;
         OrderEventKind::Returned {
             release: super::Release { reason, restocked },

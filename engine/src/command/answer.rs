@@ -177,16 +177,17 @@ pub enum Code {
     PoolsFixed,
     /// The named promotion would be a pool and also have pools.
     NestedPool,
-    /// The draw would have no waiting list, or the change moves a draw that is not pending.
+    /// The draw would have no waiting list or be outside the sale, or the change reschedules a draw
+    /// that is not pending.
     InvalidDraw,
     /// The order would have too many items, counting their pools. If the rejection names a
-    /// promotion, the order cannot remember a further exchange for it.
+    /// promotion, the order's history has no space for another exchange into that promotion.
     TooManyItems,
     /// The account cannot be erased, because it has orders that are not closed.
     OpenOrders,
     /// Some node has no memory for more orders. Since protocol 14.
     MemoryFull,
-    /// A change that keeps the prices does not swap paid units one for one. Since protocol 15.
+    /// A change with `keep_price` is not a one-for-one swap of paid units. Since protocol 15.
     UnevenSwap,
 }
 

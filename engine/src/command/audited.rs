@@ -12,7 +12,8 @@ use crate::ids::PromotionId;
 pub struct AuditedCommand {
     /// The token's name. `None` on a node without tokens.
     pub by: Option<String>,
-    /// The promotion for whose call-off the command releases an order. The trail adds these up.
+    /// The called-off promotion, if the command releases an order as part of a call-off. The audit
+    /// trail sums these releases.
     pub called_off: Option<PromotionId>,
     /// The command, which is not wrapped again.
     pub command: Command,

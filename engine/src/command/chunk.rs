@@ -1,7 +1,7 @@
 //! A chunk: a few consecutive commands of one caller, which the sequencer takes as a unit.
 //!
 //! Invariant: a log entry always has room for one more chunk, even if its batch is nearly full. So
-//! its commands are committed together or not at all, and it gets one reply.
+//! a chunk's commands are committed together or not at all, and a chunk gets one reply.
 
 use std::fmt;
 use std::ops::Range;
@@ -23,7 +23,7 @@ pub type CommandResult = Result<Answer, Refusal>;
 /// The outcomes of a chunk, in the order of its commands. One outcome needs no allocation.
 pub type CommandResults = SmallVec<[CommandResult; 1]>;
 
-/// A caller's commands, which the threads that run the actors read in place.
+/// A caller's commands. The actors' threads read them without copying.
 pub type SharedCommands = Arc<dyn AsRef<[Command]> + Send + Sync>;
 
 /// Consecutive commands of one caller.
@@ -36,8 +36,8 @@ pub struct CommandChunk {
 }
 
 impl CommandChunk {
-    /// Splits a caller's commands into chunks. `shard` is the shard that they were sent to. Without
-    /// it, each command goes to the shard of its first promotion.
+    /// Splits a caller's commands into chunks. `shard` is the shard that they were sent to. If it
+    /// is `None`, each command goes to the shard of its first promotion.
     pub fn split(
         all: SharedCommands,
         shard: Option<ShardIndex>,
@@ -45,7 +45,7 @@ impl CommandChunk {
         Self::split_by(all, shard, |_, _| true)
     }
 
-    /// Like [`CommandChunk::split`], but two neighbours share a chunk only if `may_share` says so.
+    /// Like [`CommandChunk::split`], but adjacent commands share a chunk only if `may_share` holds.
     pub fn split_by(
         all: SharedCommands,
         shard: Option<ShardIndex>,
@@ -132,8 +132,8 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
-        // A record and a booking for each shard, plus a record if the former two-phase commit
-        // created the order. Its pools, additions and amounts count as further items.
+        // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
+        // The order's pools, additions and amounts count as further items.
         Command::Confirm { .. } | Command::Cancel { .. } => {
             let items = 2 * ORDER_LINES_MAX + 3 * ITEMS_MAX + 1;
             (2 * usize::from(SHARDS) + 1, items, 0)

@@ -41,7 +41,7 @@ pub struct Grab {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GrabOptions {
-    /// Whether to join the waiting list if no units are free. It needs a grab of one item.
+    /// Whether to join the waiting list if no units are free. The grab must have exactly one item.
     pub wait: bool,
     /// The buyer's keys, each name once.
     pub keys: Vec<RequestKey>,
@@ -133,8 +133,8 @@ pub struct PromotionChange {
 /// A change of the terms that need [`protocol::REVISIONS`]. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Revision {
-    /// New imported quantity. The stock changes by the difference to the previous one, so units
-    /// that were added or removed in other ways are kept, and a retry adds nothing.
+    /// New imported quantity. The stock changes by the new value minus the previous value. So other
+    /// changes of the stock are kept, and a retry adds nothing.
     pub quantity: Option<u64>,
     pub sku_ids: Option<Vec<String>>,
     pub kind: Option<u32>,
@@ -178,7 +178,7 @@ pub struct OrderChange {
     pub order_id: OrderId,
     /// One of the order's promotions, to tell apart orders with the same id.
     pub promotion_hint: Option<PromotionId>,
-    /// The quantities to keep of some items, at most what the order has. The rest is returned.
+    /// How many units to keep of each listed item, at most its quantity. The rest is returned.
     pub items: Items,
     /// The return reason, used if the order keeps no units.
     pub reason: ReturnReason,
@@ -224,10 +224,10 @@ impl OrderChange {
 /// The part of an [`OrderChange`] that may add units.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Exchange {
-    /// Target quantities, which may be larger or new. No promotion is also in
-    /// [`OrderChange::items`].
+    /// Target quantities. They may exceed the current ones, or name new promotions. These
+    /// promotions must not also be in [`OrderChange::items`].
     pub take: Items,
-    /// The buyer's keys, for promotions that limit a key that the order's line lacks.
+    /// The buyer's keys. A key is used if a promotion limits it and the order's line lacks it.
     pub keys: Vec<RequestKey>,
 }
 
@@ -376,8 +376,8 @@ impl Command {
         )
     }
 
-    /// Whether the command completes, changes or stops something. Such commands are admitted even
-    /// under overload, because delaying them ties up stock or keeps buyers waiting.
+    /// Whether the command confirms, cancels or changes an order, or stops or resumes a promotion.
+    /// These are admitted even under overload, because a delay blocks stock or buyers.
     pub fn is_urgent(&self) -> bool {
         matches!(
             self.inner(),

@@ -74,14 +74,14 @@ pub enum Position {
     },
     /// In the waiting list of the filter's promotion. Since protocol 15.
     Entry {
-        /// The lowest sort key of the next entry. It is the same on every replica.
+        /// Continue at the first entry with at least this sort key. All replicas use the same keys.
         rank: [u64; 2],
     },
 }
 
 impl Position {
-    /// Returns a time such that a search at this position has already found all held orders with an
-    /// earlier deadline.
+    /// A search at this position has already found all held orders whose deadline is before the
+    /// returned time.
     pub fn held_are_found_before(self) -> UnixMs {
         match self {
             Position::Due { bucket, .. } => {

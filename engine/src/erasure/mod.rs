@@ -21,8 +21,8 @@ use crate::order::{OrderExtras, SubOrder};
 /// The shard that stores the [`ErasedPins`] of the whole cluster.
 pub const ERASED_PINS_SHARD: ShardIndex = ShardIndex(0);
 
-/// The placeholder for an erased IP address. Every protocol converts an IPv4-mapped address like
-/// this one to IPv4, so no grab has it.
+/// The placeholder for an erased IP address. No grab has this address: it is IPv4-mapped, and every
+/// protocol converts such addresses to IPv4.
 pub const ERASED_IP: IpAddr = IpAddr::V6(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped());
 
 /// The address, or `None` if it was erased.
@@ -30,8 +30,8 @@ pub fn known_ip(ip: IpAddr) -> Option<IpAddr> {
     (ip != ERASED_IP).then_some(ip)
 }
 
-/// One step of an erasure, on one shard. Each shard with a sub-order of the step has such a record
-/// in the same log entry.
+/// One step of an erasure, on one shard. Each shard that the step changes has such a record in the
+/// same log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrdersErased {
     pub pin: Pin,
@@ -82,14 +82,14 @@ pub enum ErasureStep {
 pub struct ErasedOrderIds {
     /// The orders from which the account was removed, sorted.
     pub order_ids: Vec<OrderId>,
-    /// Those that the account had handed over. They keep their current owner.
+    /// Of these, the orders that it transferred to another account. They keep their current owner.
     pub handed_over_ids: Vec<OrderId>,
-    /// Those that another account had grabbed. They keep their original owner.
+    /// Of these, the orders that it received from another account. They keep their original owner.
     pub received_ids: Vec<OrderId>,
 }
 
 impl ErasedOrderIds {
-    /// The ids in some records of one step.
+    /// Collects the order ids from records of the same step.
     pub fn of<'a>(records: impl IntoIterator<Item = &'a OrdersErased>) -> Self {
         let mut ids = Self::default();
         for record in records {

@@ -1,7 +1,7 @@
 //! Removes erased accounts from flows and events while they are read.
 //!
 //! Invariant: the matches are exhaustive, so a new kind of record or event does not compile until
-//! it is decided whether it shows a buyer.
+//! this module handles it.
 
 use super::{ERASED_IP, ErasedPins, remove_keys};
 use crate::change::{ChangeEvent, OrderEvent, OrderEventKind};
@@ -9,7 +9,7 @@ use crate::ids::Pin;
 use crate::record::{FlowRecord, OrderReplaced};
 
 impl ErasedPins {
-    /// Redacts the fields that the flow of a record shows. `index` is the record's log entry.
+    /// Redacts the record's fields that appear in its flow. `index` is the record's log index.
     pub fn redact_flow(&self, index: u64, record: &mut FlowRecord) {
         match record {
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
@@ -64,8 +64,8 @@ impl ErasedPins {
                 is_redacted = true;
             }
         }
-        // If the exchange handed the order over, `before` may have lost keys that `after` still
-        // has. Readers would see those as new.
+        // If the exchange transferred the order, redaction may have removed keys from `before` but
+        // not from `after`. Readers would see those keys as new.
         if is_redacted && let Some(extras) = &mut replaced.after.extras {
             extras.keys.retain(|key| shown_keys.contains(key));
         }

@@ -29,8 +29,8 @@ pub struct Amount {
 /// The refund totals that an order stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refund {
-    /// The time of payment. It is set only for a returned order, whose state no longer holds that
-    /// time.
+    /// The time of payment. It is set only for a returned order, because the `Returned` state does
+    /// not store it.
     pub confirmed_at: Option<UnixMs>,
     /// The sum of the refunds for each promotion and currency, sorted by both. No sum is zero.
     pub amounts: SmallVec<[RefundedAmount; 1]>,

@@ -39,8 +39,8 @@ pub enum Coverage {
     Incomplete,
 }
 
-/// The record that sets a promotion's revenue, once the leader has counted its orders from before
-/// the cluster wrote bookings.
+/// The record that sets a promotion's revenue. The leader writes it after counting the orders that
+/// were placed before the cluster wrote bookings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevenueCounted {
     pub promotion_id: PromotionId,

@@ -128,7 +128,7 @@ impl OrderExtras {
         let is_priced = |added: &Addition| added.promotion_id == *pool && added.price.is_some();
         let priced = self.additions.iter().filter(|added| is_priced(added));
         let priced: u32 = priced.map(|added| added.quantity).sum();
-        // Earlier versions gave a price to the units of members too.
+        // Earlier versions also priced the units that members took. If so, remove all prices.
         let mut left = if priced > own { priced } else { released };
         for position in (0..self.additions.len()).rev() {
             let added = &mut self.additions[position];

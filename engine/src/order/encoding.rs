@@ -143,7 +143,8 @@ impl From<Order> for OrderResponse {
 
 impl From<OrderResponse> for Order {
     fn from(OrderResponse(mut first): OrderResponse) -> Self {
-        // The links are set last, because no units of pools must be subtracted from these lines.
+        // These lines already exclude the units that members take from pools. Set the links to the
+        // pools last, so that `join` does not subtract those units again.
         let extras = first.extras.take();
         let mut order = Order::join(first, []);
         order.extras = extras;

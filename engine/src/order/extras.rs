@@ -9,7 +9,7 @@ use crate::limits::ITEMS_MAX;
 use crate::pool::PoolLink;
 use crate::waiting_list::Listing;
 
-/// The optional parts of an order. An order without any has no such value.
+/// The optional parts of an order. If all are empty, the order stores `None` instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderExtras {
     /// Set if the order has joined a waiting list.
@@ -18,13 +18,13 @@ pub struct OrderExtras {
     pub position: Option<u32>,
     /// The pools of the order's items. Only the first shard keeps them.
     pub pools: Vec<PoolLink>,
-    /// The keys of the lines on this shard. Responses have none.
+    /// The keys of the lines on this shard. Empty in responses.
     pub keys: Vec<OrderKey>,
     /// The units that exchanges have added, oldest first. The first shard keeps those of the whole
     /// order, and every other shard those of its own lines.
     pub additions: Vec<Addition>,
-    /// The promotions on this shard for which the order counts as unpaid, although it did not
-    /// expire with their units (`unpaid_counts_cancels`). Responses have none.
+    /// The promotions on this shard that count the order as unpaid because of
+    /// `unpaid_counts_cancels`. Ordinary expiry is counted separately. Empty in responses.
     pub abandoned: Vec<PromotionId>,
 }
 
@@ -64,7 +64,7 @@ impl OrderExtras {
         self.pools.iter().any(|link| link.pool == *id)
     }
 
-    /// The number of order items that take as many bytes, for estimating the size of a record.
+    /// The size of these parts, counted in order items, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
         self.pools.len() + self.keys.len().div_ceil(2) + self.additions.len() + self.abandoned.len()
     }
@@ -81,18 +81,18 @@ impl SubOrder {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }
 
-    /// The number of order items that take as many bytes, for estimating the size of a record.
+    /// The sub-order's size, counted in order items, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
         2 + self.all_items().len() + self.extras().item_count() + self.refund_item_count()
     }
 
-    /// How many sub-orders this one counts as in the budget of a purge.
+    /// The sub-order's cost in the purge budget. A typical sub-order costs 1.
     pub(crate) fn purge_weight(&self) -> usize {
         let lines = self.all_items().len().div_ceil(ITEMS_MAX);
         lines + (self.extras().item_count() + self.refund_item_count()) / (ITEMS_MAX / 2)
     }
 
-    /// The number of order items that take as many bytes as its refund.
+    /// The size of its refund, counted in order items.
     pub(crate) fn refund_item_count(&self) -> usize {
         self.refund
             .as_ref()

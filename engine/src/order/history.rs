@@ -8,8 +8,8 @@ use crate::ids::{PromotionId, ShardIndex};
 use crate::limits::{ITEMS_MAX, ORDER_LINES_MAX};
 
 impl Order {
-    /// Drops the oldest emptied lines that `may_drop` allows, and merges the oldest additions, as
-    /// far as the limits require. Returns whether the order is within the limits.
+    /// Shrinks the order until it is within the size limits. Drops the oldest emptied lines that
+    /// `may_drop` allows, and merges the oldest additions. Returns whether that was enough.
     pub(crate) fn trim_history(
         &mut self,
         shard_of: impl Fn(&PromotionId) -> ShardIndex,

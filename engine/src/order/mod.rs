@@ -82,7 +82,7 @@ impl UnitPrice {
         })
     }
 
-    /// The currency, as a value.
+    /// The currency in its typed form.
     pub fn currency_code(self) -> Currency {
         Currency(self.currency)
     }
@@ -135,9 +135,9 @@ impl ReturnReason {
         }
     }
 
-    /// Whether `unpaid_counts_cancels` counts a line of a held order that is returned for this
-    /// reason. A line without units counts on expiry too, or a buyer could empty it just before the
-    /// deadline.
+    /// Whether a held order's line counts as unpaid under `unpaid_counts_cancels` when the order is
+    /// returned for this reason. An emptied line counts on expiry. Otherwise a buyer could avoid
+    /// the limit by emptying the line just before the deadline.
     pub fn abandons_line(self, has_units: bool) -> bool {
         self == ReturnReason::User || self == ReturnReason::Expired && !has_units
     }
@@ -298,8 +298,8 @@ pub struct SubOrder {
     /// The original grant, if the pin or the quantities have changed since. Only the first shard
     /// keeps it.
     pub as_granted: Option<Box<AsGranted>>,
-    /// The unit prices of [all items](SubOrder::all_items). A shard knows only those of its own
-    /// items.
+    /// The unit prices of [all items](SubOrder::all_items). Items on other shards have no price
+    /// here.
     pub prices: Prices,
     pub extras: Option<Box<OrderExtras>>,
     /// The refunds of the lines on this shard. Only the first shard keeps the time of payment.

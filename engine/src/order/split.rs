@@ -150,8 +150,8 @@ impl Order {
     }
 }
 
-/// The link of one sub-order to the others. It keeps what the former two-phase commit recorded in
-/// `earlier`.
+/// The link of one sub-order to the others. The fields of the former two-phase commit are copied
+/// from `earlier`, the order's previous link.
 fn link_of(whole: &SubOrder, earlier: Option<&SubOrderLink>, is_first: bool) -> SubOrderLink {
     let told = match earlier.map(|link| &link.role) {
         Some(CartRole::First { told, .. }) => *told,

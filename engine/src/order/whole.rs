@@ -1,7 +1,7 @@
 //! A whole order: the one form in which responses, lists, exports and rebuilds see an order.
 //!
 //! Invariant: `items` has only what the buyer asked for, and is never empty. The units that those
-//! items take from pools are kept apart, so no reader can count a unit twice.
+//! items take from pools are stored separately, so no reader can count a unit twice.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -20,7 +20,7 @@ pub struct Order {
     pub order_id: OrderId,
     /// The buyer. `None` for a *tombstone*: an order that was cancelled before its grab arrived.
     pub buyer: Option<Buyer>,
-    /// The account of the grab, if the order has been transferred to another.
+    /// The original buyer, if the order has been transferred to another account.
     pub granted_pin: Option<Pin>,
     /// The buyer's items, in the order of the request. An item whose units were all released has a
     /// quantity of 0, and so has the one item of a tombstone.
@@ -100,7 +100,7 @@ impl Order {
         }
     }
 
-    /// Replaces the lines, and derives the items from them. The links to the pools must be set.
+    /// Replaces the lines, and derives the items from them. Set `extras.pools` first.
     pub(crate) fn set_lines(&mut self, lines: OrderLines) {
         let links = &self.extras().pools;
         (self.items, self.lines_with_pools) = if links.is_empty() {
@@ -154,7 +154,7 @@ impl Order {
         own.map(|link| &link.pool)
     }
 
-    /// Each pool of the items, with the units that they take from it.
+    /// Each pool of the order, with the units that the items take from that pool.
     pub fn pool_units(&self) -> Vec<(&PromotionId, u32)> {
         let links = &self.extras().pools;
         let mut pools: Vec<(&PromotionId, u32)> = Vec::new();

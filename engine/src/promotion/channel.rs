@@ -164,7 +164,7 @@ impl Channels {
         all.into_default()
     }
 
-    /// The same set, as the default for a request that named no channels.
+    /// Marks the set as the default, which applies when a request names no channels.
     #[must_use]
     pub fn into_default(mut self) -> Self {
         if self.has_declared() {
@@ -178,8 +178,8 @@ impl Channels {
         self.bits & BY_DEFAULT != 0
     }
 
-    /// Whether two requests asked for the same channels. The default is the same request, whichever
-    /// channels were declared at the time.
+    /// Whether two requests asked for the same channels. Two default sets always match, even if
+    /// different channels were declared at the time.
     pub(crate) fn is_same_request(&self, other: &Channels) -> bool {
         let is_default = |set: &Channels| set.is_declared_by_default() || *set == Channels::ALL;
         is_default(self) && is_default(other) || self.iter().eq(other.iter())

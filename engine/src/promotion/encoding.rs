@@ -1,9 +1,9 @@
 //! The stored form of a promotion, its terms, its limits and its waiting list.
 //!
 //! Records have no version byte, so a field cannot simply be added. Instead, an enum has replaced
-//! the last `Option` of each struct. Its first two variants are encoded like `None` and `Some`. Its
-//! last variant is a list of *tags*, one for each field that is set. A new field needs only a row
-//! at the end of its table of tags.
+//! the last `Option` of each struct. The enum's first two variants are encoded like `None` and
+//! `Some`. Its last variant is a list of *tags*, one for each field that is set. A new field needs
+//! only a row at the end of its table of tags.
 //!
 //! Invariant: a value is written in the oldest form that can hold it.
 
@@ -39,7 +39,7 @@ macro_rules! tags {
                 protocol
             }
 
-            /// Moves those fields into tags.
+            /// Moves the fields that differ from their default into tags.
             fn take_from(value: &mut $owner) -> Vec<Self> {
                 let mut tags = Vec::new();
                 $(if value.$field != <$type>::default() {
@@ -91,7 +91,7 @@ tags! {
     }
 }
 
-/// Stands in place of the size of a waiting list, which is never 0, if its tags follow.
+/// Stored instead of a waiting list's size, to show that tags follow. A real size is never 0.
 const TAGGED_LIST: u32 = 0;
 
 impl WaitingList {

@@ -38,11 +38,11 @@ pub struct Limits {
     pub ipv6_prefix: Option<u8>,
     /// The limited keys, sorted by name.
     pub per_key: Vec<KeyLimit>,
-    /// If set, the limits per pin, ip and key count only the grants of this many milliseconds.
+    /// If set, the limits per pin, ip and key count only grants in the last `period_ms`.
     pub period_ms: Option<u64>,
     /// Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
     pub unpaid_counts_cancels: bool,
-    /// Whether waiting orders do not count. Their limits are then checked when they are served.
+    /// If set, waiting orders use none of these limits. They are checked when they are served.
     pub ignores_waiting: bool,
 }
 
@@ -109,11 +109,11 @@ pub struct Terms {
     pub waiting_list: Option<WaitingList>,
     /// The draw. It needs a waiting list.
     pub draw: Option<Draw>,
-    /// The promotions from which every grant takes as many units.
+    /// The pools. A grant takes the same number of units from each of them.
     pub pools: Vec<PromotionId>,
     pub caller_rate: Option<CallerRate>,
-    /// The quantity of the last import that corrected it. The difference to the quantity at
-    /// creation is part of [`Counters::added`].
+    /// The quantity from the latest import, if an import has corrected the quantity. Its difference
+    /// from the original quantity is included in [`Counters::added`].
     pub imported_quantity: Option<u64>,
 }
 
@@ -285,13 +285,13 @@ pub struct Promotion {
 }
 
 impl Promotion {
-    /// The quantity that it was created with, or that an import has corrected since.
+    /// The quantity at creation, or the corrected quantity from the latest import.
     pub fn imported_quantity(&self) -> u64 {
         let corrected = self.terms.imported_quantity;
         corrected.unwrap_or(self.counters.original)
     }
 
-    /// Whether it was created with these values, so that a create with them is a retry.
+    /// Whether the promotion was created with these values. If so, a second create is a retry.
     pub fn was_created_with(&self, quantity: u64, terms: &Terms) -> bool {
         let mut terms = terms.clone();
         // Every request has a new random seed, so only the time of a draw is compared.
@@ -311,7 +311,7 @@ impl Promotion {
             && self.terms.ends_at.is_some_and(|end| end <= ended_at)
     }
 
-    /// The state at `now`, given the smallest remainder of its pools.
+    /// The state at `now`, given the lowest remaining stock among its pools.
     pub fn state_with_pools(&self, pool_remaining: Option<u64>, now: UnixMs) -> PromotionState {
         match self.state(now) {
             PromotionState::Active if pool_remaining == Some(0) => PromotionState::SoldOut,
@@ -345,7 +345,7 @@ pub struct PromotionView {
     pub attempts: u64,
     /// The number of waiting entries, if the promotion has a waiting list.
     pub waiting: Since<14, u32>,
-    /// The smallest remainder of its pools, if it has pools. A pool that was purged counts as 0.
+    /// The lowest remaining stock among its pools, if it has any. A purged pool counts as 0.
     pub pool_remaining: Since<14, u64>,
 }
 
@@ -355,7 +355,7 @@ impl PromotionView {
         self.promotion.state_with_pools(self.pool_remaining.0, now)
     }
 
-    /// The smallest remainder of the promotion and its pools.
+    /// The lowest remaining stock among the promotion and its pools.
     pub fn available(&self) -> u64 {
         let remaining = self.promotion.counters.remaining;
         remaining.min(self.pool_remaining.0.unwrap_or(remaining))

@@ -11,8 +11,8 @@ use crate::money::Booking;
 use crate::order::{CartRole, GrantedItems, items_of};
 use crate::routing::murmur_hash_64a;
 
-/// Pairs each of a shard's records with the booking that follows it. A booking is no flow or event
-/// of its own.
+/// Pairs each of a shard's records with the booking that follows it. A booking is not a separate
+/// flow or event.
 pub fn with_bookings(
     records: Vec<FlowRecord>,
 ) -> impl Iterator<Item = (FlowRecord, Option<Box<Booking>>)> {
@@ -66,7 +66,7 @@ impl OrderReplaced {
 }
 
 impl GrantRecord {
-    /// For a sub-order of several, sets the attempt id and returns the `sealed` flow. Consumers may
+    /// For a multi-shard order, sets the attempt id and returns the `sealed` flow. Consumers may
     /// group the sub-orders of an order by attempt id. So all sub-orders get the same id, and other
     /// orders get different ids.
     fn seal(&mut self) -> Option<FlowRecord> {

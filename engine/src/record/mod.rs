@@ -60,7 +60,7 @@ pub enum FlowRecord {
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
-        /// The previous state: held, or tentative on another shard.
+        /// The previous state: held, or tentative for a legacy sub-order outside the first shard.
         from: OrderState,
         at: UnixMs,
     },
@@ -132,7 +132,7 @@ pub enum FlowRecord {
     PromotionCalledOff(CallOff),
     /// The money that the previous record moved. Consumers see it as a part of that record's flow.
     Booked(Box<Booking>),
-    /// The revenue of a promotion that is older than the bookings was counted from its orders.
+    /// Sets the revenue of a promotion that was created before the cluster wrote bookings.
     RevenueCounted(Box<RevenueCounted>),
 }
 
@@ -181,8 +181,8 @@ impl PlacedOrder {
     }
 }
 
-/// A sub-order before and after a decision. The difference between the units that they hold is
-/// granted or returned.
+/// A sub-order before and after a decision. If it holds more units afterwards, the difference is
+/// granted. If it holds fewer, the difference is returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderReplaced {
     /// The sub-order before. `None` if an exchange brings the order to this shard.
@@ -212,8 +212,9 @@ impl OrderReplaced {
         self.changes_entry() && before.is_some_and(|before| before.state != self.after.state)
     }
 
-    /// The keys that readers see: all of a served order, or those that an exchange added. The
-    /// other keys may be those of a former owner, whose erasure would not redact this record.
+    /// The keys that readers see: all keys of a served order, or those that an exchange added.
+    /// Other keys may belong to a former owner, and erasing that owner would not redact this
+    /// record.
     pub fn new_keys(&self) -> impl Iterator<Item = &OrderKey> {
         let before = self.before.as_ref().filter(|_| !self.is_grant());
         let known = before.map_or(&[][..], |before| &before.extras().keys);

@@ -26,8 +26,8 @@ impl FlowRecord {
             FlowRecord::OrderReplaced(replaced) if replaced.changes_entry() => {
                 protocol::LIST_OPTIONS
             }
-            // Other records can hold later values too. But those stem from the terms or from these
-            // records, so the cluster uses their protocol already.
+            // Other records can also hold values of a newer protocol. But those values come from
+            // the terms or from these two records, so the cluster already uses that protocol.
             FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => protocol::FAIR_SALES,
             FlowRecord::PromotionClosed { .. }
             | FlowRecord::Granted(_)
@@ -151,7 +151,7 @@ impl FlowRecord {
         }
     }
 
-    /// Whether it pays, returns or changes a sub-order, so that a booking may follow it.
+    /// Whether the record pays, returns or changes a sub-order. Only then may a booking follow it.
     pub(crate) fn may_have_booking(&self) -> bool {
         matches!(
             self,

@@ -157,7 +157,7 @@ impl Replica {
     /// include it already, and the replica must have all shards.
     pub fn insert_order(&mut self, mut order: Order) -> Result<(), ApplyError> {
         let shard_of = |id: &_| shard_of(id).shard_index();
-        // A copy of the order may have kept emptied lines that the order itself had dropped.
+        // The order comes from a copy, which may still have emptied lines that the shards dropped.
         let abandoned = order.extras().abandoned.clone();
         order.trim_history(shard_of, |id| !abandoned.contains(id));
         let mut sub_orders = order.split(shard_of, None).into_iter();
@@ -170,8 +170,8 @@ impl Replica {
         self.shards().map(Shard::order_count).sum()
     }
 
-    /// Builds the Bloom filters of all orders. A sequencer does that itself if it gets a replica
-    /// without them, but its thread is blocked in the meantime.
+    /// Builds the Bloom filters of all orders. If this is not called, the sequencer builds them
+    /// when it gets the replica, which blocks the sequencer's thread.
     pub fn build_filters(&mut self, executor: &dyn Executor) {
         let filters = Filters::sized_for(self.shards());
         self.filters = Some(filters.clone());

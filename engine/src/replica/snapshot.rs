@@ -28,8 +28,8 @@ const HEAD_VERSION: u8 = 2;
 /// so older nodes never get this version.
 const HEAD_VERSION_AUDIT: u8 = 3;
 
-/// Encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
-/// takes several waves. Unit tests use a size that their small shards exceed.
+/// The encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
+/// takes several waves. In unit tests it is small, so that their shards take several waves too.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
 /// The most bytes that one wave buffers for all threads together.

@@ -69,8 +69,8 @@ impl<R> Sequencer<R> {
     /// Ends the batch. Its accepted changes become one change set, which is pending from now on.
     ///
     /// `has_lease` is whether this node holds the leader lease, checked after all commands were
-    /// decided. Without the lease, a reply becomes `unavailable` unless this batch has a record,
-    /// whose commit proves that this node was still the leader.
+    /// decided. Without the lease, a reply becomes `unavailable` unless this batch has a record. In
+    /// that case, the commit proves that this node was still the leader.
     pub fn end_batch(&mut self, has_lease: bool) {
         self.release_awaiting_lease(has_lease);
         let Some(write_session) = self.write_session.filter(|_| !self.batch.is_empty()) else {
@@ -163,8 +163,8 @@ impl<R> Sequencer<R> {
     /// Releases the replies that were decided before the batch had a record.
     ///
     /// Such a reply is valid only if this node was still the leader. Either the lease or the commit
-    /// of this batch's change set proves that. The commit of an earlier change set does not,
-    /// because a new leader may commit that change set and sell more units.
+    /// of this batch's change set proves that. The commit of an earlier change set is no proof: a
+    /// new leader may commit that change set and sell more units.
     fn release_awaiting_lease(&mut self, has_lease: bool) {
         let replies = self.batch.awaiting_lease.drain(..);
         match self.pending.back_mut() {

@@ -1,4 +1,4 @@
-//! Has the shard actors decide the submitted commands in parallel. A batch calls
+//! Runs the shard actors, which decide the submitted commands in parallel. A batch calls
 //! [`Sequencer::decide`] one or more times, and each call has four steps:
 //!
 //! 1. **Find the shards** that each command requires, in parallel.
@@ -121,7 +121,8 @@ impl<R> Sequencer<R> {
                 ties_shards,
             } in unit
             {
-                // The shards were found before the earlier commands could set up pools or entries.
+                // The shards were found before any submitted command was decided. An earlier
+                // command may tie more shards together, by setting pools or joining a waiting list.
                 if tied.intersects(task.required) {
                     task.required |= tied;
                 }
@@ -156,8 +157,8 @@ impl<R> Sequencer<R> {
     /// Adds what the actors accepted to the batch, and queues a reply for each chunk.
     fn collect(&mut self, outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
-        // Replies from this chunk on wait for the batch's change set to commit. Earlier replies
-        // were decided before the batch had a record, so they wait for the lease.
+        // The index of the first chunk whose reply waits for the change set to commit. Earlier
+        // replies were decided before the batch had a record, so they wait for the lease.
         let mut first_awaiting_commit = if self.batch.is_empty() { usize::MAX } else { 0 };
         for actor in actors.iter_mut() {
             let accepted = std::mem::take(&mut actor.accepted);

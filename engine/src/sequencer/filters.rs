@@ -11,15 +11,15 @@ use crate::change_set::ChangeSetId;
 use crate::key_filter::{CHUNK_KEYS, Filters};
 use crate::shard::Shard;
 
-/// The filters are rebuilt when one has more levels. Each level adds up to 0.3 % of false positives
-/// and a cache miss. The new filters take about ten times the keys before the next rebuild.
+/// The filters are rebuilt when one has more levels than this. Each level adds up to 0.3 % of false
+/// positives and a cache miss. The key count can grow about tenfold between rebuilds.
 const LEVELS_MAX: usize = 3;
 
 /// The filters are rebuilt above this many keys per order. An order has three: id, pin and ip.
 const KEYS_PER_ORDER_MAX: u64 = 6;
 
-/// A rebuild scans at most this many order slots for each key that it removes. After a large sale
-/// most slots are empty.
+/// A rebuild for purged keys waits until it can remove one key for this many order slots. It scans
+/// every slot, and after a large sale most slots are empty.
 const SLOTS_PER_KEY_MAX: u64 = 4;
 
 /// Order slots scanned in one step. That takes about as long as a batch of a few hundred grabs.
@@ -37,13 +37,14 @@ pub(super) struct Rebuild {
     /// The shard and the order slot to continue at.
     shard: usize,
     slot: u32,
-    /// The newest change set that was pending when the rebuild last scanned orders. The new filters
-    /// wait for it, because the orders that it purges still exist until it is committed.
+    /// The newest change set that was pending when the rebuild last scanned orders. The switch to
+    /// the new filters waits for it: the scan misses the orders that it purges, and they exist
+    /// until it commits.
     waits_for: Option<ChangeSetId>,
 }
 
 impl<R> Sequencer<R> {
-    /// Switches to filters with all orders of a new replica.
+    /// Replaces the filters with ones that contain all orders of a new replica.
     pub(super) fn register_keys(&mut self) {
         self.rebuild = None;
         if self.replica.filters.is_none() {

@@ -24,7 +24,7 @@ pub(super) struct RoutedCommand {
     pub(super) task: Task,
     /// The hash of its order id, if it is about an order.
     pub(super) order_key: Option<Key>,
-    /// Whether later commands on one of its shards may need its other shards too.
+    /// Whether this command may tie its shards together, so that later commands need all of them.
     pub(super) ties_shards: bool,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! These events are the sequencer's only information about leadership. A *write session* is a span
 //! of time in which this node accepts writes. It starts when the log delivers the no-op entry that
-//! this node proposed as leader. All earlier entries are applied by then. The session ends when
-//! anything from another node takes effect.
+//! this node proposed as leader. All earlier entries are applied by then. The session ends when an
+//! entry or a snapshot from another node takes effect.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ impl<R> Sequencer<R> {
                 break;
             } else {
                 // A skipped change set: its predecessor was never committed, or comes later. If
-                // this node proposed it, no other event will report that.
+                // this node proposed the change set, no other event will report the skip.
                 self.replica.skipped_entries.push(index);
                 self.handle_refused(change_set_id)?;
             }

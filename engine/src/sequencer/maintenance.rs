@@ -41,8 +41,8 @@ impl<R> Sequencer<R> {
         Ok(self.legacy_orders_from.is_none())
     }
 
-    /// Expires unpaid orders, up to a budget. The clock may be up to `clock_error_ms` ahead, so an
-    /// order expires only that long after its deadline.
+    /// Expires unpaid orders, up to a budget. The clock may be up to `clock_error_ms` ahead, so
+    /// each expiry is delayed by that much.
     pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
@@ -73,7 +73,7 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(false);
         }
-        // A purge would remove orders that the count needs.
+        // Purging waits for the revenue count, which needs the old orders.
         let may_purge = self.count_earlier_revenue()?;
         let now = self.batch.context.now;
         let (mut orders, mut promotions) = (0, 0);
@@ -92,8 +92,8 @@ impl<R> Sequencer<R> {
 
     /// Reopens promotions that a wrong clock has ended, while the batch's change set has space.
     ///
-    /// `latest` is the batch's time, or a later time that is known to have passed. It prevents a
-    /// clock that is far behind from reopening a sale that is over.
+    /// `latest` is the batch's time, or a later time that is known to have passed. Without it, a
+    /// clock that is far behind could reopen a finished sale.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
@@ -114,14 +114,14 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Counts the revenue of promotions that are older than the bookings, once the cluster's
-    /// protocol allows it. Returns false if the next batch has to continue.
+    /// Counts the revenue of promotions that were created before the cluster wrote bookings, once
+    /// the protocol allows it. Returns false if the next batch has to continue.
     fn count_earlier_revenue(&mut self) -> Result<bool, Fatal> {
         if self.batch.context.protocol_version < protocol::EXACT_MONEY {
             return Ok(true);
         }
         let (now, mut budget) = (self.batch.context.now, REVENUE_SCAN_BUDGET);
-        // The order is fixed, so that only one shard at a time has a count in memory.
+        // Visit the shards in a fixed order, so that only one at a time has a count in memory.
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             if !self.replica.shard(shard).has_uncounted_revenue() {
                 continue;

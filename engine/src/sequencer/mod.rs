@@ -1,4 +1,4 @@
-//! The sequencer: puts commands in order, has the shard actors decide them, and proposes the
+//! The sequencer: puts commands in order, runs the shard actors that decide them, and proposes the
 //! results to the log. It is a pure state machine.
 //!
 //! Its caller is the sequencer's task in the `raft` crate, which feeds it two streams. The log
@@ -9,8 +9,8 @@
 //! The shards are ahead of the log by the *pending* change sets, so replies wait:
 //!
 //! - The reply to an accepted command waits until its change set is committed.
-//! - A refusal, an idempotent replay or a read waits until every change set that was pending when
-//!   it was decided is committed. If none was pending, it is sent at once.
+//! - A refusal, an idempotent replay or a read waits for the change sets that were pending when it
+//!   was decided. It is sent once all are committed, or at once if none was pending.
 //!
 //! Invariant: no reply shows a state that a failover could undo. To ensure that, the oldest pending
 //! change set always follows the last applied change set, and every other pending change set
@@ -89,7 +89,7 @@ struct Pending<R> {
     replies: Vec<DeferredReply<R>>,
 }
 
-/// The current batch. Its records are with the actors until it ends.
+/// The current batch. The actors keep its records until the batch ends.
 #[derive(Debug)]
 struct CurrentBatch<R> {
     context: DecisionContext,
@@ -133,7 +133,7 @@ pub struct Sequencer<R> {
     legacy_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next batch.
     first_to_expire: usize,
-    /// The waiting lists that the next batch visits even if it does not change them.
+    /// The waiting lists that the next batch must visit, in addition to those that it changes.
     lists_to_visit: Vec<ListRef>,
 }
 

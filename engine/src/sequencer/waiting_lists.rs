@@ -1,5 +1,5 @@
-//! Serves the waiting lists at the end of a batch, so that the log entry that frees units also
-//! gives them away. The sequencer's thread does this, because pools tie any shards together.
+//! Serves the waiting lists at the end of a batch, so that freed units go to waiting orders in the
+//! same log entry. It runs on the sequencer's thread, because pools can tie any shards together.
 //!
 //! Invariants:
 //! - Among the lists that share a promotion, the oldest entry that fits is served first. No younger
@@ -17,7 +17,7 @@ use crate::limits::WAITING_BUDGET;
 use crate::shard::{KeptUnits, ListRef, Records};
 
 impl<R> Sequencer<R> {
-    /// Performs the draws that are due, serves the entries that fit, and returns the entries of
+    /// Performs the draws that are due, serves the entries that fit, and dismisses the entries of
     /// closed lists. Call it last in every batch. Work beyond its budget is left to the next batch.
     pub fn serve_waiting_lists(&mut self) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
@@ -32,7 +32,7 @@ impl<R> Sequencer<R> {
             while budget > 0
                 && let Some(records) = self.shard_set().dismissal_records(list, now)
             {
-                // These records are small, but the number of records is limited too.
+                // Count the items twice, so that the budget also bounds the number of records.
                 budget = budget.saturating_sub(2 * self.accept_items(&records)?.max(1));
             }
         }
@@ -74,7 +74,7 @@ impl<R> Sequencer<R> {
         let mut oldest: BinaryHeap<_> = next.map(Reverse).collect();
         let mut budget = WAITING_BUDGET;
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
-        // The promotions whose next entry must wait for the next batch. No later entry may pass it.
+        // The promotions whose next entry must wait for the next batch. No entry may overtake it.
         let mut postponed: BTreeSet<PromotionId> = BTreeSet::new();
         while budget > 0
             && let Some(Reverse(expected)) = oldest.pop()
@@ -102,7 +102,7 @@ impl<R> Sequencer<R> {
                 continue;
             }
             let records = shards.serving_records(entry, now);
-            // An entry that is over a limit has small records, but their number is limited too.
+            // Count at least two items per record, so that the budget also bounds their number.
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;
             budget = budget.saturating_sub(items);
