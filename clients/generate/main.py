@@ -60,7 +60,7 @@ def go() -> Lines:
         declarations = dict(RELEASED["go"].get(name, {}))
         for key in (key for key in fields if key not in inherited):
             declarations.setdefault(key, go_declaration(fields[key], schema not in RESPONSES))
-        members = [f"\t{embedded}"] if embedded else []
+        members = ["\t_ extensible", *([f"\t{embedded}"] if embedded else [])]
         for key, declaration in declarations.items():
             go_type, _, option = declaration.partition(" ")
             tag = {"": key, "omitempty": f"{key},omitempty", "-": "-"}[option]
@@ -240,7 +240,7 @@ def java_codes() -> Lines:
 
 
 FILES = {
-    "go/types.go": go,
+    "go/v2/types.go": go,
     "python/src/qiang/_types.py": python,
     "python/src/qiang/_codes.py": python_codes,
     "typescript/src/types.ts": typescript,

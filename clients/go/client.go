@@ -1,23 +1,16 @@
-// Package qiang is a client for the qiang flash-sale engine, with automatic batching and failover.
-//
-// A business refusal such as sold_out is a result. An error is an [*APIError], or wraps
-// [ErrUnavailable] or [ErrOutcomeUnknown].
+// Package qiang is the first API of the client for the qiang flash-sale engine. It wraps [qiang/v2],
+// and so shares its behaviour. Its structs never gain fields. New programs should import v2.
 package qiang
 
 import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"iter"
 	"log/slog"
-	"maps"
-	"net/http"
-	"net/url"
-	"sync/atomic"
 	"time"
+
+	v2 "qiang/v2"
 )
 
 // Config configures a Client. Only Nodes is required.
@@ -26,9 +19,6 @@ type Config struct {
 	Nodes []string
 	// Token is the bearer token.
 	Token string
-	// TokenFunc returns the current token for each request, in place of Token. It must not block,
-	// and may be called concurrently. After an error, nothing is sent and the call retries.
-	TokenFunc func() (string, error)
 	// TLS can name a private CA, for example.
 	TLS *tls.Config
 	// Timeout is the deadline of a call whose context has none. It includes all retries.
@@ -37,16 +27,8 @@ type Config struct {
 	// HedgeDelay is how long a node may be silent before a health check, and how long that check
 	// may take. The default is 300 ms.
 	HedgeDelay time.Duration
-	// CancelAbandoned cancels a grab that may still be granted after its call has ended. This is safe
-	// only if you never repeat a grab, because an aborted repeat would cancel the first grant.
-	CancelAbandoned bool
-	// KeepAbandoned overrides CancelAbandoned.
-	//
-	// Deprecated: Abandoned grabs are kept by default.
+	// KeepAbandoned has no effect, because abandoned grabs are always kept. See [v2.Config] for more.
 	KeepAbandoned bool
-	// OnAttempt receives each attempt with the context of its call, for your metrics or traces. It
-	// must not block, and may be called concurrently.
-	OnAttempt func(context.Context, Attempt)
 	// Logger receives failures of background work. The default is slog.Default().
 	Logger *slog.Logger
 }
@@ -54,172 +36,135 @@ type Config struct {
 // Client is a client for one cluster. Share it among all goroutines: only the calls of one client
 // are batched together.
 type Client struct {
-	config    Config
-	transport *transport
-	batcher   *batcher
-	orders    orderQueues
-	closing   atomic.Bool
-	abort     context.CancelFunc
+	client  *v2.Client
+	timeout time.Duration
 }
-
-var errClosed = fmt.Errorf("%w: the client is closed", ErrUnavailable)
 
 // NewClient checks the configuration. It does not connect yet.
 func NewClient(config Config) (*Client, error) {
-	nodes, err := parseNodes(config.Nodes)
+	client, err := v2.NewClient(convert[v2.Config](config))
 	if err != nil {
 		return nil, err
 	}
-	if err := checkToken(config.Token); err != nil {
-		return nil, err
-	}
-	if config.Timeout < 0 || config.HedgeDelay < 0 {
-		return nil, errors.New("qiang: Timeout and HedgeDelay must not be negative")
-	}
-	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
-	config.HedgeDelay = cmp.Or(config.HedgeDelay, 300*time.Millisecond)
-	config.Logger = cmp.Or(config.Logger, slog.Default())
-	open, abort := context.WithCancel(context.Background())
-	t := &transport{
-		nodes:  nodes,
-		config: config,
-		open:   open,
-		http: &http.Client{
-			Transport: &http.Transport{
-				TLSClientConfig:     config.TLS,
-				TLSHandshakeTimeout: 10 * time.Second,
-				MaxIdleConnsPerHost: 256,
-				IdleConnTimeout:     5 * time.Second, // below the node's idle timeout of 10 s
-			},
-			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		},
-	}
-	client := &Client{config: config, transport: t, batcher: newBatcher(t), abort: abort}
-	client.orders.last = map[string]chan struct{}{}
-	return client, nil
+	return &Client{client, cmp.Or(config.Timeout, v2.DefaultTimeout)}, nil
 }
 
-// Close rejects new calls, and waits up to the timeout for calls on orders and for background
-// cancels. It always returns nil.
-func (c *Client) Close() error {
-	c.closing.Store(true)
-	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
-	defer cancel()
-	c.orders.drain(ctx)
-	c.abort()
-	c.transport.http.CloseIdleConnections()
-	return nil
+// V2 returns the wrapped client, which has the newer methods and fields. The calls of both clients
+// share batches, and closing one closes both.
+func (c *Client) V2() *v2.Client { return c.client }
+
+// Close calls [v2.Client.Close].
+func (c *Client) Close() error { return c.client.Close() }
+
+// Grab calls [v2.Client.Grab].
+func (c *Client) Grab(ctx context.Context, grab Grab) (GrabResult, error) {
+	granted, err := c.client.Grab(ctx, convertGrab(grab))
+	return convertGrabResult(granted), convertError(err)
 }
 
-// deadline returns the deadline of a call that starts now.
-func (c *Client) deadline(ctx context.Context) time.Time {
-	if deadline, ok := ctx.Deadline(); ok {
-		return deadline
-	}
-	return time.Now().Add(c.config.Timeout)
+// GrabOrWait calls [v2.Client.GrabOrWait].
+func (c *Client) GrabOrWait(ctx context.Context, grab Grab) (GrabOrWaitResult, error) {
+	return result[GrabOrWaitResult](c.client.GrabOrWait(ctx, convertGrab(grab)))
 }
 
-// execute sends a request that is not batched, with retries.
-func (c *Client) execute(ctx context.Context, deadline time.Time, req request) (reply, error) {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	kind := idempotent
-	if req.method == http.MethodGet {
-		kind = read
-	} else if req.once {
-		kind = once
-	}
-	return c.transport.retry(ctx, deadline, req.route(), kind, func() reply { return c.transport.exchange(ctx, req) })
+// Confirm calls [v2.Client.Confirm].
+func (c *Client) Confirm(ctx context.Context, orderID string) (OrderResult, error) {
+	return result[OrderResult](c.client.Confirm(ctx, orderID))
 }
 
-// call is a whole call that does not concern an order. It returns the node that responded.
-func (c *Client) call(ctx context.Context, req request, response any) (*node, error) {
-	if c.closing.Load() {
-		return nil, errClosed
-	}
-	result, err := c.execute(ctx, c.deadline(ctx), req)
-	if err != nil {
-		return nil, err
-	}
-	return result.node, decode(req.method, result, response)
+// Cancel calls [v2.Client.Cancel].
+func (c *Client) Cancel(ctx context.Context, orderID string, cancel Cancel) (OrderResult, error) {
+	return result[OrderResult](c.client.Cancel(ctx, orderID, convert[v2.Cancel](cancel)))
 }
 
-func decode(method string, result reply, response any) error {
-	if result.problem != nil {
-		return &APIError{*result.problem}
-	}
-	err := json.Unmarshal(result.body, response)
-	if err == nil {
-		return nil
-	}
-	class := ErrOutcomeUnknown
-	if method == http.MethodGet {
-		class = ErrUnavailable
-	}
-	return &requestError{fmt.Errorf("%w: the response is malformed: %w", class, err), result.requestID}
+// GetOrder calls [v2.Client.GetOrder].
+func (c *Client) GetOrder(ctx context.Context, orderID string) (Order, error) {
+	return result[Order](c.client.GetOrder(ctx, orderID))
 }
 
-// untilDone repeats a request that works in steps, and returns the response to each step.
-func untilDone[T any](ctx context.Context, c *Client, name string, req request) (steps []T, err error) {
-	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
-	defer cancel()
+// ChangeOrder calls [v2.Client.ChangeOrder].
+func (c *Client) ChangeOrder(ctx context.Context, orderID string, change OrderChange) (OrderResult, error) {
+	return result[OrderResult](c.client.ChangeOrder(ctx, orderID, convert[v2.OrderChange](change)))
+}
+
+// ListOrders calls [v2.Client.ListOrders].
+func (c *Client) ListOrders(ctx context.Context, filter OrderFilter) iter.Seq2[Order, error] {
+	return results[Order](c.client.ListOrders(ctx, convert[v2.OrderFilter](filter)))
+}
+
+// CreatePromotion calls [v2.Client.CreatePromotion].
+func (c *Client) CreatePromotion(ctx context.Context, promotion NewPromotion) (Promotion, error) {
+	return result[Promotion](c.client.CreatePromotion(ctx, convert[v2.NewPromotion](promotion)))
+}
+
+// GetPromotion calls [v2.Client.GetPromotion].
+func (c *Client) GetPromotion(ctx context.Context, id string) (Promotion, error) {
+	return result[Promotion](c.client.GetPromotion(ctx, id))
+}
+
+// ListPromotions calls [v2.Client.ListPromotions].
+func (c *Client) ListPromotions(ctx context.Context, filter PromotionFilter) iter.Seq2[Promotion, error] {
+	return results[Promotion](c.client.ListPromotions(ctx, convert[v2.PromotionFilter](filter)))
+}
+
+// ChangePromotion calls [v2.Client.ChangePromotion]. It keeps the stored options that Limits and
+// WaitingList have no field for, so it reads the promotion before it changes either.
+func (c *Client) ChangePromotion(ctx context.Context, id string, change PromotionChange) (Promotion, error) {
+	if change.Limits == nil && change.WaitingList == nil {
+		return result[Promotion](c.client.ChangePromotion(ctx, id, convert[v2.PromotionChange](change)))
+	}
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
 	for {
-		var body json.RawMessage
-		var step T
-		progress := struct{ Done bool }{Done: true}
-		if _, err = c.call(ctx, req, &body); err == nil {
-			result := reply{body: body}
-			err = cmp.Or(decode(req.method, result, &step), decode(req.method, result, &progress))
-		}
-		if err != nil && len(steps) > 0 {
-			// The cause is not wrapped, because the call did not end with its class.
-			incomplete := fmt.Errorf("%w: the %s may be incomplete: %v", ErrOutcomeUnknown, name, err)
-			return nil, &requestError{incomplete, RequestID(err)}
-		}
+		stored, err := c.client.GetPromotion(ctx, id)
 		if err != nil {
-			return nil, err
+			return Promotion{}, convertError(err)
 		}
-		if steps = append(steps, step); progress.Done {
-			return steps, nil
+		changed, err := c.client.ChangePromotion(ctx, id, withStoredOptions(change, stored))
+		// After a conflict that the caller did not ask about, nothing was done and the options may differ.
+		rejected, ok := err.(*v2.APIError)
+		if !ok || rejected.Code != v2.CodeVersionConflict || change.ExpectedVersion != 0 {
+			return result[Promotion](changed, err)
 		}
 	}
 }
 
-type listPage struct {
-	Orders     []Order     `json:"orders"`
-	Promotions []Promotion `json:"promotions"`
-	Next       string      `json:"next"`
-	MayRepeat  bool        `json:"may_repeat"`
+func withStoredOptions(change PromotionChange, stored v2.Promotion) (full v2.PromotionChange) {
+	if change.Limits != nil {
+		full.Limits = stored.Limits
+	}
+	if change.WaitingList != nil {
+		full.WaitingList = stored.WaitingList
+	}
+	change.ExpectedVersion = cmp.Or(change.ExpectedVersion, stored.Version)
+	overwrite(&full, change)
+	return full
 }
 
-// pages reads a list. An error ends the sequence.
-func (c *Client) pages(ctx context.Context, path string, filter url.Values) iter.Seq2[listPage, error] {
-	return func(yield func(listPage, error) bool) {
-		values := maps.Clone(filter)
-		req := request{method: http.MethodGet}
-		for mayRepeat := false; ; {
-			req.path = path + "?" + values.Encode()
-			var page listPage
-			var err error
-			// A node remembers the lists that it serves, so all pages come from the same node.
-			req.node, err = c.call(ctx, req, &page)
-			var rejected *APIError
-			if errors.As(err, &rejected) && rejected.Code == "orders_moved" && values.Has("after") {
-				// The new leader stores the orders in another sequence, so the list starts again.
-				values.Del("after")
-				mayRepeat = true
-				continue
-			}
-			if err != nil {
-				yield(listPage{}, err)
-				return
-			}
-			mayRepeat = mayRepeat || page.MayRepeat
-			page.MayRepeat = mayRepeat
-			if !yield(page, nil) || page.Next == "" {
-				return
-			}
-			values.Set("after", page.Next)
-		}
-	}
+// StopPromotion calls [v2.Client.StopPromotion].
+func (c *Client) StopPromotion(ctx context.Context, id string) (Promotion, error) {
+	return result[Promotion](c.client.StopPromotion(ctx, id))
+}
+
+// ResumePromotion calls [v2.Client.ResumePromotion].
+func (c *Client) ResumePromotion(ctx context.Context, id string) (Promotion, error) {
+	return result[Promotion](c.client.ResumePromotion(ctx, id))
+}
+
+// CallOffPromotion calls [v2.Client.CallOffPromotion].
+func (c *Client) CallOffPromotion(ctx context.Context, id string, refund bool) (Promotion, error) {
+	return result[Promotion](c.client.CallOffPromotion(ctx, id, refund))
+}
+
+// DeletePromotion calls [v2.Client.DeletePromotion].
+func (c *Client) DeletePromotion(ctx context.Context, id string) (Promotion, error) {
+	return result[Promotion](c.client.DeletePromotion(ctx, id))
+}
+
+// Availability calls [v2.Client.Availability].
+func (c *Client) Availability(ctx context.Context, promotionID string) (Availability, error) {
+	return result[Availability](c.client.Availability(ctx, promotionID))
 }

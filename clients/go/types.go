@@ -1,700 +1,248 @@
-// Code generated: @generated from server/openapi.json by clients/generate/main.py. DO NOT EDIT.
-
 package qiang
 
-import (
-	"encoding/json"
-	"time"
-)
+// These structs never change, because programs write them without field names. New fields go to v2.
 
-// The order id is the idempotency key: a retry with the same id and content returns the original result.
-// Optional fields are not sent while they have their zero value.
+import "time"
+
+// Grab asks for units of one or more promotions.
 type Grab struct {
+	// OrderID is the idempotency key. Choose it before the call, and store it with your order.
 	OrderID string `json:"order_id"`
-
+	// Pin is the buyer's account id.
 	Pin string `json:"pin"`
-
-	// The buyer's IPv4 or IPv6 address. qiang trusts the value that the client sends.
-	IP string `json:"ip"`
-
-	Channel string `json:"channel"`
-
-	// All items are granted, or none. Items for the same promotion are summed first.
-	Items []Units `json:"items"`
-
-	// Up to four keys of the buyer, such as a card or a device, for `limits.per_key`. Only salted hashes are
-	// stored.
+	IP  string `json:"ip"`
+	// Channel is "app", "wechat", "qq", "web", or one that the cluster declares.
+	Channel string  `json:"channel"`
+	Items   []Units `json:"items"`
+	// Keys identifies the buyer for Limits.PerKey, such as {"card": fingerprint}.
 	Keys map[string]string `json:"keys,omitempty"`
 }
 
-// Optional fields are not sent while they have their zero value.
+// Units is a quantity of one promotion.
 type Units struct {
 	PromotionID string `json:"promotion_id"`
-
-	Quantity int64 `json:"quantity"`
+	Quantity    int64  `json:"quantity"`
 }
 
-// Optional fields are not sent while they have their zero value.
-type Cancel struct {
+// Item is a part of an order. It has a price if its promotion had one.
+type Item struct {
+	PromotionID string       `json:"promotion_id"`
+	Quantity    int64        `json:"quantity"`
+	PriceCents  *int64       `json:"price_cents"`
+	Currency    string       `json:"currency"`
+	Added       []AddedUnits `json:"added,omitempty"`
+}
+
+// AddedUnits are units that an exchange added to an item, at the price of that time. The item's
+// Quantity includes them.
+type AddedUnits struct {
+	Quantity   int64     `json:"quantity"`
+	PriceCents *int64    `json:"price_cents"`
+	Currency   string    `json:"currency"`
+	At         time.Time `json:"at"`
+}
+
+// GrantedItem is an item with the units that remained after its grab.
+type GrantedItem struct {
+	Item
+	Remaining int64 `json:"remaining"`
+}
+
+// GrabResult is a grant or a business refusal.
+type GrabResult struct {
+	Granted bool   `json:"granted"`
+	OrderID string `json:"order_id"`
+	// Replayed means that an earlier attempt had been granted. This is a normal success.
+	Replayed bool          `json:"replayed"`
+	PayBy    time.Time     `json:"pay_by"`
+	Items    []GrantedItem `json:"items"`
+	// Refusal is set if the call returned no error and Granted is false.
+	Refusal *Problem `json:"refusal"`
+}
+
+// GrabOrWaitResult is a grant, a waiting order or a business refusal. If the call returned no error,
+// exactly one of Granted, Waiting and Refusal is set.
+type GrabOrWaitResult struct {
+	GrabResult
+	// Waiting means that the order is on a waiting list or in a draw. It holds no units.
+	Waiting bool `json:"waiting"`
+	// Position is the place on the list, from 1. It is nil before a draw.
+	Position *int64 `json:"position"`
+}
+
+// Order is a granted or waiting grab. An order that was cancelled before its grab has no buyer and
+// no items. After its buyer was erased, Pin and IP are empty.
+type Order struct {
+	OrderID string `json:"order_id"`
+	// State is "waiting", "held", "confirmed" or "returned".
+	State     string     `json:"state"`
+	Pin       string     `json:"pin"`
+	IP        string     `json:"ip"`
+	Channel   string     `json:"channel"`
+	Items     []Item     `json:"items"`
+	GrantedAt *time.Time `json:"granted_at"`
+	PayBy     *time.Time `json:"pay_by"`
+	ClosedAt  *time.Time `json:"closed_at"`
+	// Reason is "user", "stock", "downstream", "expired" or "not_served" for a returned order.
 	Reason string `json:"reason"`
+	// Position is the place on the waiting list, from 1. It is nil before a draw, and off the list.
+	Position *int64 `json:"position"`
+	// DrawEntry means that the order entered a draw.
+	DrawEntry bool `json:"draw_entry"`
+	// Served means that the order was granted its units from a waiting list.
+	Served bool `json:"served"`
+}
 
-	// Cancel the order even if it is paid. Defaults to false.
+// OrderResult is the updated order or a business refusal.
+type OrderResult struct {
+	OK    bool  `json:"ok"`
+	Order Order `json:"order"`
+	// Refusal is set if the call returned no error and OK is false.
+	Refusal *Problem `json:"refusal"`
+}
+
+// Cancel describes the cancellation of an order.
+type Cancel struct {
+	// Reason is "user", "stock" or "downstream".
+	Reason string `json:"reason"`
+	// Refund is required to cancel a confirmed order.
 	Refund bool `json:"refund,omitempty"`
-
-	// The order's promotions. They allow cancelling an order whose grab has not arrived yet.
+	// With PromotionIDs, the cancel takes effect even if the grab has not arrived yet.
 	PromotionIDs []string `json:"promotion_ids,omitempty"`
 }
 
-// The desired state of the order. Omitted fields are unchanged. Optional fields are not sent while they have
-// their zero value.
+// OrderChange describes the desired state of an order. Zero values change nothing.
 type OrderChange struct {
-	// The quantities that the order keeps, with each promotion listed at most once. The other units of these items
-	// are returned. A waiting order shrinks, and keeps its position.
-	Items []Units `json:"items,omitempty"`
-
-	// Return units even if the order is paid. Defaults to false.
-	Refund bool `json:"refund,omitempty"`
-
-	// Whether returned units go back on sale. Defaults to true. If false, they are subtracted from `added`.
-	Restock *bool `json:"restock,omitempty"`
-
-	// The new payment deadline, at most 30 days after the grab. It has no effect on a paid order.
-	PayBy *time.Time `json:"pay_by,omitempty"`
-
-	// The new buyer account. The limits of that account apply.
-	Pin string `json:"pin,omitempty"`
-
-	// Target quantities that may be larger or new. They are decided together with `items`, and name other
-	// promotions.
+	// Items has the units to keep.
+	Items   []Units    `json:"items,omitempty"`
+	Refund  bool       `json:"refund,omitempty"`
+	Restock *bool      `json:"restock,omitempty"`
+	PayBy   *time.Time `json:"pay_by,omitempty"`
+	Pin     string     `json:"pin,omitempty"`
+	// Take has target quantities that may be larger or new. They are decided together with Items.
 	Take []Units `json:"take,omitempty"`
-
-	// The buyer's keys, if a promotion in `take` limits a key that the order lacks.
+	// Keys is needed if a promotion in Take limits a key that the order lacks.
 	Keys map[string]string `json:"keys,omitempty"`
-
-	// Swaps the units of a paid order one for one: the units in `take` get the prices of the released units. Their
-	// promotion may have reached its end time. Defaults to false.
-	KeepPrice *bool `json:"keep_price,omitempty"`
-
-	// Moves a waiting order to the front of its list. It has no effect on an order that holds its units.
-	Position int64 `json:"position,omitempty"`
 }
 
-// The settings of a promotion that can be changed. Optional fields are not sent while they have their zero
-// value.
+// OrderFilter selects orders. Zero values match all.
+type OrderFilter struct {
+	PromotionID string
+	Pin         string
+	State       string
+	PayBefore   time.Time
+}
+
+// Limits are the purchase limits of a promotion. Zero means no limit.
+type Limits struct {
+	PerOrder     int64 `json:"per_order,omitempty"`
+	PerPin       int64 `json:"per_pin,omitempty"`
+	PerIP        int64 `json:"per_ip,omitempty"`
+	UnpaidPerPin int64 `json:"unpaid_per_pin,omitempty"`
+	IPv6Prefix   int   `json:"ipv6_prefix,omitempty"`
+	// PerKey has the units for each value of a key, such as {"card": 1}.
+	PerKey map[string]int64 `json:"per_key,omitempty"`
+	// With PeriodMs, the limits per pin, IP address and key count only the grants of the last period.
+	PeriodMs            int64 `json:"period_ms,omitempty"`
+	UnpaidCountsCancels bool  `json:"unpaid_counts_cancels,omitempty"`
+}
+
+// WaitingList lets grabs wait for units.
+type WaitingList struct {
+	Max int64 `json:"max"`
+}
+
+// Draw shuffles the orders that enter before At. The server chooses Commitment and Seed, and reveals
+// the seed after the draw. Only At is sent.
+type Draw struct {
+	At         time.Time `json:"at"`
+	Commitment string    `json:"commitment,omitempty"`
+	Seed       string    `json:"seed,omitempty"`
+}
+
+// Price is the price of one unit.
+type Price struct {
+	OriginalCents  int64  `json:"original_cents"`
+	PromotionCents int64  `json:"promotion_cents"`
+	Currency       string `json:"currency"`
+}
+
+// Terms are the settings of a promotion that can be changed. Zero values are not sent.
 type Terms struct {
-	// At most 512 bytes.
-	Title string `json:"title,omitempty"`
-
-	StartsAt *time.Time `json:"starts_at,omitempty"`
-
-	EndsAt *time.Time `json:"ends_at,omitempty"`
-
-	Limits *Limits `json:"limits,omitempty"`
-
-	Rate *Rate `json:"rate,omitempty"`
-
-	// How long an unpaid order is held. Defaults to 1,200,000.
-	PaymentTimeoutMs int64 `json:"payment_timeout_ms,omitempty"`
-
-	// Defaults to the built-in channels and those that are declared at present.
-	Channels []string `json:"channels,omitempty"`
-
-	Price *Price `json:"price,omitempty"`
-
-	WaitingList *WaitingList `json:"waiting_list,omitempty"`
-
-	// Needs `waiting_list`.
+	Title            string       `json:"title,omitempty"`
+	StartsAt         *time.Time   `json:"starts_at,omitempty"`
+	EndsAt           *time.Time   `json:"ends_at,omitempty"`
+	Limits           *Limits      `json:"limits,omitempty"`
+	Rate             *Rate        `json:"rate,omitempty"`
+	PaymentTimeoutMs int64        `json:"payment_timeout_ms,omitempty"`
+	Channels         []string     `json:"channels,omitempty"`
+	Price            *Price       `json:"price,omitempty"`
+	WaitingList      *WaitingList `json:"waiting_list,omitempty"`
+	// Draw needs a waiting list. A change can only move a draw that has not taken place.
 	Draw *Draw `json:"draw,omitempty"`
-
-	// Promotions without pools, whose stock and limits this one shares.
+	// Pools are the promotions whose stock and limits this one shares.
 	Pools []string `json:"pools,omitempty"`
 }
 
-// Optional fields are not sent while they have their zero value.
+// NewPromotion describes a promotion to create. Only PromotionID and Quantity are required.
 type NewPromotion struct {
+	PromotionID string   `json:"promotion_id"`
+	Quantity    int64    `json:"quantity"`
+	Kind        uint32   `json:"kind,omitempty"`
+	SkuIDs      []string `json:"sku_ids,omitempty"`
 	Terms
-
-	PromotionID string `json:"promotion_id"`
-
-	// Units offered.
-	Quantity int64 `json:"quantity"`
-
-	// A category for the shop's own use, which the engine ignores. Defaults to 0.
-	Kind uint32 `json:"kind,omitempty"`
-
-	SkuIDs []string `json:"sku_ids,omitempty"`
 }
 
-// Omitted fields are unchanged. `limits` replaces all limits. Null removes `starts_at`, `ends_at`, `rate` and
-// `price`. Optional fields are not sent while they have their zero value.
+// PromotionChange describes a change of a promotion. Zero values change nothing.
 type PromotionChange struct {
-	Terms
-
-	// Units to add. A negative value removes units, at most as many as remain.
-	AddQuantity int64 `json:"add_quantity,omitempty"`
-
-	// The expected current `version`. If the promotion has a different version, nothing is changed.
+	AddQuantity     int64 `json:"add_quantity,omitempty"`
 	ExpectedVersion int64 `json:"expected_version,omitempty"`
-
-	// Names the fields to remove, such as "ends_at" or "waiting_list".
+	Terms
+	// Clear names the terms to remove: "title", "starts_at", "ends_at", "rate", "price",
+	// "waiting_list" or "pools".
 	Clear []string `json:"-"`
-
-	// Replaces the whole list. Existing orders and limits are not affected.
-	SkuIDs []string `json:"sku_ids,omitempty"`
 }
 
-// An absent or null value means no limit. Optional fields are not sent while they have their zero value.
-type Limits struct {
-	// Maximum units per order.
-	PerOrder int64 `json:"per_order,omitempty"`
-
-	// Maximum units across all held and confirmed orders of one pin (buyer account).
-	PerPin int64 `json:"per_pin,omitempty"`
-
-	// Maximum units across all held and confirmed orders from one IP address.
-	PerIP int64 `json:"per_ip,omitempty"`
-
-	// A pin with this many orders that expired unpaid gets no further orders.
-	UnpaidPerPin int64 `json:"unpaid_per_pin,omitempty"`
-
-	// IPv6 addresses that share a prefix of this length count as one ip. Defaults to 128. A household usually has
-	// a /64.
-	IPv6Prefix int `json:"ipv6_prefix,omitempty"`
-
-	// Maximum units for each value of a key, for up to four keys. A grab must carry every limited key.
-	PerKey map[string]int64 `json:"per_key,omitempty"`
-
-	// If set, the limits per pin, ip and key count only the grants of this last period.
-	PeriodMs int64 `json:"period_ms,omitempty"`
-
-	// Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
-	UnpaidCountsCancels bool `json:"unpaid_counts_cancels,omitempty"`
-
-	// Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If false,
-	// the limits are checked again when an entry is served, and an account can have one entry on each list.
-	CountWaiting *bool `json:"count_waiting,omitempty"`
+// PromotionFilter selects promotions. Zero values match all.
+type PromotionFilter struct {
+	// PromotionIDs has up to 100 ids. An empty slice that is not nil matches nothing.
+	PromotionIDs []string
+	SkuID        string
+	State        string
 }
 
-// Optional fields are not sent while they have their zero value.
-type WaitingList struct {
-	// The most waiting orders.
-	Max int64 `json:"max"`
-
-	// Whether free units are kept for the first entry until there are enough for it. Defaults to false, and is
-	// shown only if true.
-	Strict *bool `json:"strict,omitempty"`
-
-	// The payment timeout of a served entry, in place of the promotion's. If it is set, a served entry that stays
-	// unpaid does not count towards `unpaid_per_pin`.
-	PaymentTimeoutMs int64 `json:"payment_timeout_ms,omitempty"`
-}
-
-// Units that an exchange added to an item, at the price of that time.
-type AddedUnits struct {
-	Quantity int64 `json:"quantity"`
-
-	PriceCents *int64 `json:"price_cents"`
-
-	Currency string `json:"currency"`
-
-	At time.Time `json:"at"`
-}
-
-type Item struct {
-	PromotionID string `json:"promotion_id"`
-
-	Quantity int64 `json:"quantity"`
-
-	// What one unit cost when it was granted, in minor units. Absent if the promotion had no price.
-	PriceCents *int64 `json:"price_cents"`
-
-	// ISO 4217 code.
-	Currency string `json:"currency"`
-
-	// The units that exchanges added, which `quantity` includes.
-	Added []AddedUnits `json:"added,omitempty"`
-
-	// What was refunded for this item, in its currency. Only the priced items of an order have it.
-	RefundedCents *int64 `json:"refunded_cents"`
-
-	// The pools that the item takes its units from. Absent if there are none.
-	Pools []string `json:"pools"`
-}
-
-// All that an order got back for a promotion in one currency, in minor units.
-type Refund struct {
-	PromotionID string `json:"promotion_id"`
-
-	// ISO 4217 code.
-	Currency string `json:"currency"`
-
-	RefundedCents int64 `json:"refunded_cents"`
-}
-
-// An order that was cancelled before its grab arrived has no buyer and no items. After an erasure, `pin` and
-// `ip` are null.
-type Order struct {
-	OrderID string `json:"order_id"`
-
-	State string `json:"state"`
-
-	Pin string `json:"pin"`
-
-	IP string `json:"ip"`
-
-	Channel string `json:"channel"`
-
-	Items []Item `json:"items"`
-
-	GrantedAt *time.Time `json:"granted_at"`
-
-	PayBy *time.Time `json:"pay_by"`
-
-	ClosedAt *time.Time `json:"closed_at"`
-
-	Reason string `json:"reason"`
-
-	// The place on the waiting list, from 1. Null before a draw, and once the order has left the list.
-	Position *int64 `json:"position"`
-
-	// Only if the order joined a waiting list: whether it entered the draw.
-	DrawEntry bool `json:"draw_entry"`
-
-	// Only if the order joined a waiting list: whether it was granted its units.
-	Served bool `json:"served"`
-
-	// The time of payment. It stays after a refund.
-	ConfirmedAt *time.Time `json:"confirmed_at"`
-
-	// All refunds, including those of items that are no longer listed. Absent if there are none.
-	Refunds []Refund `json:"refunds"`
-
-	// Only if the order joined a waiting list: when it did. Null once it is served.
-	JoinedAt *time.Time `json:"joined_at"`
-}
-
-// An error, in the format of RFC 9457.
-type Problem struct {
-	Status int `json:"status"`
-
-	// A stable, machine-readable error code.
-	Code string `json:"code"`
-
-	// A human-readable explanation.
-	Detail string `json:"detail"`
-
-	// The path of the invalid field or parameter, such as `items[0].quantity`.
-	Field string `json:"field"`
-
-	// The promotion that caused the refusal.
-	PromotionID string `json:"promotion_id"`
-
-	// The promotion's remaining stock.
-	Remaining int64 `json:"remaining"`
-
-	// The existing order.
-	Order *Order `json:"order"`
-
-	// Some of the orders that count towards the limit, or that prevent an erasure. For `ip_limit`, only admins get
-	// this list.
-	Orders []string `json:"orders"`
-
-	// The current version.
-	Version int64 `json:"version"`
-
-	// The cursor after which the retained flows start.
-	Oldest string `json:"oldest"`
-
-	// The id of the current change feed.
-	History string `json:"history"`
-
-	// The name of the key that is missing or has reached its limit.
-	Key string `json:"key"`
-
-	// How long to wait before a retry. Unlike `Retry-After`, it is also in the results of a batch.
-	RetryAfterMs *int64 `json:"retry_after_ms"`
-
-	// Names the request in the logs.
-	RequestID string `json:"request_id"`
-}
-
-// Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
-type Draw struct {
-	At time.Time `json:"at"`
-
-	// The SHA-256 of the seed's bytes, in hexadecimal.
-	Commitment string `json:"commitment,omitempty"`
-
-	// 32 bytes in hexadecimal. Null until the draw has taken place.
-	Seed string `json:"seed,omitempty"`
-}
-
-// In minor units of the currency. If both amounts are equal, the promotion has one price.
-type Price struct {
-	OriginalCents int64 `json:"original_cents"`
-
-	PromotionCents int64 `json:"promotion_cents"`
-
-	// ISO 4217.
-	Currency string `json:"currency"`
-}
-
-// Payments and refunds in one currency, in minor units.
-type Revenue struct {
-	// ISO 4217 code.
-	Currency string `json:"currency"`
-
-	// All payments, including those that were refunded later.
-	PaidCents int64 `json:"paid_cents"`
-
-	RefundedCents int64 `json:"refunded_cents"`
-}
-
-// `original + added == remaining + held + confirmed` at all times.
+// Promotion is a promotion with its counters.
 type Promotion struct {
 	NewPromotion
-
-	// Units added since creation. Negative if more were removed than added.
-	Added int64 `json:"added"`
-
-	// Units still available.
+	Added     int64 `json:"added"`
 	Remaining int64 `json:"remaining"`
-
-	// Units reserved by unpaid orders.
-	Held int64 `json:"held"`
-
-	// Units in paid orders.
+	Held      int64 `json:"held"`
 	Confirmed int64 `json:"confirmed"`
-
-	// Total units granted.
-	Granted int64 `json:"granted"`
-
-	// Total units returned.
-	Returned int64 `json:"returned"`
-
-	State string `json:"state"`
-
-	CurrentPriceCents *int64 `json:"current_price_cents"`
-
-	// Increases with every change to the terms, the quantity or the lifecycle.
-	Version int64 `json:"version"`
-
-	CreatedAt time.Time `json:"created_at"`
-
-	// The smallest remainder of the promotion and its pools.
+	Granted   int64 `json:"granted"`
+	Returned  int64 `json:"returned"`
+	// State is "scheduled", "active", "sold_out", "stopped", "ended" or "deleted".
+	State             string    `json:"state"`
+	CurrentPriceCents *int64    `json:"current_price_cents"`
+	Version           int64     `json:"version"`
+	CreatedAt         time.Time `json:"created_at"`
+	// Available is the smallest remainder of the promotion and its pools. It is nil if the node has
+	// no support for pools.
 	Available *int64 `json:"available"`
-
-	// Orders on the waiting list. Absent without a list.
+	// Waiting is the number of waiting orders.
 	Waiting int64 `json:"waiting"`
-
-	// Units offered at creation.
-	Original int64 `json:"original"`
-
-	// Attempts in the current rate-limit window.
-	Attempts int64 `json:"attempts"`
-
-	// Payments and refunds at the prices paid, for each currency. The units that members take from a pool bring
-	// the pool no revenue.
-	Revenue []Revenue `json:"revenue"`
-
-	// Whether `revenue` may lack payments from before an upgrade.
-	RevenueIncomplete bool `json:"revenue_incomplete"`
-
-	PriceState string `json:"price_state"`
-
-	Shard int64 `json:"shard"`
-
-	// The quantity of the last import that corrected it. Absent otherwise.
-	ImportedQuantity *int64 `json:"imported_quantity"`
 }
 
+// Availability is what a product page shows of a promotion.
 type Availability struct {
-	PromotionID string `json:"promotion_id"`
-
-	State string `json:"state"`
-
-	// Units still available.
-	Remaining int64 `json:"remaining"`
-
-	PriceState string `json:"price_state"`
-
-	CurrentPriceCents *int64 `json:"current_price_cents"`
-
-	// ISO 4217.
-	Currency string `json:"currency"`
-
-	StartsAt *time.Time `json:"starts_at"`
-
-	EndsAt *time.Time `json:"ends_at"`
-
-	// When this body was created.
-	ServerTime time.Time `json:"server_time"`
-
-	// The smallest remainder of the promotion and its pools.
+	PromotionID       string     `json:"promotion_id"`
+	State             string     `json:"state"`
+	Remaining         int64      `json:"remaining"`
+	PriceState        string     `json:"price_state"`
+	CurrentPriceCents *int64     `json:"current_price_cents"`
+	Currency          string     `json:"currency"`
+	StartsAt          *time.Time `json:"starts_at"`
+	EndsAt            *time.Time `json:"ends_at"`
+	ServerTime        time.Time  `json:"server_time"`
+	// Available is as in Promotion.
 	Available *int64 `json:"available"`
-
-	// Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it.
-	Buyable *bool `json:"buyable"`
-
-	// The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
-	// `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. Null
-	// if `buyable`.
-	Reason string `json:"reason"`
-
-	// Whether a grab with `wait` can join the waiting list or enter the draw.
-	WaitingListOpen *bool `json:"waiting_list_open"`
-
-	// The time of the draw, if the promotion has one.
-	DrawAt *time.Time `json:"draw_at"`
-}
-
-// What one decision pays and refunds for a promotion, in minor units.
-type Amount struct {
-	PromotionID string `json:"promotion_id"`
-
-	// ISO 4217 code.
-	Currency string `json:"currency"`
-
-	PaidCents int64 `json:"paid_cents"`
-
-	RefundedCents int64 `json:"refunded_cents"`
-}
-
-type CallOff struct {
-	// Also cancel paid orders. Defaults to false.
-	Refund *bool `json:"refund"`
-}
-
-type ChangeItem struct {
-	Item
-
-	// In `order.returned` and `order.changed`: the units that this change released.
-	Released int64 `json:"released"`
-
-	// In `order.changed`: the units that this exchange added.
-	Taken int64 `json:"taken"`
-}
-
-type KeyHash struct {
-	PromotionID string `json:"promotion_id"`
-
-	Name string `json:"name"`
-
-	// A salted hash of the value, in hexadecimal.
-	Hash string `json:"hash"`
-}
-
-type PoolItem struct {
-	// The pool.
-	PromotionID string `json:"promotion_id"`
-
-	// The items that take units from it.
-	Members []string `json:"members"`
-
-	Quantity *int64 `json:"quantity"`
-
-	Released *int64 `json:"released"`
-
-	Taken int64 `json:"taken"`
-}
-
-// One decision. Its other fields depend on its type. A fact that an older version did not record is null.
-type Change struct {
-	// Increases in commit order, also when compared as a string.
-	Cursor string `json:"cursor"`
-
-	// Later versions may add types.
-	Type string `json:"type"`
-
-	At time.Time `json:"at"`
-
-	OrderID string `json:"order_id"`
-
-	PromotionID string `json:"promotion_id"`
-
-	// The buyer account after the change. Null if it was erased.
-	Pin string `json:"pin"`
-
-	// Why units were released, or why the promotion was closed.
-	Reason string `json:"reason"`
-
-	// Whether the order had been paid. If so, its released units are to be refunded.
-	Paid bool `json:"paid"`
-
-	// The payment deadline. In `order.changed`, null unless it changed.
-	PayBy *time.Time `json:"pay_by"`
-
-	// The items of the whole order.
-	Items []ChangeItem `json:"items"`
-
-	// Only if the order joined a waiting list: whether it entered the draw.
-	DrawEntry bool `json:"draw_entry"`
-
-	// Only if the order joined a waiting list: whether it was granted its units.
-	Served bool `json:"served"`
-
-	// The name of the token that made the change, if the audit trail records it.
-	By string `json:"by"`
-
-	// In `buyer.erased`: up to 256 orders from which an account was removed.
-	OrderIDs []string `json:"order_ids"`
-
-	// The erased orders that the account had handed over. They keep their current `pin`.
-	HandedOverIDs []string `json:"handed_over_ids"`
-
-	// The erased orders that another account had grabbed. They keep their `granted_pin`.
-	ReceivedIDs []string `json:"received_ids"`
-
-	// All fields as they were sent.
-	Raw json.RawMessage `json:"-"`
-
-	// What the change adds to the revenue of promotions. Absent if it moves no money.
-	Amounts []Amount `json:"amounts"`
-
-	IP string `json:"ip"`
-
-	Channel string `json:"channel"`
-
-	// In `order.changed`: the previous buyer account, if the order was handed over.
-	PreviousPin string `json:"previous_pin"`
-
-	// Whether the released units are on sale again.
-	Restocked *bool `json:"restocked"`
-
-	// In `order.returned`: the cancel arrived before the grab, so no units were released.
-	BeforeGrab *bool `json:"before_grab"`
-
-	Quantity *int64 `json:"quantity"`
-
-	AddQuantity *int64 `json:"add_quantity"`
-
-	Stopped *bool `json:"stopped"`
-
-	Kind *int64 `json:"kind"`
-
-	Title string `json:"title"`
-
-	SkuIDs []string `json:"sku_ids"`
-
-	StartsAt *time.Time `json:"starts_at"`
-
-	EndsAt *time.Time `json:"ends_at"`
-
-	Limits *Limits `json:"limits"`
-
-	Rate *Rate `json:"rate"`
-
-	PaymentTimeoutMs int64 `json:"payment_timeout_ms"`
-
-	// Marks a call-off, whether it closes the promotion or finds it closed. The releases of its orders follow.
-	CallOff *CallOff `json:"call_off"`
-
-	// Present and true if a new promotion has declared channels only because its request named no channels.
-	DefaultChannels *bool `json:"default_channels"`
-
-	Channels []string `json:"channels"`
-
-	Price *Price `json:"price"`
-
-	WaitingList *WaitingList `json:"waiting_list"`
-
-	Draw *Draw `json:"draw"`
-
-	// The quantity of the last import that corrected it. Absent otherwise.
-	ImportedQuantity *int64 `json:"imported_quantity"`
-
-	// The promotions whose stock and limits this one shares.
-	Pools []string `json:"pools"`
-
-	// In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an entry of
-	// a draw.
-	Ticket string `json:"ticket"`
-
-	// In `order.changed`: 1 if the change moved a waiting order to the front of its list. Otherwise absent.
-	Position int64 `json:"position"`
-
-	// The units that the items take from pools.
-	PoolItems []PoolItem `json:"pool_items"`
-
-	// The order's limited keys. Only when it is granted, joins a list, or is exchanged.
-	KeyHashes []KeyHash `json:"key_hashes"`
-}
-
-// The error codes. A newer server may add others.
-const (
-	CodeInvalidRequest        = "invalid_request"
-	CodeBodyTooLarge          = "body_too_large"
-	CodeNotFound              = "not_found"
-	CodePromotionNotFound     = "promotion_not_found"
-	CodeOrderNotFound         = "order_not_found"
-	CodeVersionNotFound       = "version_not_found"
-	CodeNodeNotFound          = "node_not_found"
-	CodeShardNotFound         = "shard_not_found"
-	CodeMethodNotAllowed      = "method_not_allowed"
-	CodeRequestTimeout        = "request_timeout"
-	CodeNotStarted            = "not_started"
-	CodeEnded                 = "ended"
-	CodeStopped               = "stopped"
-	CodeDeleted               = "deleted"
-	CodeChannelClosed         = "channel_closed"
-	CodeOrderReturned         = "order_returned"
-	CodeOrderLimit            = "order_limit"
-	CodePinLimit              = "pin_limit"
-	CodeUnpaidLimit           = "unpaid_limit"
-	CodeIPLimit               = "ip_limit"
-	CodeSoldOut               = "sold_out"
-	CodeOrderConfirmed        = "order_confirmed"
-	CodeAmbiguousOrder        = "ambiguous_order"
-	CodePromotionExists       = "promotion_exists"
-	CodeOpenOrders            = "open_orders"
-	CodeInsufficientRemaining = "insufficient_remaining"
-	CodeVersionConflict       = "version_conflict"
-	CodeAlreadyStarted        = "already_started"
-	CodeOrdersMoved           = "orders_moved"
-	CodeClusterRefused        = "cluster_refused"
-	CodeRecoveryRefused       = "recovery_refused"
-	CodeSnapshotRefused       = "snapshot_refused"
-	CodeOtherHistory          = "other_history"
-	CodeFlowsForgotten        = "flows_forgotten"
-	CodeOrderMismatch         = "order_mismatch"
-	CodeRateLimited           = "rate_limited"
-	CodeOverloaded            = "overloaded"
-	CodeMemoryFull            = "memory_full"
-	CodeInternal              = "internal"
-	CodeUnavailable           = "unavailable"
-	CodeNotReady              = "not_ready"
-	CodeRecoveryInterrupted   = "recovery_interrupted"
-	CodeOutcomeUnknown        = "outcome_unknown"
-	CodeTLSRequired           = "tls_required"
-	CodeUnauthorised          = "unauthorised"
-	CodeForbidden             = "forbidden"
-	CodeForeignPage           = "foreign_page"
-	CodeProxiedRequest        = "proxied_request"
-	CodeFileEmpty             = "file_empty"
-	CodeFileOfOtherKind       = "file_of_other_kind"
-	CodeFileDamaged           = "file_damaged"
-	CodeFileTooLarge          = "file_too_large"
-	CodeHeadingsMissing       = "headings_missing"
-	CodeHeadingTwice          = "heading_twice"
-	CodeTimeZoneNeeded        = "time_zone_needed"
-	CodeSheetNeeded           = "sheet_needed"
-	CodeMappingNeeded         = "mapping_needed"
-	CodeWaitingListFull       = "waiting_list_full"
-	CodeDrawPending           = "draw_pending"
-	CodeKeyLimit              = "key_limit"
-	CodeOrderWaiting          = "order_waiting"
-	CodePoolsFixed            = "pools_fixed"
-)
-
-var changeTypes = []string{
-	"order.granted",
-	"order.confirmed",
-	"order.returned",
-	"order.changed",
-	"promotion.created",
-	"promotion.changed",
-	"promotion.closed",
-	"order.waiting",
-	"buyer.erased",
-	"promotion.called_off",
 }

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"qiang"
+	"qiang/v2"
 )
 
 type command struct {

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"qiang"
+	"qiang/v2"
 )
 
 func must[T any](value T, err error) T {

@@ -7,6 +7,8 @@ import (
 
 // Attempt is one attempt of a call.
 type Attempt struct {
+	_ extensible
+
 	// Operation is "grab", "confirm", "cancel", or a route such as "GET /v1/orders/{id}".
 	Operation string `json:"operation"`
 	// Node is the URL of the node that responded, or else of the last one that was tried. Node and

@@ -58,7 +58,7 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 	// A promotion may have refused this copy, but could still grant a copy that is stuck in another node.
 	mayBeGranted := errors.Is(err, ErrOutcomeUnknown) ||
 		(last.uncertain && last.isRefusal() && last.problem.PromotionID != "" && last.problem.Order == nil)
-	if mayBeGranted && c.config.CancelAbandoned && !c.config.KeepAbandoned {
+	if mayBeGranted && c.config.CancelAbandoned {
 		go c.cancelAbandoned(grab.OrderID, slices.Clone(grab.Items), leave)
 	} else {
 		leave()

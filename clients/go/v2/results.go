@@ -4,14 +4,22 @@ package qiang
 
 import "time"
 
+// extensible is the first field of each struct that may gain fields. It takes no space. The compiler
+// then rejects what a new field would break: literals without field names, conversions and ==.
+type extensible [0]func()
+
 // GrantedItem is an item with the units that remained after its grab.
 type GrantedItem struct {
+	_ extensible
+
 	Item
 	Remaining int64 `json:"remaining"`
 }
 
 // GrabResult is a grant or a business refusal.
 type GrabResult struct {
+	_ extensible
+
 	Granted bool   `json:"granted"`
 	OrderID string `json:"order_id"`
 	// Replayed means that an earlier attempt had been granted. This is a normal success.
@@ -25,6 +33,8 @@ type GrabResult struct {
 // GrabOrWaitResult is a grant, a waiting order or a business refusal. If the call returned no error,
 // exactly one of Granted, Waiting and Refusal is set.
 type GrabOrWaitResult struct {
+	_ extensible
+
 	GrabResult
 	// Waiting means that the order is on a waiting list or in a draw. It holds no units.
 	Waiting bool `json:"waiting"`
@@ -34,6 +44,8 @@ type GrabOrWaitResult struct {
 
 // OrderResult is the updated order or a business refusal.
 type OrderResult struct {
+	_ extensible
+
 	OK    bool  `json:"ok"`
 	Order Order `json:"order"`
 	// Refusal is set if the call returned no error and OK is false.
@@ -42,6 +54,8 @@ type OrderResult struct {
 
 // OrderFilter selects orders. Zero values match all.
 type OrderFilter struct {
+	_ extensible
+
 	PromotionID string
 	Pin         string
 	State       string
@@ -50,6 +64,8 @@ type OrderFilter struct {
 
 // PromotionFilter selects promotions. Zero values match all.
 type PromotionFilter struct {
+	_ extensible
+
 	// PromotionIDs has up to 100 ids. An empty slice that is not nil matches nothing.
 	PromotionIDs []string
 	SkuID        string

@@ -1,0 +1,203 @@
+// Command released is written against the released API, and fails if such a program would.
+// It is in testdata, because go vet rejects its literals.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"iter"
+	"log"
+	"maps"
+	"net"
+	"net/http"
+	"reflect"
+
+	"qiang"
+	v2 "qiang/v2"
+)
+
+type object = map[string]any
+
+// exchange is a request that the mock node expects, and its response. A nil body is not checked.
+type exchange struct {
+	target   string
+	body     any
+	status   int
+	response any
+}
+
+var (
+	ctx      = context.Background()
+	expected = make(chan exchange, 8)
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Panic(err)
+	}
+	return value
+}
+
+func equal[T any](actual, wanted T) {
+	if !reflect.DeepEqual(actual, wanted) {
+		log.Panicf("got %+v, but wanted %+v", actual, wanted)
+	}
+}
+
+// with returns the JSON object of a value, with additional fields.
+func with(value any, more object) (fields object) {
+	must(0, json.Unmarshal(must(json.Marshal(value)), &fields))
+	maps.Copy(fields, more)
+	return fields
+}
+
+func only[T any](values iter.Seq2[T, error]) T {
+	var all []T
+	for value, err := range values {
+		all = append(all, must(value, err))
+	}
+	equal(len(all), 1)
+	return all[0]
+}
+
+func serve(writer http.ResponseWriter, request *http.Request) {
+	// The server would recover from a panic, and the client would retry.
+	defer func() {
+		if recover() != nil {
+			log.Fatal("unexpected request: ", request.Method, " ", request.URL)
+		}
+	}()
+	equal(len(expected) > 0, true)
+	next := <-expected
+	equal(request.Method+" "+request.URL.String(), next.target)
+	equal(request.Header.Get("Authorization"), "Bearer token")
+	if next.body != nil {
+		equal(with(json.RawMessage(must(io.ReadAll(request.Body))), nil), with(next.body, nil))
+	}
+	writer.WriteHeader(next.status)
+	must(0, json.NewEncoder(writer).Encode(next.response))
+}
+
+func expect(target string, body, response any) { expected <- exchange{target, body, 200, response} }
+
+func expectBatch(kind string, body any, result object) {
+	result = with(object{"status": 200}, result)
+	expect("POST /v1/batch", object{"requests": []object{{kind: body}}}, object{"results": []object{result}})
+}
+
+func problemJSON(code string) object {
+	return with(problem, object{"type": "urn:problem-type:qiang:" + code, "code": code})
+}
+
+func orders(c *qiang.Client) {
+	expectBatch("grab", grab, with(grant, object{"outcome": "granted"}))
+	equal(must(c.Grab(ctx, grab)), grant)
+	expectBatch("grab", grab, problemJSON(problem.Code))
+	equal(must(c.Grab(ctx, grab)), qiang.GrabResult{OrderID: "o", Refusal: &problem})
+	expectBatch("grab", with(grab, object{"wait": true}), object{"outcome": "waiting", "position": seven})
+	equal(must(c.GrabOrWait(ctx, grab)), waiting)
+	expectBatch("confirm", object{"order_id": "o"}, with(order, nil))
+	equal(must(c.Confirm(ctx, "o")), updated)
+	expectBatch("cancel", with(cancel, object{"order_id": "o"}), with(order, nil))
+	equal(must(c.Cancel(ctx, "o", cancel)), updated)
+	expect("PATCH /v1/orders/o", orderChange, order)
+	equal(must(c.ChangeOrder(ctx, "o", orderChange)), updated)
+	expect("GET /v1/orders/o", nil, order)
+	equal(must(c.GetOrder(ctx, "o")), order)
+	expect("GET /v1/orders?pay_before=2027-11-11T12%3A00%3A00Z&pin=alice&promotion_id=P&state=held", nil,
+		object{"orders": []any{order}})
+	equal(only(c.ListOrders(ctx, orderFilter)), order)
+}
+
+func promotions(c *qiang.Client) {
+	expect("POST /v1/promotions", newPromotion, promotion)
+	equal(must(c.CreatePromotion(ctx, newPromotion)), promotion)
+	for target, call := range map[string]func(context.Context, string) (qiang.Promotion, error){
+		"GET /v1/promotions/P":         c.GetPromotion,
+		"DELETE /v1/promotions/P":      c.DeletePromotion,
+		"POST /v1/promotions/P/stop":   c.StopPromotion,
+		"POST /v1/promotions/P/resume": c.ResumePromotion,
+	} {
+		expect(target, nil, promotion)
+		equal(must(call(ctx, "P")), promotion)
+		expected <- exchange{target, nil, problem.Status, problemJSON(problem.Code)}
+		_, err := call(ctx, "P")
+		equal[error](err, &rejected)
+	}
+	expect("POST /v1/promotions/P/call-off", object{"refund": true}, promotion)
+	equal(must(c.CallOffPromotion(ctx, "P", true)), promotion)
+	expect("GET /v1/promotions?promotion_id=a&sku_id=sku&state=active", nil, object{"promotions": []any{promotion}})
+	equal(only(c.ListPromotions(ctx, promotionFilter)), promotion)
+	expect("GET /v1/availability?promotion_id=P", nil, availability)
+	equal(must(c.Availability(ctx, "P")), availability)
+}
+
+func changesKeepNewerOptions(c *qiang.Client) {
+	const get, patch = "GET /v1/promotions/P", "PATCH /v1/promotions/P"
+	newer := object{
+		"limits":       with(limits, object{"count_waiting": false}),
+		"waiting_list": object{"max": 100, "strict": true, "payment_timeout_ms": 9},
+	}
+	stored, conflict := with(promotion, newer), problemJSON("version_conflict")
+
+	// The terms that were read are written back. The conflict is the caller's, so it is returned.
+	expect(get, nil, stored)
+	equal(must(c.GetPromotion(ctx, "P")).Terms, promotionChange.Terms)
+	expect(get, nil, stored)
+	expected <- exchange{patch, with(promotionChange, newer), 409, conflict}
+	_, err := c.ChangePromotion(ctx, "P", promotionChange)
+	equal(err.(*qiang.APIError).Code, "version_conflict")
+
+	// The released limits are replaced as a whole. An option that is set meanwhile is kept too.
+	expect(get, nil, with(promotion, object{"version": 7}))
+	expected <- exchange{patch, object{"expected_version": 7, "limits": object{"per_ip": 9}}, 409, conflict}
+	expect(get, nil, stored)
+	expect(patch, object{"expected_version": 8, "limits": object{"per_ip": 9, "count_waiting": false}}, stored)
+	must(c.ChangePromotion(ctx, "P", qiang.PromotionChange{Terms: qiang.Terms{Limits: &qiang.Limits{PerIP: 9}}}))
+
+	// Other changes need no read.
+	expect(patch, object{"add_quantity": 1, "waiting_list": nil}, stored)
+	must(c.ChangePromotion(ctx, "P", qiang.PromotionChange{AddQuantity: 1, Clear: []string{"waiting_list"}}))
+
+	// When one of these terms gains a field, ChangePromotion must keep that too.
+	for _, pair := range [][2]any{{qiang.Rate{}, v2.Rate{}}, {qiang.Price{}, v2.Price{}}, {qiang.Draw{}, v2.Draw{}}} {
+		const marker = 1
+		equal(reflect.TypeOf(pair[1]).NumField()-marker, reflect.TypeOf(pair[0]).NumField())
+	}
+}
+
+func feed(c *qiang.Client) {
+	expect("GET /v1/changes?after=1&history=h&promotion_id=P&type=a&wait_ms=0", nil,
+		object{"changes": []any{change}, "next": "3", "end": "3", "history": "h"})
+	change.Raw = must(json.Marshal(change))
+	changes := c.Changes(feedOptions)
+	equal(only(changes.All(ctx)), change)
+	equal(changes.Position(), qiang.FeedPosition{"3", "h"})
+}
+
+func storedAsJSON[T any](value T) {
+	var read T
+	must(0, json.Unmarshal(must(json.Marshal(value)), &read))
+	equal(read, value)
+}
+
+func main() {
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	go http.Serve(listener, http.HandlerFunc(serve))
+	config.Nodes = []string{"http://" + listener.Addr().String()}
+	c := must(qiang.NewClient(config))
+	orders(c)
+	promotions(c)
+	changesKeepNewerOptions(c)
+	feed(c)
+	equal(len(expected), 0)
+	storedAsJSON(promotion)
+	storedAsJSON(change)
+	equal(rejected.Error(), "qiang: 409 sold_out: detail")
+
+	must(0, c.V2().Close())
+	_, err := c.Grab(ctx, grab)
+	equal(errors.Is(err, qiang.ErrUnavailable), true)
+}
