@@ -95,6 +95,12 @@ def python_declaration(field: Field, is_sent: bool) -> str:
     return f"{value} = ()" if is_empty_if_absent else f"{value} | None = None"
 
 
+def not_compared(declaration: str) -> str:
+    """A response must still equal a value that a program builds from the released fields."""
+    annotation, _, default = declaration.partition(" = ")
+    return f"{annotation} = dataclasses.field(default={default}, compare=False)"
+
+
 def python() -> Lines:
     yield f'# {NOTICE}\n"""The values of the API. States and codes are strings, because a newer server may add some."""'
     yield "\nfrom __future__ import annotations\n\nimport dataclasses\nfrom collections.abc import Mapping, Sequence"
@@ -110,6 +116,8 @@ def python() -> Lines:
             added = {key: declaration.partition(" = ")[0] for key, declaration in added.items()}
         else:
             yield f"@dataclasses.dataclass(frozen=True, slots=True)\nclass {name}({PYTHON_BASES.get(name, 'Model')}):"
+            if released and schema in RESPONSES:
+                added = {key: not_compared(declaration) for key, declaration in added.items()}
             # Only the released fields have a position.
             added = {"_": "dataclasses.KW_ONLY"} | added if added else {}
         for key, declaration in (released | added).items():

@@ -1,4 +1,4 @@
-"""Fails if a program that constructs or matches the released classes by position would."""
+"""Fails if a program that constructs, matches or compares the released classes would."""
 
 import inspect
 
@@ -41,3 +41,10 @@ for name, expected in RELEASED.items():
 # Frozen values without a list can be set members.
 hash(qiang.Item.from_json({"promotion_id": "P", "quantity": 1, "pools": ["hall"]}))
 hash((qiang.WaitingList(1), qiang.Limits(1, 2), qiang.Rate(1000, 5), qiang.Price(2, 1, "CNY")))
+
+# A value that was read equals one that was built from the released fields.
+item = {"promotion_id": "P", "quantity": 1, "refunded_cents": 0, "pools": ["hall"]}
+assert {qiang.Item.from_json(item)} == {qiang.Item("P", 1, None, None)}
+assert qiang.Refusal.from_json(409, {"code": "sold_out", "request_id": "r"}) == qiang.Refusal(409, "sold_out", "")
+# Settings differ by their newer options too.
+assert qiang.WaitingList(1) != qiang.WaitingList(1, strict=True)

@@ -84,9 +84,9 @@ class Item(Model):
     added: tuple[AddedUnits, ...] = ()
     _: dataclasses.KW_ONLY
     #: What was refunded for this item, in its currency. Only the priced items of an order have it.
-    refunded_cents: int | None = None
+    refunded_cents: int | None = dataclasses.field(default=None, compare=False)
     #: The pools that the item takes its units from. Absent if there are none.
-    pools: tuple[str, ...] = ()
+    pools: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
 
 # All that an order got back for a promotion in one currency, in minor units.
@@ -121,11 +121,11 @@ class Order(Model):
     served: bool | None = None
     _: dataclasses.KW_ONLY
     #: The time of payment. It stays after a refund.
-    confirmed_at: datetime | None = None
+    confirmed_at: datetime | None = dataclasses.field(default=None, compare=False)
     #: All refunds, including those of items that are no longer listed. Absent if there are none.
-    refunds: tuple[Refund, ...] = ()
+    refunds: tuple[Refund, ...] = dataclasses.field(default=(), compare=False)
     #: Only if the order joined a waiting list: when it did. Null once it is served.
-    joined_at: datetime | None = None
+    joined_at: datetime | None = dataclasses.field(default=None, compare=False)
 
 
 # An error, in the format of RFC 9457.
@@ -157,9 +157,9 @@ class Problem(ProblemBase):
     key: str | None = None
     _: dataclasses.KW_ONLY
     #: How long to wait before a retry. Unlike `Retry-After`, it is also in the results of a batch.
-    retry_after_ms: int | None = None
+    retry_after_ms: int | None = dataclasses.field(default=None, compare=False)
     #: Names the request in the logs.
-    request_id: str | None = None
+    request_id: str | None = dataclasses.field(default=None, compare=False)
 
 
 # Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -235,18 +235,18 @@ class Promotion(Model):
     waiting: int | None = None
     _: dataclasses.KW_ONLY
     #: Units offered at creation.
-    original: int | None = None
+    original: int | None = dataclasses.field(default=None, compare=False)
     #: Attempts in the current rate-limit window.
-    attempts: int | None = None
+    attempts: int | None = dataclasses.field(default=None, compare=False)
     #: Payments and refunds at the prices paid, for each currency. The units that members take from a pool bring
     #: the pool no revenue.
-    revenue: tuple[Revenue, ...] | None = None
+    revenue: tuple[Revenue, ...] | None = dataclasses.field(default=None, compare=False)
     #: Whether `revenue` may lack payments from before an upgrade.
-    revenue_incomplete: bool | None = None
-    price_state: str | None = None
-    shard: int | None = None
+    revenue_incomplete: bool | None = dataclasses.field(default=None, compare=False)
+    price_state: str | None = dataclasses.field(default=None, compare=False)
+    shard: int | None = dataclasses.field(default=None, compare=False)
     #: The quantity of the last import that corrected it. Absent otherwise.
-    imported_quantity: int | None = None
+    imported_quantity: int | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -267,15 +267,15 @@ class Availability(Model):
     available: int | None = None
     _: dataclasses.KW_ONLY
     #: Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it.
-    buyable: bool | None = None
+    buyable: bool | None = dataclasses.field(default=None, compare=False)
     #: The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`,
     #: `stopped`, `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool
     #: was purged. Null if `buyable`.
-    reason: str | None = None
+    reason: str | None = dataclasses.field(default=None, compare=False)
     #: Whether a grab with `wait` can join the waiting list or enter the draw.
-    waiting_list_open: bool | None = None
+    waiting_list_open: bool | None = dataclasses.field(default=None, compare=False)
     #: The time of the draw, if the promotion has one.
-    draw_at: datetime | None = None
+    draw_at: datetime | None = dataclasses.field(default=None, compare=False)
 
 
 # What one decision pays and refunds for a promotion, in minor units.
@@ -368,47 +368,47 @@ class Change(ChangeBase):
     received_ids: list[str] | None = None
     _: dataclasses.KW_ONLY
     #: What the change adds to the revenue of promotions. Absent if it moves no money.
-    amounts: tuple[Amount, ...] = ()
-    ip: str | None = None
-    channel: str | None = None
+    amounts: tuple[Amount, ...] = dataclasses.field(default=(), compare=False)
+    ip: str | None = dataclasses.field(default=None, compare=False)
+    channel: str | None = dataclasses.field(default=None, compare=False)
     #: In `order.changed`: the previous buyer account, if the order was handed over.
-    previous_pin: str | None = None
+    previous_pin: str | None = dataclasses.field(default=None, compare=False)
     #: Whether the released units are on sale again.
-    restocked: bool | None = None
+    restocked: bool | None = dataclasses.field(default=None, compare=False)
     #: In `order.returned`: the cancel arrived before the grab, so no units were released.
-    before_grab: bool | None = None
-    quantity: int | None = None
-    add_quantity: int | None = None
-    stopped: bool | None = None
-    kind: int | None = None
-    title: str | None = None
-    sku_ids: tuple[str, ...] = ()
-    starts_at: datetime | None = None
-    ends_at: datetime | None = None
-    limits: Limits | None = None
-    rate: Rate | None = None
-    payment_timeout_ms: int | None = None
+    before_grab: bool | None = dataclasses.field(default=None, compare=False)
+    quantity: int | None = dataclasses.field(default=None, compare=False)
+    add_quantity: int | None = dataclasses.field(default=None, compare=False)
+    stopped: bool | None = dataclasses.field(default=None, compare=False)
+    kind: int | None = dataclasses.field(default=None, compare=False)
+    title: str | None = dataclasses.field(default=None, compare=False)
+    sku_ids: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    starts_at: datetime | None = dataclasses.field(default=None, compare=False)
+    ends_at: datetime | None = dataclasses.field(default=None, compare=False)
+    limits: Limits | None = dataclasses.field(default=None, compare=False)
+    rate: Rate | None = dataclasses.field(default=None, compare=False)
+    payment_timeout_ms: int | None = dataclasses.field(default=None, compare=False)
     #: Marks a call-off, whether it closes the promotion or finds it closed. The releases of its orders follow.
-    call_off: CallOff | None = None
+    call_off: CallOff | None = dataclasses.field(default=None, compare=False)
     #: Present and true if a new promotion has declared channels only because its request named no channels.
-    default_channels: bool | None = None
-    channels: tuple[str, ...] = ()
-    price: Price | None = None
-    waiting_list: WaitingList | None = None
-    draw: Draw | None = None
+    default_channels: bool | None = dataclasses.field(default=None, compare=False)
+    channels: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    price: Price | None = dataclasses.field(default=None, compare=False)
+    waiting_list: WaitingList | None = dataclasses.field(default=None, compare=False)
+    draw: Draw | None = dataclasses.field(default=None, compare=False)
     #: The quantity of the last import that corrected it. Absent otherwise.
-    imported_quantity: int | None = None
+    imported_quantity: int | None = dataclasses.field(default=None, compare=False)
     #: The promotions whose stock and limits this one shares.
-    pools: tuple[str, ...] = ()
+    pools: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an entry
     #: of a draw.
-    ticket: str | None = None
+    ticket: str | None = dataclasses.field(default=None, compare=False)
     #: In `order.changed`: 1 if the change moved a waiting order to the front of its list. Otherwise absent.
-    position: int | None = None
+    position: int | None = dataclasses.field(default=None, compare=False)
     #: The units that the items take from pools.
-    pool_items: tuple[PoolItem, ...] = ()
+    pool_items: tuple[PoolItem, ...] = dataclasses.field(default=(), compare=False)
     #: The order's limited keys. Only when it is granted, joins a list, or is exchanged.
-    key_hashes: tuple[KeyHash, ...] = ()
+    key_hashes: tuple[KeyHash, ...] = dataclasses.field(default=(), compare=False)
 
 
 # The settings of a promotion that can be changed.
