@@ -47,6 +47,11 @@ export class Call {
     });
   }
 
+  /** Waits until `event` resolves or the call expires. */
+  waitFor(event: Promise<void>): Promise<void> {
+    return this.wait((deliver) => void event.then(deliver));
+  }
+
   finish(): void {
     clearTimeout(this.#timer);
     this.signal?.removeEventListener("abort", this.#expire);

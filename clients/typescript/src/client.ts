@@ -5,7 +5,7 @@ import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { type Node, Nodes } from "./nodes.js";
-import { OrderQueues, type Ticket } from "./order-queues.js";
+import { OrderQueues } from "./order-queues.js";
 import { isRefusal, type Reply } from "./reply.js";
 import { Retrier } from "./retry.js";
 import { type Request, routeOf, Transport } from "./transport.js";
@@ -85,7 +85,8 @@ export class Client {
     const ticket = this.#orders.enter(grab.order_id);
     let abandoned = false;
     try {
-      const { body, problem } = await this.#inOrder(ticket, call, () => this.#batched("grab", json, call));
+      if (ticket.previous) await call.waitFor(ticket.previous);
+      const { body, problem } = await this.#batched("grab", json, call);
       if (problem) {
         if (!isRefusal(problem)) throw new ApiError(problem);
         // A promotion refused this copy, but it could still grant a copy that is stuck in another node.
@@ -111,6 +112,7 @@ export class Client {
       abandoned = error instanceof OutcomeUnknownError;
       throw error;
     } finally {
+      call.finish();
       if (abandoned && this.#options.cancelAbandoned) void this.#cancelAbandoned(json).finally(ticket.leave);
       else ticket.leave();
     }
@@ -264,19 +266,20 @@ export class Client {
     return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal);
   }
 
-  async #inOrder({ previous }: Ticket, call: Call, run: () => Promise<Reply>): Promise<Reply> {
-    try {
-      if (previous) await call.wait((deliver) => void previous.then(deliver));
-      return await run();
-    } finally {
-      call.finish();
-    }
-  }
-
-  #onOrder(orderId: string, options: api.CallOptions | undefined, run: (call: Call) => Promise<Reply>): Promise<Reply> {
+  async #onOrder(
+    orderId: string,
+    options: api.CallOptions | undefined,
+    run: (call: Call) => Promise<Reply>,
+  ): Promise<Reply> {
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(orderId);
-    return this.#inOrder(ticket, call, () => run(call)).finally(ticket.leave);
+    try {
+      if (ticket.previous) await call.waitFor(ticket.previous);
+      return await run(call);
+    } finally {
+      call.finish();
+      ticket.leave();
+    }
   }
 
   #batched(operation: string, json: string, call: Call): Promise<Reply> {

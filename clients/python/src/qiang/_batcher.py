@@ -1,6 +1,7 @@
 """Combines concurrent grabs, confirms and cancels into requests to `POST /v1/batch`."""
 
 import asyncio
+import functools
 from collections import deque
 from dataclasses import dataclass
 
@@ -36,15 +37,19 @@ class Batcher:
         self._starting = False
         self._expiring: dict[int, set[_Entry]] = {}
 
+    @functools.cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """A client has one loop, so the hot path need not look it up."""
+        return asyncio.get_running_loop()
+
     async def send(self, json: str, call: Call) -> Reply:
         """Makes one attempt, and returns at the call's deadline at the latest."""
-        loop = asyncio.get_running_loop()
-        entry = _Entry(json, call, loop.create_future())
+        entry = _Entry(json, call, self._loop.create_future())
         tick = int(call.deadline / TIMER_RESOLUTION_S) + 1
         expiring = self._expiring.get(tick)
         if expiring is None:
             expiring = self._expiring[tick] = set()
-            loop.call_at(tick * TIMER_RESOLUTION_S, self._expire, tick)
+            self._loop.call_at(tick * TIMER_RESOLUTION_S, self._expire, tick)
         expiring.add(entry)
         self._queue.append(entry)
         self._start_sender()
@@ -72,7 +77,7 @@ class Batcher:
     def _take(self, trace: Trace) -> list[_Entry]:
         batch: list[_Entry] = []
         size = 0
-        now = asyncio.get_running_loop().time()
+        now = self._loop.time()
         while self._queue:
             entry = self._queue[0]
             if not entry.reply.done() and now < entry.call.deadline:

@@ -76,7 +76,7 @@ class AsyncClient:
     async def close(self) -> None:
         """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
         if self._loop and not self._loop.is_closed():
-            self._own_loop()
+            self._bind(asyncio.get_running_loop())
         self._closing = True
         try:
             with contextlib.suppress(TimeoutError):
@@ -362,16 +362,17 @@ class AsyncClient:
         if self._closing:
             raise UnavailableError("the request was not executed: the client is closed")
         timeout = self._timeout if timeout is None else _positive("timeout", timeout)
-        return Call(self._own_loop().time() + timeout)
-
-    def _own_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            self._bind(loop)
+        return Call(loop.time() + timeout)
+
+    def _bind(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = self._loop or loop
         if self._loop is not loop:
             raise RuntimeError(
                 "this AsyncClient belongs to another event loop: create one for each loop, or use qiang.Client"
             )
-        return loop
 
     async def _enter(self, order_id: str, call: Call) -> None:
         try:
