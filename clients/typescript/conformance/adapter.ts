@@ -34,7 +34,8 @@ function open(name: string, args: Arguments): qiang.Client {
     reported.push({ ...attempt, request_id: attempt.requestId, duration_ms: attempt.durationMs });
   };
   return new qiang.Client(args.nodes, {
-    token: args.token_file ? () => readFileSync(args.token_file, "utf8") : args.token,
+    token: args.token,
+    getToken: args.token_file ? () => readFileSync(args.token_file, "utf8") : undefined,
     timeoutMs: args.timeout_ms,
     hedgeDelayMs: args.hedge_delay_ms,
     cancelAbandoned: args.cancel_abandoned,

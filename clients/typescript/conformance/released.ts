@@ -39,3 +39,6 @@ export const values = [
     ...{ ...units, ...prices, created_at: at },
   } satisfies qiang.Promotion,
 ];
+
+// A program may read its own options, so their types cannot widen.
+export const tokenOf = (options: qiang.ClientOptions): string | undefined => options.token;

@@ -16,8 +16,10 @@ const CANCEL_TIMEOUT_MS = 60_000;
 const FEED_PAUSE_MS = 1000;
 
 export interface ClientOptions {
-  /** The bearer token, or a function that returns the current one for each request. */
-  token?: string | (() => string) | undefined;
+  /** The bearer token. */
+  token?: string | undefined;
+  /** Returns the current token for each request, in place of `token`. */
+  getToken?: (() => string) | undefined;
   /** The deadline of each call, including all retries. The default is 10 s. */
   timeoutMs?: number | undefined;
   /** How long a node may be silent before a health check, and how long that check may take. The default is 300 ms. */
@@ -57,7 +59,8 @@ export class Client {
     this.#options = { ...options };
     this.#timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? 10_000);
     const hedgeDelayMs = Math.min(checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300), TIMER_MS_MAX);
-    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, options.token);
+    const token = options.getToken ?? options.token;
+    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, token);
     this.#batcher = new Batcher(this.#transport);
     this.#retrier = new Retrier(this.#transport, options.onAttempt && ((attempt) => void this.#report(attempt)));
   }
