@@ -48,8 +48,8 @@ pub(crate) enum RaftCommand {
     #[command(
         after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
         qiang raft add-node 6 --address 10.0.0.6:7500 --dc b --learner\n\n\
-        Waits until the node has joined and, if planned, has become a voter. A learner only receives the cluster's\n\
-        metadata; run the same command without --learner to promote it."
+        Waits until the node has joined and, if planned, has become a voter. A learner has all data but does not\n\
+        vote; run the same command without --learner to promote it."
     )]
     AddNode(nodes::AddArgs),
     /// Remove a node permanently; it can rejoin only with an empty data directory
