@@ -1,6 +1,6 @@
 //! Backfill of older flows. A replica that starts from a snapshot has the state, but not the log
-//! entries that led to it. This module fetches those entries from other nodes. So only retention
-//! deletes flows, however replicas move between nodes.
+//! entries that led to it. This module fetches those entries from other nodes. As a result,
+//! replacing nodes loses no flows. Only retention deletes them.
 //!
 //! Invariant: a node leaves a group only after the remaining replicas have its flows on disk.
 
@@ -28,8 +28,8 @@ use crate::runtime::{blocking, capacity};
 /// How often a node checks its logs for gaps.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Delay before retrying a gap that no node could fill. If retention has deleted the flows on all
-/// other nodes, the gap remains until this node's retention passes it.
+/// Delay before retrying a gap that no node could fill. If all other nodes have already deleted
+/// those flows, the gap remains until they are past retention on this node too.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bytes of entries per request. The page is small so that it does not delay other syncs.
@@ -52,8 +52,8 @@ pub struct EntryPage {
     pub values: Vec<Bytes>,
 }
 
-/// The index ranges that a group's log has, and those that a snapshot replaced. Ranges are
-/// ascending, with exclusive ends.
+/// The index ranges that are present in a group's log, and the ranges that are missing because a
+/// snapshot replaced them. Ranges are ascending, with exclusive ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRanges {
     /// Entries that this node has.
@@ -186,7 +186,8 @@ impl Node {
         let log = self.store().log(group).map_err(error_text)?;
         let store = self.store().clone();
         let inspect = move || {
-            // Read the gaps before the sync: entries that arrive later may not be durable.
+            // List the gaps first, then sync. An entry that is backfilled after the sync may not be
+            // durable, so it must still be reported as missing.
             let gaps = gaps_of(&store, &log);
             log.durable_gaps().map_err(error_text)?;
             let runs = log.runs();

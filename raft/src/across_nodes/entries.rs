@@ -10,7 +10,7 @@ use crate::runtime::blocking;
 
 /// Why no node has sent an entry.
 pub(crate) struct MissingEntry {
-    /// The next entry that a reachable node may have.
+    /// The first index after the missing entry at which the log of a reachable node may continue.
     pub resumes_at: u64,
     /// A node that may have the entry but did not send it.
     pub unreachable: Option<u64>,

@@ -1,7 +1,7 @@
 //! Makes an erasure take effect for the readers of flows and changes on every node.
 //!
-//! Invariant: after a restart, a node serves no earlier log entry until it has replayed all
-//! erasures that were known to be committed.
+//! Invariant: after a restart, a node serves no log entries until it has replayed all erasures that
+//! it knew to be committed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl Node {
     }
 
     /// Waits until this node redacts the account `hash` in all entries up to the index `through`.
-    /// Then waits briefly for the other reachable nodes. Returns false if this node does not get
-    /// there before the deadline.
+    /// Then waits briefly for the other reachable nodes. Returns false if this node has not applied
+    /// the erasure by the deadline.
     pub async fn wait_for_erasure(&self, hash: PinHash, through: u64, deadline: Instant) -> bool {
         let shards = &self.groups().shards;
         let mut applied = shards.applied.subscribe();
@@ -48,8 +48,8 @@ impl Node {
         if !is_done() {
             return false;
         }
-        // The applied index may not include the erasure yet, because the erased accounts are
-        // published first. The erasure's index is at least `through + 1`.
+        // The list of erased accounts is published before the applied index, so that index may not
+        // include the erasure yet. The erasure's own index is at least `through + 1`.
         let index = (through + 1).max(*shards.applied.borrow());
         let others = self.other_nodes().into_iter();
         let others = join_all(others.map(|node| self.wait_for_node(node, index)));

@@ -1,7 +1,7 @@
 //! Reads the log for the change feed.
 //!
-//! Invariant: no entry with flows is skipped silently. Only a read from the start skips entries
-//! that no reachable node has.
+//! Invariant: no entry with flows is skipped silently. If no reachable node has such an entry, the
+//! read fails. The exception is a read from cursor 0, which skips the entry.
 
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::ShardId;
@@ -52,8 +52,9 @@ impl Node {
         let _ = timeout_at(deadline, wait).await;
     }
 
-    /// Reads some entries for a reader at the cursor `after`, starting with the first entry that it
-    /// has not read completely. Cursor 0 starts at the oldest entry that any reachable node has.
+    /// Reads the next entries for a reader at the cursor `after`. If the reader has read only part
+    /// of an entry, the chunk starts with that entry. Cursor 0 starts at the oldest entry that any
+    /// reachable node has.
     pub async fn feed_chunk(&self, after: u64) -> Result<FeedChunk, FlowError> {
         self.feed_end()?;
         let current = self.committed_log();
@@ -88,12 +89,13 @@ impl Node {
             let oldest = before(from);
             return Err(FlowError::Forgotten { oldest });
         }
-        // The reader may come from a node that is ahead of this one.
+        // The reader may have got its cursor from a node that is ahead of this one.
         chunk.next = chunk.next.max(after);
         Ok(chunk)
     }
 
-    /// Reads some entries from `from` on, and joins those of all `logs` by index.
+    /// Reads some entries of each log in `logs`, starting at the index `from`. Entries with the
+    /// same index are merged into one feed entry.
     async fn read_chunk(
         &self,
         log_layout: LogLayout,
@@ -149,7 +151,8 @@ impl Node {
         Ok((layout_of(old.logs.len())?, logs))
     }
 
-    /// Where to continue, if retention has deleted the entries at `from` and they had no flows.
+    /// If retention has deleted the entries that start at `from`, and they had no flows, returns
+    /// the index after them.
     fn skip_deleted_without_flows(&self, log: &CommittedLog, from: u64) -> Option<u64> {
         if log.is_legacy() {
             return None;

@@ -1,8 +1,8 @@
 //! Reads flows across nodes: from the local log as far as it goes, then from another node's log.
 //!
-//! Invariant: the returned flows have no gap, and end early only with an error or at the scan
-//! limit. A node serves a peer's request only if it has the next entry, so every step makes
-//! progress.
+//! Invariant: the returned flows have no gap. A read ends early only with an error or at the scan
+//! limit. A node serves a peer's request only if its own log has the first requested entry, so
+//! every request between nodes makes progress.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::node::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 
-/// Time that another node gets in addition to the reader's own wait time.
+/// The timeout of a request to another node. The query's long-poll time is added to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flows of one shard, for a client.
@@ -35,8 +35,8 @@ impl Node {
         self.store().identity().history().to_owned()
     }
 
-    /// Reads a shard's flows. Cursor 0 starts at the oldest flow that any reachable node has. Fails
-    /// if `known`, the history id that the client expects, is not the current one.
+    /// Reads a shard's flows. Cursor 0 starts at the oldest flow that any reachable node has.
+    /// `known` is the history id that the client expects. The read fails if the current id differs.
     pub async fn flow_page(
         &self,
         known: Option<&str>,
@@ -49,7 +49,8 @@ impl Node {
             return Err(FlowError::OtherHistory { history });
         }
         let page = self.read_flows(query, scan_limit, stop).await?;
-        // If a recovery started a new history meanwhile, these flows could belong to either.
+        // If a recovery started a new history during the read, these flows could belong to the old
+        // history or the new one.
         if self.history() != history {
             return Err(FlowError::Unavailable);
         }
@@ -132,17 +133,18 @@ impl Node {
             },
             ..query
         };
-        // Read the rest from another node, because a client would take a short page for the end of
-        // the feed.
+        // Read the rest from another node. If the page were short, the client would assume that it
+        // has reached the end of the feed.
         let later = self.remote_flows(rest).await;
-        // Retention may have passed the index at which the legacy logs were merged.
+        // Retention trims the legacy log and the current log separately, which can also leave a
+        // gap. In that case, this node's own error is `Forgotten`.
         let own = || reader.start(before(gap)).err();
         let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
         page.flows.extend(later.map_err(failed)?);
         Ok(page)
     }
 
-    /// Serves a peer that lacks the next entry, if the local log has that entry.
+    /// Handles a peer's request for flows. Fails unless the local log has the first entry to read.
     pub(crate) async fn local_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         let hosted = self.groups().shards.is_alive() && self.is_log_readable();
@@ -160,8 +162,8 @@ impl Node {
     }
 
     /// The other nodes that may have flows: the voters in the desired state and the members of the
-    /// Raft group. Both count, because the desired state may be ahead of the group, or may not have
-    /// reached this node yet.
+    /// Raft group. Both lists are needed. The group may not have caught up with the desired state,
+    /// and this node's copy of the desired state may be outdated.
     pub(crate) fn candidate_nodes(&self) -> BTreeSet<u64> {
         let cluster = self.cluster();
         let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();

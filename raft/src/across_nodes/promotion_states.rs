@@ -56,7 +56,8 @@ impl Node {
             read_view.for_each_closed_last(note);
             states
         };
-        // There may be many promotions, and the sequencer may run on this thread.
+        // Use a blocking thread: a scan of many promotions would delay the sequencer, which may
+        // share the current thread.
         blocking(inspect).await.ok()
     }
 }

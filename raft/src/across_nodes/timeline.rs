@@ -59,8 +59,8 @@ impl Node {
             let (may_fill, next) = (false, old.next_index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
-        // Read the list of gaps before the entries. An entry that is backfilled in between then
-        // appears in both, rather than in neither.
+        // Check the list of gaps before reading the entries. In the opposite order, an entry that
+        // is backfilled between the two steps would look permanently lost.
         let is_asked_for = log.log.gaps().iter().any(|gap| gap.contains(&index));
         let entries = match log.read(index, READ_BYTES) {
             Err(FlowError::Unavailable) => return Ok(LogChunk::End),

@@ -9,14 +9,14 @@
 //!   group end  total bytes of the group's state, u64
 //!   end        total bytes of all groups' states, u64
 //! ```
-//! The header frame comes first. Each group that it lists follows in order, as data frames and a
-//! group end frame. The end frame comes last. Integers are little-endian. Each checksum is the
-//! CRC-32C of the whole file before it, excluding earlier checksums, so the last one covers
-//! everything.
+//! The header frame comes first and lists the groups. The groups follow in that order, each as data
+//! frames and a group end frame. The end frame comes last. Integers are little-endian. Each
+//! checksum is the CRC-32C of all preceding bytes of the file, except earlier checksums. So the
+//! last checksum covers the whole file.
 //!
-//! Invariant: the reader detects a changed byte, a lost, moved or repeated frame, and a truncated
-//! or extended file. It does so before it returns the frame's content, or at the latest at the end
-//! of the file.
+//! Invariant: the reader detects changed bytes, frames that are lost, moved or repeated, and a
+//! truncated or extended file. It reports a damaged frame before returning that frame's content.
+//! Any other damage is reported by the end of the file.
 
 use std::io::{self, Read, Write};
 

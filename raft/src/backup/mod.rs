@@ -1,12 +1,13 @@
 //! Backup and restore. A backup is one file with the state of every group at one point in time,
 //! taken from a running cluster.
 //!
-//! `format` defines the file. `take` writes it on a node that has every group. `restore` builds the
-//! data directory of a new one-node cluster from it, in a `staging` directory. A backup contains no
-//! flows.
+//! `format` defines the file. `take` writes a backup, on a node that has every group. `restore`
+//! turns a backup into the data directory of a new one-node cluster, and uses a `staging` directory
+//! for that. A backup contains no flows.
 //!
-//! A continuous archive adds the log after a backup. `segment` defines its files, `read_segment`
-//! fills them on a node, and `roll_forward` applies them to a backup.
+//! A continuous archive also stores the log entries that follow a backup, in segment files.
+//! `segment` defines their format. `read_segment` builds a segment on a running node, and
+//! `roll_forward` applies segments to a backup.
 //!
 //! Invariants:
 //! - A damaged or truncated file is rejected before anything is created.
@@ -71,8 +72,8 @@ impl Contents {
             .logs()
     }
 
-    /// The cut after which the single sales log continues: the highest index and term of all shard
-    /// logs.
+    /// An old backup has several shard logs, which a restore merges into one sales log. Returns the
+    /// cut of the merged log: the highest index and term of all shard logs.
     fn last_cut(&self, of_shards: Cut) -> Cut {
         let cuts = || {
             self.header
@@ -96,7 +97,7 @@ pub struct GroupContents {
     pub group: String,
     /// The cut of its log.
     pub cut: Cut,
-    /// Bytes of the state of all shards that share its log.
+    /// The size of the group's state in bytes. Shards that share a log all report their total.
     pub bytes: u64,
     /// Orders in it, in any state; 0 for `meta`.
     pub orders: usize,
@@ -104,8 +105,8 @@ pub struct GroupContents {
     pub promotions: usize,
 }
 
-/// Writes a backup that contains only the given shard state and configuration. It is used to start
-/// a new cluster from what was salvaged of a lost one. The new log continues after `index`.
+/// Writes a backup that contains only the given shard state and configuration. This allows a new
+/// cluster to start from the salvaged data of a lost cluster. The new log continues after `index`.
 ///
 /// # Errors
 /// If writing to `out` fails.
@@ -161,7 +162,7 @@ pub fn verify(
 /// Verifies the backup at `path`, then decodes every group's state.
 ///
 /// # Errors
-/// See [`BackupError`]; they do not name the file.
+/// See [`BackupError`]. The messages do not include the file's path.
 pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
     let mut sizes = Vec::new();
     verify(open(path)?, |bytes, _| sizes.push(bytes))?;

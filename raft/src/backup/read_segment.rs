@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A segment holds only committed entries of one history, and starts exactly after the requested
 //!   position.
-//! - A segment has a `current_at` only if it includes everything that the logs of both groups'
-//!   leaders held at that time.
+//! - If a segment has a `current_at` time, it includes every entry that the sales leader and the
+//!   meta leader had in their logs at that time.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ impl Node {
     /// Reads what was committed after `after`. The segment is empty if there is nothing newer.
     ///
     /// # Errors
-    /// `history` is not the current history, no reachable node has the next entry, or this node has
-    /// no usable replica of the log.
+    /// Fails if `history` is not the current history, if no reachable node has the next entry, or
+    /// if this node has no usable replica of the log.
     pub async fn read_segment(
         &self,
         history: &str,
@@ -46,7 +46,8 @@ impl Node {
         let is_current = self.reach_leaders().await;
         let own = self.history();
         if own != history {
-            // Without a quorum, this node may be the one whose history is outdated.
+            // If this node has not caught up with the leaders, its own history id may be the
+            // outdated one.
             return Err(if is_current {
                 FlowError::OtherHistory { history: own }
             } else {
@@ -96,7 +97,8 @@ impl Node {
         let entries = entries.map_err(|failure| match failure {
             ReadFailure::Failed(error) => error,
             ReadFailure::Missing(missing) => match missing.unreachable {
-                // Do not return `Forgotten` here: the archiver would end its series of segments.
+                // The entry may still exist. `Forgotten` would make the archiver end its series of
+                // segments.
                 Some(node) => FlowError::NodeUnreachable { node, oldest: None },
                 None => FlowError::Forgotten {
                     oldest: before(missing.resumes_at),
@@ -115,12 +117,13 @@ impl Node {
         entries.collect()
     }
 
-    /// Waits until this node has applied every entry that is now in the log of either group's
-    /// leader, including uncommitted entries. Returns whether it succeeded.
+    /// Fetches the last log index of each group's leader, including uncommitted entries. Waits
+    /// until this node has applied those entries, and returns whether it succeeded.
     async fn reach_leaders(&self) -> bool {
         let statuses = self.group_statuses();
         for group in GROUPS {
-            // Every shard reports the status of the sales log, and the meta group comes last.
+            // A report has one status for each shard, then one for the meta group. Every shard's
+            // status describes the sales log.
             let position = if group == META_GROUP {
                 statuses.len() - 1
             } else {

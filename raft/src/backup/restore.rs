@@ -105,8 +105,8 @@ impl RestoreError {
         )
     }
 
-    /// Replaces an error about a full disk. The store's own advice is to restart the node, but a
-    /// failed restore leaves no node.
+    /// Converts a full-disk error to `NoSpace`. The store's own message advises restarting the
+    /// node, but after a failed restore there is no node to restart.
     fn or_no_space(self, dir: &Path) -> Self {
         // RocksDB reports system errors only as text.
         let message = self.to_string();
@@ -163,8 +163,8 @@ impl RestoreOptions {
     }
 }
 
-/// Loads the backup at `path` into an empty store, as [`restore`] does with the store that it
-/// creates. Blocks until the writes are synced, so a simulated store must be driven concurrently.
+/// Like [`restore`], but loads the backup at `path` into an existing, empty store. Blocks until the
+/// writes are synced. In a simulation, another thread must therefore run the store's writes.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -315,8 +315,9 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
-        // The new cluster has no older node. With an older protocol, its first records would lack
-        // some fields, such as the buyers of orders that expire right after the restore.
+        // Use the newest protocol at once, because the new cluster has no older node. Otherwise its
+        // first records would lack some fields. For example, an order that expires right after the
+        // restore would be recorded without its buyer.
         protocol: protocol::NEWEST,
         audit: state.audit.clone(),
     }

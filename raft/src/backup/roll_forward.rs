@@ -33,7 +33,7 @@ pub enum RestoreTarget {
     Time(UnixMs),
     /// The change with this cursor of the change feed, and the rest of its request.
     Cursor(u64),
-    /// Like `Cursor`, but stops just before the request that made the change with this cursor.
+    /// The last change before the request that made the change with this cursor.
     Before(u64),
 }
 
@@ -52,7 +52,7 @@ impl BaseSummary {
     /// Verifies the backup at `path`, without loading its shards.
     ///
     /// # Errors
-    /// See [`BackupError`]; they do not name the file.
+    /// See [`BackupError`]. The messages do not include the file's path.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let (header, head, meta) = read_groups(path, |mut shards| Head::read(&mut shards))?;
         Ok(BaseSummary {
@@ -69,7 +69,7 @@ impl BaseSummary {
 /// When the oldest promotion in the backup at `path` was created. `None` if it has no promotion.
 ///
 /// # Errors
-/// See [`BackupError`]; they do not name the file.
+/// See [`BackupError`]. The messages do not include the file's path.
 pub fn oldest_promotion_at(path: &Path) -> Result<Option<UnixMs>, BackupError> {
     let read = read_groups(path, |mut shards| Replica::oldest_promotion_at(&mut shards));
     read.map(|(_, oldest, _)| oldest)
@@ -104,7 +104,7 @@ pub struct RollForward {
     cut: Cut,
     meta_cut: Cut,
     cursor: u64,
-    /// The time of the last applied decision, or else of the backup.
+    /// The time of the last applied decision. The backup's time if none has been applied.
     at: UnixMs,
     /// The version of the configuration in the backup.
     base_config_version: u64,
@@ -116,9 +116,9 @@ pub struct RollForward {
 pub struct RestoredPoint {
     /// The new cluster's id.
     pub cluster_id: String,
-    /// The cursor of the old cluster's change feed that the state corresponds to.
+    /// The position of the restored state, as a cursor of the old cluster's change feed.
     pub cursor: u64,
-    /// The time of the last included decision, or else of the backup.
+    /// The time of the last replayed decision. The backup's time if none was replayed.
     pub at: UnixMs,
     pub config_version: u64,
     /// Whether the archive lacks the version after `config_version`. That version may have been in
@@ -131,10 +131,10 @@ pub struct RestoredPoint {
 }
 
 impl RollForward {
-    /// Loads the backup at `path`, which must not lie after `target`.
+    /// Loads the backup at `path`. The backup must not be newer than `target`.
     ///
     /// # Errors
-    /// See [`BackupError`]; they do not name the file.
+    /// See [`BackupError`]. The messages do not include the file's path.
     pub fn load(path: &Path, target: RestoreTarget) -> Result<Self, BackupError> {
         let (header, replica, meta) = read_groups(path, |mut shards| {
             Replica::load(&mut shards, random_u64(), &SingleThread)
@@ -159,8 +159,8 @@ impl RollForward {
         self.has_reached_target
     }
 
-    /// Applies the part of `segment` that lies after the current state and not after the target.
-    /// The caller ensures that no entry is missing before it.
+    /// Applies the entries of `segment` up to the target, skipping those that are already applied.
+    /// The caller ensures that there is no gap between the current state and the segment.
     ///
     /// # Errors
     /// The segment cannot be read, or does not continue the state.
@@ -224,9 +224,9 @@ impl RollForward {
             }
             change_sets.extend(change_set.map(|change_set| (index, change_set)));
             self.cursor = cursor;
-            // If an entry is restored only in part, it differs between the old and the new history.
-            // The cut must then stay before that entry, because a sink looks for lost flows only
-            // from the start of the new feed.
+            // Advance the cut only past complete entries. A partly restored entry has lost some
+            // flows. A sink searches for lost flows only after the cut, where the new feed starts,
+            // so the cut must stay before that entry.
             if cursor == *cursors_of(index).end() {
                 (self.cut.index, self.cut.term, self.cut.leader) =
                     (index, entry.term, entry.leader);
@@ -272,9 +272,9 @@ impl RollForward {
         })
     }
 
-    /// Removes the configuration versions that were written after the target. They are compared by
-    /// time, because the two Raft groups have no common order. Returns whether a version is missing
-    /// between the last kept one and the first removed one.
+    /// Removes the configuration versions that were written after the target. This uses timestamps,
+    /// because the meta log and the sales log have no common order. Returns whether the archive
+    /// lacks a version between the last kept version and the first removed version.
     fn drop_later_configs(&mut self) -> bool {
         let until = match self.target {
             RestoreTarget::End => UnixMs(u64::MAX),
@@ -302,11 +302,11 @@ fn request_cursor(index: u64, change_set: Option<&[u8]>, cursor: u64) -> Result<
     Ok(first + start.map_or(0, |start| *start as u64))
 }
 
-/// Cuts a change set after the request of the event at the cursor `last`. Returns the kept part and
-/// the cursor of that event, or `None` if nothing is kept. `last` must be before the end of the
-/// change set's entry.
+/// Truncates a change set. It finds the event at the cursor `last`, and keeps everything up to the
+/// end of that event's request. Returns the kept part and that event's cursor, or `None` if nothing
+/// is kept. `last` must be less than the entry's last cursor.
 fn part_until(change_set: &[u8], last: u64) -> Result<Option<(Bytes, u64)>, DecodeError> {
-    // The entry's last event has the cursor of the entry's end, so it is never included.
+    // The last event has the entry's last cursor, so `last` cannot refer to that event.
     let Some(highest) = request_starts(change_set)?.len().checked_sub(2) else {
         return Ok(None);
     };

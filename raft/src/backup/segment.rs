@@ -7,8 +7,9 @@
 //! ```
 //! Integers are little-endian. The checksum is the CRC-32C of everything before it.
 //!
-//! Invariant: a segment omits the change sets that replicas skip. So each of its change sets names
-//! the previous one as its predecessor. A change set that names another is from another log.
+//! Invariant: a segment omits the change sets that replicas skip. So each change set in a segment
+//! has the id of the previous one as its predecessor. A different predecessor proves that the
+//! change set comes from another log.
 
 use bytes::Bytes;
 use qiang_engine::change::events_in;
@@ -63,7 +64,8 @@ pub struct Segment {
     pub after: LogPosition,
     /// The protocol of the cluster, which a reader of the change sets must support.
     pub protocol: u16,
-    /// The time at which the segment reached the end of the leader's log. `None` if it did not.
+    /// The time at which the segment was up to date with the leader's log. `None` if the segment
+    /// ends before the end of that log.
     pub current_at: Option<UnixMs>,
     /// The versions of the configuration after `after`, oldest first.
     pub configs: Vec<ConfigVersion>,
@@ -111,8 +113,8 @@ impl Segment {
         Ok(previous)
     }
 
-    /// With this segment, the archived log is complete until the returned time. `None` if that is
-    /// unknown.
+    /// The time up to which the archive is complete once it has this segment. `None` if that time
+    /// is unknown.
     ///
     /// # Errors
     /// A change set cannot be read.

@@ -1,6 +1,6 @@
-//! The inputs for the shard state in a backup. The cut is the last log entry that the backup
-//! includes. The inputs are the newest snapshot at or before the cut, and the log from there to the
-//! cut.
+//! The inputs from which a backup's shard state is computed: a snapshot, and the log entries from
+//! that snapshot to the cut. The cut is the last log entry that the backup includes. The newest
+//! snapshot at or before the cut is used.
 //!
 //! Invariant: an open source stays readable, even if snapshots are created and deleted meanwhile.
 

@@ -1,8 +1,8 @@
 //! The staging directory of a restore.
 //!
-//! The data is built in a subdirectory of the target, which no node accepts as a data directory.
-//! When it is complete, its files are moved up, the identity file last. So `qiang serve` rejects
-//! whatever a killed restore leaves behind.
+//! The data is built in a subdirectory of the target directory. When the data is complete, its
+//! files are moved up into the target, with the identity file last. Until then, no node accepts the
+//! target as a data directory. So `qiang serve` rejects the remains of a killed restore.
 //!
 //! Invariants:
 //! - A target directory that is not empty is left unchanged.
@@ -23,8 +23,8 @@ const UNFINISHED: &str = "restoring";
 /// The file that is moved last. A node accepts a directory only if this file is in it.
 const IDENTITY: &str = "identity.json";
 
-/// The lock file of a data directory. The target keeps its own, because replacing the file would
-/// release the lock.
+/// The lock file of a data directory. It is not moved up from the subdirectory, because replacing
+/// the target's lock file would release the lock.
 const LOCK: &str = "lock";
 
 /// A data directory under construction. Dropping it unfinished removes everything that it created.

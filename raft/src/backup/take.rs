@@ -30,7 +30,7 @@ use crate::snapshot;
 /// How long this node may take to catch up with the leaders' commit indexes.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a backup waits for the memory that a snapshot is using.
+/// How long a backup waits for a running snapshot to release its memory.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// Poll interval while waiting to catch up.
@@ -140,7 +140,8 @@ impl Node {
             cut_of(META_GROUP, meta_cut),
         ];
         let identity = self.store().identity();
-        // If a recovery started a new history meanwhile, the cut could belong to either.
+        // If a recovery started a new history meanwhile, the cut could belong to the old history or
+        // the new one.
         if identity.history() != history {
             return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
         }
@@ -185,8 +186,8 @@ impl Node {
         }))
     }
 
-    /// Fetches every group's commit index from its leader, and waits until this node has reached
-    /// it.
+    /// Fetches each group's commit index from the group's leader. Then waits until this node has
+    /// committed up to those indexes.
     async fn catch_up(&self) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         let until = Instant::now() + CATCH_UP_WAIT;
         let reached = self.fetch_commit_indexes(until).await?;
@@ -273,8 +274,8 @@ impl Backup {
         &self.history
     }
 
-    /// Calls `read` with the state of the shards and the index of its last log entry, instead of
-    /// writing a backup. Blocks on the disk.
+    /// Computes the state of the shards without writing a backup. Calls `read` with that state and
+    /// the index of its last log entry. Blocks on the disk.
     ///
     /// # Errors
     /// If a log or snapshot cannot be read, or if `read` fails.

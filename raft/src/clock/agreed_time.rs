@@ -7,7 +7,7 @@
 //!
 //! Invariant: the time is within [`CLOCK_TOLERANCE_MS`] of the median of all known clocks,
 //! including the local one. With an even number of clocks, any time between the two middle clocks
-//! could be the median. The one nearest to the local clock is used.
+//! could be the median. Of those times, the one nearest to the local clock is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -21,9 +21,9 @@ use tokio::time::Instant;
 
 use crate::runtime::Clock;
 
-/// How long a jump of the wall clock must persist before it is accepted, unless a majority of
-/// clocks confirms it. This outlasts a brief mistake of an operator or a time service. It is not
-/// longer, because a jump can be correct, as when a suspended machine resumes.
+/// How long a jump of the wall clock must persist before it is accepted. A jump is accepted sooner
+/// if a majority of clocks confirms it. The delay outlasts a brief mistake by an operator or a time
+/// service. It is kept short because a jump can be correct, as when a suspended machine resumes.
 pub const CLOCK_JUMP_ACCEPTED_AFTER: Duration = Duration::from_secs(10);
 
 /// How long another node's clock reading stays fresh. This outlasts a restart or pause of that
@@ -95,9 +95,9 @@ impl AgreedTime {
         self.0.wall.now()
     }
 
-    /// Records that another node's clock read `reported` at some moment between `requested_at` and
-    /// now. The moment that gives the smallest skew is assumed, so a slow response never makes a
-    /// clock look wrong.
+    /// Records a reading of another node's clock. The reading, `reported`, was taken at an unknown
+    /// moment between `requested_at` and now. This function assumes the moment that gives the
+    /// smallest skew, so a slow response never makes a clock look wrong.
     pub fn record(&self, node: u64, reported: UnixMs, requested_at: Instant) {
         let at = Instant::now();
         let origin_if = |moment| reported.0.cast_signed().saturating_sub(self.age_ms(moment));
@@ -111,9 +111,9 @@ impl AgreedTime {
     /// Checks the wall clock for jumps and logs clock skew. Called on every heartbeat interval.
     pub fn compare(&self) {
         let mut clocks = self.lock();
-        // It takes two other clocks to overrule the local one. With fewer than two fresh readings,
-        // keep the stale ones. Otherwise a clock that is known to be wrong would be trusted while
-        // another node is down.
+        // It takes two other clocks to overrule the local clock. So keep the stale readings unless
+        // two are fresh. Otherwise, while another node is down, this node would trust its own clock
+        // again even though that clock is known to be wrong.
         if clocks
             .others
             .values()
@@ -135,9 +135,9 @@ impl AgreedTime {
         self.lock().others.retain(|node, _| is_member(*node));
     }
 
-    /// How far the agreed time may be ahead of the true time, in milliseconds. It is 0 unless the
-    /// nodes' clocks form two equal groups that disagree. Then it is how far the slower group is
-    /// behind the agreed time.
+    /// How far the agreed time may be ahead of the true time, in milliseconds. Normally this is 0.
+    /// If the clocks form two equal groups that disagree, either group may be right. The result is
+    /// then the distance from the earlier group's time to the agreed time.
     pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
         let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
@@ -148,7 +148,7 @@ impl AgreedTime {
         }
     }
 
-    /// Whether there is a reading of this node's clock.
+    /// Whether a reading of the clock of `node` is available.
     pub fn has_reading(&self, node: u64) -> bool {
         node == self.0.node_id || self.lock().others.contains_key(&node)
     }
@@ -210,7 +210,8 @@ impl Clocks {
         self.own = wall;
     }
 
-    /// The local origin, corrected as far as a majority of all clocks requires.
+    /// The median origin. With an even number of clocks, this is the local origin, clamped to the
+    /// range between the two middle origins.
     fn median(&self) -> i64 {
         let [earlier, later] = self.median_pair();
         self.own.clamp(earlier, later)
@@ -225,8 +226,8 @@ impl Clocks {
         [origins[(count - 1) / 2], origins[count / 2]]
     }
 
-    /// Logs when a clock's skew exceeds the tolerance, and again when the skew is back well within
-    /// it.
+    /// Logs a warning when a clock's skew exceeds the tolerance. Logs again when the skew has
+    /// fallen to half of the tolerance.
     fn log_skew(&mut self, offsets: &BTreeMap<u64, i64>) {
         self.to_error.retain(|node| offsets.contains_key(node));
         for (&id, &ahead_ms) in offsets {

@@ -20,20 +20,22 @@ use crate::runtime::blocking;
 /// The file in the data directory that stores steady time, in milliseconds of Unix time.
 const FILE: &str = "steady-time";
 
-/// How often the file is written. The time lost in a restart stays within [`TOLERANCE`].
+/// How often the file is written. After a restart, the stored time may be this much out of date,
+/// which is less than [`TOLERANCE`].
 const SAVE_EVERY: Duration = Duration::from_mins(10);
 
-/// Steady time follows a wall clock that differs by at most this much. That covers restarts, short
-/// suspensions and clock adjustments, and is small compared with any retention period.
+/// Steady time is set to the wall clock whenever the two differ by at most this much. This covers
+/// restarts, short suspensions and clock adjustments. It is small compared with any retention
+/// period.
 const TOLERANCE: Duration = Duration::from_hours(1);
 
 /// The start of 2026, in milliseconds. No data is older, so an earlier reading means that the clock
 /// is not set yet, as on machines without a hardware clock.
 pub const EARLIEST: UnixMs = UnixMs(1_767_225_600_000);
 
-/// How long the wall clock must stay behind before steady time is set back to it. That is needed if
-/// the clock was ahead when the directory was created. The delay is there because some machines
-/// boot with a clock that is briefly years behind.
+/// How long the wall clock must stay behind steady time before steady time is set back to match.
+/// This corrects a directory that was created while the clock was ahead. The delay is needed
+/// because some machines boot with a clock that is briefly years behind.
 const BEHIND_ACCEPTED_AFTER: Duration = Duration::from_hours(24);
 
 /// Steady time. Clones share it.

@@ -96,8 +96,8 @@ impl MetaState {
     }
 }
 
-/// Whether a client's request gets an entry. A repeated request that only raises the revision does
-/// not. A recovery always does, because it starts a new incarnation.
+/// Whether a client's request gets an audit entry. A repeated request gets none if it changes only
+/// the revision. A recovery always gets one, because it starts a new incarnation.
 pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Cluster) -> bool {
     let unchanged = Cluster {
         revision: after.revision,
@@ -106,7 +106,8 @@ pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Clus
     *after != unchanged || matches!(request, ClusterChange::Recovered { .. })
 }
 
-/// `cluster` without its removed ids, and without the nodes that are the same in `other`.
+/// A copy of `cluster` for an audit entry. It omits the ids of removed nodes, and the nodes that
+/// are identical in `other`.
 fn without_common_nodes(cluster: &Cluster, other: &Cluster) -> Box<Cluster> {
     let mut nodes: BTreeMap<u64, Member> = cluster.nodes.clone();
     nodes.retain(|id, member| other.nodes.get(id) != Some(member));

@@ -69,8 +69,9 @@ impl Cluster {
                     if *learner { Duty::Spare } else { Duty::Serves },
                 );
                 next.replan();
-                // A replacement from another data centre must not let one data centre commit alone.
-                // That takes an explicit removal by an operator.
+                // Reject a replacement from another data centre if one data centre could then
+                // commit alone. For such a change, an operator must first remove the old node
+                // explicitly.
                 if let Some(former) = former.filter(|_| next.is_less_spread_than(self)) {
                     self.check_same_dc(former, info)?;
                 }
@@ -217,8 +218,8 @@ impl Cluster {
     }
 
     /// Checks that a node can join. If an unreachable member has the same number, the new node
-    /// replaces it, and that member's id is returned. A node that returns without its data has a
-    /// new id.
+    /// replaces that member, and the member's id is returned. This happens when a node returns
+    /// without its data, because it then has its old number but a new id.
     fn check_new_node(
         &self,
         node_id: u64,
@@ -256,7 +257,8 @@ impl Cluster {
         Ok(former)
     }
 
-    /// Checks that the node with `info` is in the data centre of the member that it would replace.
+    /// Checks that the new node, described by `info`, is in the same data centre as `former`, the
+    /// member to be replaced.
     pub(crate) fn check_same_dc(&self, former: u64, info: &NodeInfo) -> Result<(), ClusterRefusal> {
         let dc = &self.nodes[&former].info.dc;
         if *dc == info.dc {
@@ -268,7 +270,8 @@ impl Cluster {
         })
     }
 
-    /// Whether one data centre can commit alone here, but could not in `before`.
+    /// Whether one data centre has a majority of the voters in this state, although none had a
+    /// majority in `before`.
     fn is_less_spread_than(&self, before: &Cluster) -> bool {
         let commits_alone = |cluster: &Cluster| {
             let counts = cluster.voters_by_dc(cluster.voters()).into_values();

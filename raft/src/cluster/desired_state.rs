@@ -30,7 +30,8 @@ pub struct Cluster {
     pub preferred_dc: String,
     /// Which nodes vote, and which should lead.
     pub placement: Placement,
-    /// The latest history (change feed id) that was started because committed entries were lost.
+    /// The latest history (change feed id), if the cluster has ever started a new one after losing
+    /// committed entries.
     pub history: Since<14, HistoryChange>,
     /// If this cluster was restored: the id of the source cluster. The id is empty after a rebuild
     /// from SQL tables, because they do not record it.
@@ -183,8 +184,8 @@ impl Cluster {
         counts
     }
 
-    /// In a cluster with two data centres: the one that has a majority of `voters` by itself, if
-    /// any. That data centre can acknowledge a grab before the other one has stored it.
+    /// The data centre that has a majority of `voters` by itself, if any. It can acknowledge a grab
+    /// before the other data centre has stored that grab. `None` if there is only one data centre.
     pub fn dc_with_majority(&self, voters: &[u64]) -> Option<&str> {
         let mut counts = self.voters_by_dc(voters);
         counts.remove(WITNESS_DC);

@@ -1,5 +1,5 @@
-//! The record of a new history (change feed id). The cluster starts one when it finds that it has
-//! lost committed entries, because the cursors of those entries now name other flows.
+//! The record of a new history (change feed id). A cluster starts a new history when it detects
+//! that it has lost committed entries. The cursors of the lost entries now refer to other flows.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,9 @@ pub struct HistoryChange {
     pub(crate) id: String,
     /// The ids that it replaces, oldest first.
     pub(crate) replaces: Vec<String>,
-    /// The term, leader and index of an entry that only the surviving log has. A node adopts the
-    /// new id once it has committed this entry. So a node that still has the lost entries never
-    /// adopts it.
+    /// The term, leader and index of an entry that exists only in the log that the cluster has
+    /// continued with. A node adopts the new id only after it has committed this entry. So a node
+    /// that still has the other log, with the lost entries, never adopts the id.
     pub(crate) entry: (u64, u64, u64),
 }
 

@@ -43,8 +43,8 @@ impl fmt::Display for NodeInfo {
 pub enum Duty {
     /// A regular node: it votes if a voter slot is free, and may lead.
     Serves,
-    /// Draining. The node keeps its vote if it has one. It gets a new vote, or the leadership, only
-    /// if no other node can take it.
+    /// Draining. If the node is a voter, it stays a voter. It is made a voter or the leader only if
+    /// no other node can take that role.
     NoLeading,
     /// Being removed: it gives up its vote as soon as another node can take it.
     Leaving,

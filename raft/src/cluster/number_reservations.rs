@@ -1,4 +1,4 @@
-//! Node numbers that are reserved for joining nodes until those are added to the cluster.
+//! Reserves a node number for each joining node until that node is added to the cluster.
 //!
 //! Invariant: two addresses never hold the same number. Reservations are kept in memory only, so
 //! they are not a guarantee. Adding a node checks again that its number is free.
@@ -15,8 +15,8 @@ pub struct NumberReservations(VecDeque<(String, u64)>);
 
 impl NumberReservations {
     /// Returns the number for the node at `address`. `asked` is the id of the node that received
-    /// the request. A known address gets the same number again, because its node has lost its disk
-    /// or is retrying. Any other address gets the lowest free number.
+    /// the request. A known address gets its previous number, because the node there is retrying or
+    /// has lost its disk. Any other address gets the lowest free number.
     pub fn number_for(&mut self, address: &str, cluster: &Cluster, asked: u64) -> u64 {
         let mut members = cluster.nodes.iter();
         if let Some((id, _)) = members.find(|(_, member)| member.info.peer_address == address) {

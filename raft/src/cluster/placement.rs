@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::member::{Duty, Member};
 
-/// Voters in each of two data centres: a majority, three of four, then always spans both.
+/// Voters in each of two data centres. A majority is three of the four voters, so it always
+/// includes both data centres.
 const VOTERS_PER_DC: usize = 2;
 
 /// Voters in a cluster with a single data centre. One node may fail.
@@ -28,8 +29,9 @@ pub struct Placement {
     pub leader: Option<u64>,
 }
 
-/// The stored form of a placement. The format dates from when there were several logs: the voters
-/// and leader of each log, then the voters of the meta group. Only the first log is used now.
+/// The stored form of a placement. The format dates from when there were several logs. It holds the
+/// voters and leader of each log, then the voters of the meta group. Only the first log is used
+/// now.
 #[derive(Clone, Serialize, Deserialize)]
 struct StoredPlacement {
     logs: Vec<(Vec<u64>, Option<u64>)>,

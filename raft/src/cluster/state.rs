@@ -1,8 +1,9 @@
 //! The state of the meta group: the cluster's desired state and its configuration, with the
 //! commands that change them.
 //!
-//! Every node evaluates a command when it applies it, so this state is never ahead of the log. The
-//! configuration is a text document that this crate does not interpret. Earlier versions are kept.
+//! A command takes effect only when a node applies its log entry, so this state is never ahead of
+//! the log. The configuration is a text document that this crate does not interpret. Earlier
+//! versions are kept.
 
 use std::fmt;
 use std::io;
@@ -55,7 +56,7 @@ pub enum MetaCommand {
     /// Activates a protocol that every node supports. From now on its messages may be sent and its
     /// formats written.
     SetProtocol { protocol: u16 },
-    /// Another command, whose change is recorded in the audit trail. Since protocol 14.
+    /// Wraps another command, and records its change in the audit trail. Since protocol 14.
     Audited(Box<AuditedMetaCommand>),
 }
 
@@ -117,8 +118,8 @@ impl Default for MetaState {
 }
 
 impl MetaState {
-    /// Encodes the state. Older binaries know neither the protocol nor the audit trail, so these
-    /// come last and are written only once all nodes support them.
+    /// Encodes the state. Older binaries cannot decode the fields `protocol` and `audit`. So these
+    /// fields come last, and are written only once all nodes support them.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&(&self.versions, &self.cluster));
         let has_audit = self.audit.last_seq() > 0;

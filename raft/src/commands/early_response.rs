@@ -1,15 +1,15 @@
-//! Answers commands on the leader without waking the sequencer. It uses the read view, which is the
-//! committed state of every promotion. It serves promotion reads, and it refuses the rush of grabs
-//! before a sale starts and after it sells out (early refusal).
+//! Answers commands on the leader without waking the sequencer. The answers come from the read
+//! view, which is the committed state of every promotion. This module serves promotion reads. It
+//! also refuses grabs before a sale starts and after the sale sells out (early refusal).
 //!
-//! Invariant: an early response is the one that the shard actor would have given at some point
-//! after the request arrived. This holds because:
+//! Invariant: the shard actor would have given the same response at some point after the request
+//! arrived. This holds because:
 //!
 //! - The read view holds only committed state, and is updated before any reply is sent.
 //! - A new leader answers nothing early until its read view has all earlier commits.
 //! - If a promotion has an uncommitted change, its grabs go to the sequencer. That change may
 //!   become visible on other nodes first.
-//! - A read goes to the sequencer while the read view lacks an entry that is visible elsewhere.
+//! - A read goes to the sequencer if a client may have seen an entry that the read view lacks.
 //! - The lease proves that no other leader has committed anything newer.
 //! - A grab goes to the sequencer if a shard may already know its order id, pin or IP address, even
 //!   from an uncommitted change.
@@ -44,8 +44,8 @@ pub struct EarlyResponder {
 impl EarlyResponder {
     /// Answers a command at once if the result is certain. `None` means that the command must go to
     /// the sequencer. `sent_to` is the shard that the command is addressed to, if any.
-    /// `unsubmitted` are earlier commands that the caller has not queued yet. They matter only for
-    /// a refusal.
+    /// `unsubmitted` holds earlier commands that the caller has not queued yet. A grab is refused
+    /// early only if it may overtake them.
     pub fn answer(
         &self,
         group: &ShardGroup,
@@ -79,8 +79,8 @@ impl EarlyResponder {
             )
         });
         let view = view.map(|view| self.read_view.with_pools(view));
-        // A view with a waiting list or pools takes several reads. They show one state only if no
-        // entry was published between them.
+        // A promotion's waiting list and pools are read in separate steps. The results are
+        // consistent only if no entry was published between those steps.
         let has_parts = view
             .as_ref()
             .is_some_and(|view| view.waiting.0.is_some() || view.pool_remaining.0.is_some());
@@ -136,8 +136,8 @@ impl EarlyResponder {
 
     fn decision_context(&self, group: &ShardGroup) -> DecisionContext {
         let policy = self.policy.get();
-        // The sequencer ignores a small backward step of the clock. To match it, never use a time
-        // before its last decision.
+        // The sequencer's time does not go back when the clock takes a small backward step. Do the
+        // same here: never use a time before the sequencer's last decision.
         let decided_at = UnixMs(group.decided_at.load(Ordering::Acquire));
         DecisionContext {
             now: self.clock.now().max(decided_at),

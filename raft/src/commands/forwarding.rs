@@ -54,8 +54,8 @@ impl Router {
         result
     }
 
-    /// Repeats the reads that found no promotion, each addressed to its own shard. Without that
-    /// address, a leader of an older version looks only on shard 0.
+    /// Retries the reads that found no promotion, and addresses each read to its own shard. This is
+    /// needed for a leader of an older version, which runs unaddressed reads only on shard 0.
     async fn repeat_missed_reads(
         &self,
         target: Target,
@@ -134,10 +134,11 @@ impl Router {
 
     /// Waits for the response until the deadline, or until another node has replaced the leader.
     ///
-    /// The connection to a frozen leader stays open for seconds, while its successor is already
-    /// selling. A live leader, however, responds as soon as it is replaced, and its result is
-    /// better than an unknown outcome. To give it time, the new leader must be seen in two
-    /// consecutive checks.
+    /// A frozen leader keeps its connections open for seconds, while the new leader is already
+    /// selling. So the wait ends early when the leader changes. But an old leader that is still
+    /// running responds as soon as it is replaced, and a response is better than an unknown
+    /// outcome. To allow time for that response, the new leader must be seen in two consecutive
+    /// checks.
     async fn await_response(
         &self,
         mut call: Call,
@@ -172,7 +173,7 @@ fn encode_request(shard: u16, commands: &[Command], active: u16) -> Vec<u8> {
     if active >= protocol::AUDIT {
         return codec::encode(&Forwarded { shard, commands });
     }
-    // An older node cannot read the name of a token.
+    // Remove the audit wrapper with the token's name, which an older node cannot decode.
     let commands: Vec<&Command> = commands.iter().map(Command::inner).collect();
     codec::encode(&Forwarded { shard, commands })
 }

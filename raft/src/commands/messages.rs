@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::mailbox::command_list::{CommandResult, PerCommand};
 
-/// Added to the shard number to request a relay, when the sender cannot reach the leader. Older
-/// nodes treat the sum as an unknown shard and respond with `NotLeader`.
+/// A sender that cannot reach the leader adds this flag to the shard number. It asks the receiver
+/// to relay the commands. An older node sees an unknown shard number and responds with `NotLeader`.
 pub const RELAY_FLAG: u16 = 1 << 15;
 
 /// A special shard number: the leader routes each command in the request to its own shard.

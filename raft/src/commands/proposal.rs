@@ -1,8 +1,7 @@
 //! Proposes a change set to the Raft log.
 //!
-//! Invariant: the sequencer learns the result of every proposal. It receives the committed entry,
-//! or a refusal if the change set is certainly not in the log, or a notice that the outcome is
-//! unknown.
+//! Invariant: the sequencer learns the result of every proposal. There are three results: the entry
+//! is committed, it is certainly not in the log (refused), or its outcome is unknown.
 
 use bytes::Bytes;
 use futures::FutureExt;

@@ -1,6 +1,6 @@
-//! The read view: the committed state of every promotion, which any thread can read without going
-//! through the sequencer. It is updated before replies are sent. So it is never older than a reply,
-//! and it never shows a state that a failover could undo.
+//! The read view: the committed state of every promotion. Any thread can read it without going
+//! through the sequencer. The view is updated before replies are sent, so it is never older than a
+//! reply. It never shows a state that a failover could undo.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,12 +12,13 @@ use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
-/// How many recently closed promotions are remembered, so that an event subscriber that reconnects
-/// to another node still learns of them.
+/// How many recently closed promotions are remembered. An event subscriber that reconnects to
+/// another node can then still learn that they have closed.
 const CLOSED_LAST_MAX: usize = 1_000;
 
-/// The lock stripes of a map. An insertion may rehash one stripe, and may have to wait for a reader
-/// that visits it. Both block the sequencer, so stripes must be small.
+/// The number of lock stripes in a map. An insertion may have to rehash its stripe, or wait for a
+/// reader to finish iterating over the stripe. Both block the sequencer, so each stripe must be
+/// small.
 const STRIPES: usize = 256;
 
 type ById = DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>;
@@ -75,7 +76,7 @@ impl ReadView {
         self.promotions.len()
     }
 
-    /// How many of them are not closed.
+    /// How many promotions are not closed.
     pub fn open_count(&self) -> usize {
         self.open.len()
     }

@@ -4,8 +4,8 @@
 //! - A command with an unknown outcome is retried only if it is idempotent. If that retry is
 //!   refused for any reason, the outcome stays unknown, because the first attempt may still take
 //!   effect.
-//! - In a list that must keep its order, a write is never retried after a later command was
-//!   decided, unless both are grabs.
+//! - Some lists must run in order. In such a list, a write is not retried once a later command has
+//!   been decided, unless both commands are grabs.
 
 use std::iter::zip;
 
@@ -128,9 +128,9 @@ impl<'a> RetryState<'a> {
         self.unknown[position] && !self.commands[position].is_read()
     }
 
-    /// Fails each unresolved write that a later command has overtaken. A grab is still retried if
-    /// only other grabs have overtaken it, because grabs are independent. An overtaken read changes
-    /// nothing, so it is always retried.
+    /// Fails each unresolved write if a later command in the list has already been decided. A retry
+    /// would run the two out of order. Grabs are independent, so a grab is still retried if all
+    /// those later commands are grabs too. A read changes nothing, so it is always retried.
     pub fn fail_overtaken(&mut self) {
         let (mut any_decided, mut other_decided) = (false, false);
         for position in (0..self.commands.len()).rev() {

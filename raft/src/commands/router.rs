@@ -32,8 +32,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Checking a forwarded list for early refusals stops once the unrefused grabs outnumber the
-/// refused ones by this much. Further checks would only slow down the grabs of a running sale.
+/// Limits the search for early refusals in a forwarded list. The search stops once the grabs that
+/// it passed on outnumber the refused grabs by this much. The sale is then probably running, and
+/// further checks would only delay its grabs.
 const UNREFUSED_SURPLUS_MAX: usize = 4;
 
 /// The node to which commands are sent.
@@ -49,8 +50,8 @@ fn index_of(shard: ShardId) -> Option<ShardIndex> {
     (shard != ANY_SHARD).then(|| shard.shard_index())
 }
 
-/// Merges the results of a list. Each position gets its early result, or else the next result from
-/// `decided`.
+/// Merges the early results of a list with the sequencer's results. Positions without an early
+/// result are filled from `decided`, in order.
 fn merge(
     early: Vec<Option<CommandResult>>,
     decided: PerCommand<CommandResult>,
@@ -271,8 +272,9 @@ impl Router {
         all.filter(|_| revealed_index() == before)
     }
 
-    /// Removes the grabs that are refused early from a forwarded list of grabs. Returns the early
-    /// result, or `None`, for each position up to the last refusal.
+    /// If a forwarded list has only grabs, removes those that can be refused early. The returned
+    /// vector has one element for each original position, up to the last refusal. An element is
+    /// `None` if that grab stays in the list.
     fn refuse_early(
         &self,
         shard: ShardId,
@@ -395,8 +397,8 @@ impl Router {
         }
     }
 
-    /// The leader, as far as this node knows. If this node runs no replica, returns another voter
-    /// instead, chosen by `attempt`.
+    /// The leader, as far as this node knows. A node without a running replica does not know the
+    /// leader. It returns one of the other voters instead, and `attempt` selects which one.
     fn leader(&self, attempt: usize) -> Option<u64> {
         let leader = |metrics: &RaftMetrics<TypeConfig>| {
             let runs = metrics.running_state.is_ok();
@@ -415,9 +417,9 @@ impl Router {
         others.get(attempt % others.len().max(1)).copied()
     }
 
-    /// Whether waiting for a leader is pointless. It is if this node was excluded from the cluster,
-    /// or if sales are suspended. It also is if this node is the only voter, and its shards or its
-    /// store have stopped.
+    /// Whether to stop retrying, because no leader will accept the commands. There are three cases.
+    /// This node was excluded from the cluster. Sales are suspended. Or this node is the only
+    /// voter, and its shards or its store have stopped.
     fn is_waiting_pointless(&self) -> bool {
         let group = &self.groups.shards;
         let is_excluded = self.groups.peers.credentials().exclusion().is_some();

@@ -1,8 +1,8 @@
-//! Records how far each voter has acknowledged the committed log. If entries are lost later, this
-//! identifies the node that was started on an old copy of its data.
+//! Records in a file how far each voter has acknowledged the committed log. If a voter is later
+//! started on an old copy of its data and entries are lost, the file identifies that voter.
 //!
-//! The sales leader writes the file only while some voter lags. At other times, all voters have the
-//! committed entries, so one node's data loss cannot lose them.
+//! The sales leader writes the file only while some voter lags. When no voter lags, every voter has
+//! the committed entries, so they survive the loss of one node's data.
 //!
 //! Invariant: each voter has acknowledged at least its recorded index. The file serves only to name
 //! a node in an error message, so it is not synced. If it is lost or damaged, the message names no
@@ -50,7 +50,8 @@ impl Acknowledged {
         fs::rename(next, dir.join(FILE))
     }
 
-    /// The voters' progress and the commit index, if this node is a leader that has committed.
+    /// The other voters' progress, and the commit index. `None` unless this node is the leader and
+    /// has a commit index.
     fn of(metrics: &RaftMetrics<TypeConfig>) -> Option<(Self, u64)> {
         let progress = metrics.replication.as_ref()?;
         let committed = metrics.cluster_committed?.index;

@@ -1,8 +1,8 @@
 //! `add-node`: verifies the identity of a joining node, then adds it to the desired state.
 //!
-//! Invariant: a node is added only in the incarnation (cluster epoch) that it has joined. Otherwise
-//! a node that was waiting to be added during a recovery would stay in the old incarnation for
-//! ever.
+//! Invariant: a node is added only if the cluster is still in the incarnation (cluster epoch) that
+//! the node joined. Otherwise, if a recovery ran while the node was waiting to be added, the node
+//! would stay in the old incarnation for ever.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -120,8 +120,8 @@ impl Node {
         self.change_cluster_in(who.incarnation, change).await
     }
 
-    /// Whether `change` adds a member that has the requested role and responds at the given
-    /// address.
+    /// Whether `change` repeats an earlier `Add`: the node is already a member with the requested
+    /// role, and it responds at the given address.
     async fn is_repeated_add(&self, change: &ClusterChange) -> bool {
         let ClusterChange::Add { node_id, info, .. } = change else {
             return false;
@@ -129,7 +129,7 @@ impl Node {
         self.cluster().has_added(change) && self.is_reachable_at(*node_id, &info.peer_address).await
     }
 
-    /// Whether a node that may not be a member yet responds at `address`.
+    /// Whether the node `node_id` responds at `address`. The node need not be a member.
     async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
         let peers = &self.groups().peers;
         let response =

@@ -1,5 +1,5 @@
-//! Changes of the configuration and of the desired state. Any node accepts them, and the meta
-//! leader makes them.
+//! Changes of the configuration and of the desired state. Any node accepts a request for a change,
+//! and forwards it to the meta leader.
 
 use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::placement::Move;

@@ -40,8 +40,8 @@ pub struct AuditTrails {
 }
 
 impl Node {
-    /// Returns a handle of this node that records its changes of the configuration and the cluster
-    /// in the audit trail. `by` is the name of the client's token.
+    /// Returns a handle to this node for one client. Configuration and cluster changes made through
+    /// the handle are recorded in the audit trail. `by` is the name of the client's token.
     #[must_use]
     pub fn acting_for(&self, by: Option<&str>) -> Node {
         let by = by.map(str::to_owned);

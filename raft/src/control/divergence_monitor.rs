@@ -4,8 +4,8 @@
 //! If a quorum still has this node's log, the other leader is the one that diverged. Otherwise this
 //! node marks its own replica as diverged, and is no longer ready.
 //!
-//! Invariant: the advice to replace this node is given only while a quorum commits the other log.
-//! Until then, this node may have the only good copy.
+//! Invariant: the operator is advised to replace this node only while a quorum is committing
+//! entries to the other log. Until then, this node may have the only good copy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl DivergenceMonitor {
         let is_superseded = found.has_committed
             && found.is_current()
             && node.leads_with_quorum(found.leader.node_id, group).await;
-        // Keep the earlier advice while the other log is only electing a new leader.
+        // The other side may just be electing a new leader, so keep the earlier advice.
         if !is_superseded && found.is_current() && state.is_diverged() {
             return;
         }
@@ -81,8 +81,8 @@ impl DivergenceMonitor {
         state.set_diverged(description);
     }
 
-    /// Finds the voters that had acknowledged an entry of this log, and now have a different entry
-    /// at that index.
+    /// Finds the voters that were started on an old copy of their data. Such a voter once
+    /// acknowledged an entry of this log, but now has a different entry at that index.
     async fn find_old_copies(&mut self, node: &Node) {
         if !self.old_copies.is_empty() {
             return;
@@ -105,7 +105,7 @@ impl DivergenceMonitor {
 }
 
 impl Node {
-    /// The leader, if it has a quorum and this replica has caught up with its log.
+    /// The current leader, if it has a quorum and this replica has caught up with the leader's log.
     async fn leader_with_this_log(&self, group: GroupId, found: &Contradiction) -> Option<u64> {
         let leader = self.groups().raft(group)?.with_metrics(|metrics| {
             let is_rejected = found.is_current() && metrics.vote.leader_id == found.leader;
@@ -132,8 +132,9 @@ fn entries_are_lost(group: GroupId, own: u64, leader: u64, cause: &str) -> Strin
     )
 }
 
-/// Why the leader lacks committed entries. A forced recovery continues from the longest surviving
-/// log, which may lack entries that an interrupted earlier recovery had committed.
+/// Explains why the leader lacks committed entries. After a recovery there is a second possible
+/// cause. A forced recovery continues from the longest surviving log. That log may lack entries
+/// that were committed during an earlier, interrupted recovery.
 fn cause(old_copies: &BTreeSet<u64>, is_recovered: bool) -> String {
     let nodes: Vec<String> = old_copies.iter().map(u64::to_string).collect();
     let unknown =

@@ -19,8 +19,8 @@ use crate::runtime::{sleep_to_tick, spawn};
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends heartbeats to all nodes with a higher id. Their responses count as their heartbeats. Runs
-/// until the task is dropped. It ends early if the store fails, so that other nodes consider this
-/// one down.
+/// until the task is dropped. If the store fails, the task ends, so that other nodes consider this
+/// node down.
 pub async fn run_heartbeats(node: Node) {
     let interval = node.options().timing.node_heartbeat_interval();
     let mut leaderless = Leaderless::new();

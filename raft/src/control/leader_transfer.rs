@@ -1,9 +1,9 @@
 //! Leadership transfer to another node, either because the desired state requires it or because
 //! this node is shutting down.
 //!
-//! Invariant: the sequencer is paused from before the transfer until the target has become leader
-//! or the transfer has failed. So it decides nothing that the next leader could lack. This node
-//! also revokes its lease for the current term.
+//! Invariant: the sequencer is paused before the transfer starts. It stays paused until the target
+//! has become leader or the transfer has failed. So the sequencer decides nothing that the next
+//! leader could lack. This node also revokes its lease for the current term.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,12 +17,15 @@ use crate::log::group_id::{GROUPS, name};
 use crate::node::Node;
 use crate::runtime::spawn;
 
-/// Time for the target to replicate the existing log, while this node still accepts writes. If the
-/// target is slower, the transfer is abandoned, because all clients would have to wait for it.
+/// How long the target may take to replicate the existing log. This node still accepts writes
+/// meanwhile. If the target needs longer, the transfer is abandoned, because a slow target would
+/// keep all clients waiting once writes are paused.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Time for the target to apply the entries that this node has applied, and how often it is asked.
+/// How long the target may take to apply the entries that this node has already applied.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How often the target is asked for its applied index.
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time for all proposed entries to commit and reach the target.
@@ -57,8 +60,9 @@ impl Node {
         });
     }
 
-    /// Whether a node is healthy, is not draining, and applies the log promptly. A draining node
-    /// would transfer leadership again. A new leader decides nothing until it has applied its log.
+    /// Whether a node is a suitable target. It must be healthy. It must not be draining, or it
+    /// would transfer the leadership again. It must also apply the log promptly, because a new
+    /// leader decides nothing until it has applied its log.
     async fn can_take_over(&self, group: GroupId, node: u64) -> bool {
         let shards = self.groups().shard_group(group);
         let applied = shards.map_or(0, |shards| *shards.applied.borrow());
@@ -79,9 +83,9 @@ impl Node {
         false
     }
 
-    /// Transfers the leadership of a group to `to`. It pauses the sequencer, waits until pending
-    /// entries are committed and on the target, and then triggers the transfer. Commands queue
-    /// meanwhile and are then routed to the new leader.
+    /// Transfers the leadership of a group to the node `to`. Pauses the sequencer, waits until the
+    /// pending entries are committed and replicated to the target, and then triggers the transfer.
+    /// Commands are queued during the pause, and are then routed to the new leader.
     pub(crate) async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
         let raft = self
             .groups()

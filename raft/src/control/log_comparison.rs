@@ -25,9 +25,9 @@ impl Node {
         }
     }
 
-    /// Requests the last entry up to `index_max` that `node` has committed. Returns the response if
-    /// that entry contradicts the entries committed on this node. Before protocol 14, no request is
-    /// sent and the result is `None`, so an older node never causes an error.
+    /// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
+    /// entry contradicts the entries committed on this node. Older nodes do not support the
+    /// request, so before protocol 14 the result is always `None`.
     pub(super) async fn find_contradiction(
         &self,
         node: u64,
@@ -53,9 +53,9 @@ impl Node {
         Ok(differs.then_some(theirs))
     }
 
-    /// Rejects a snapshot from `sender` if its log lacks entries that are committed here. The
-    /// snapshot itself does not show that, and installing it would hide the loss. A failed
-    /// comparison rejects the snapshot too, and the sender retries.
+    /// Rejects a snapshot if the log of `sender` lacks entries that are committed on this node. The
+    /// snapshot alone does not reveal such a loss, and installing it would hide the loss. If the
+    /// logs cannot be compared, the snapshot is rejected too, and the sender retries.
     pub(crate) async fn check_snapshot_sender(
         &self,
         group: GroupId,
@@ -73,9 +73,9 @@ impl Node {
     }
 }
 
-/// Whether a snapshot is accepted although the comparison failed. The sender may have joined or
-/// moved while this node was down. Only the meta snapshot then has the sender's address, so
-/// accepting that snapshot must not require a connection to the sender.
+/// Whether to accept a snapshot although the comparison failed. The sender may have joined or
+/// changed its address while this node was down. This node then learns the address only from the
+/// meta snapshot. So it must accept that snapshot even if it cannot connect to the sender.
 fn may_skip_comparison(group: GroupId, error: &RpcError) -> bool {
     group == META_GROUP && matches!(error, RpcError::Call(CallError::NotSent(_)))
 }

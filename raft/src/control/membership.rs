@@ -78,8 +78,8 @@ fn next_step(
         return None;
     }
     wanted.insert(own);
-    // All other nodes are learners. A leaving node leaves the sales group first, once the others
-    // have its flows. It stays in the meta group, which informs it of its removal.
+    // All other nodes are learners. A leaving node is removed from the sales group as soon as the
+    // other nodes have its flows. It stays in the meta group, so that it learns of its removal.
     let is_learner = |(id, member): &(&u64, &Member)| {
         !wanted.contains(id) && (group == META_GROUP || member.duty != Duty::Leaving)
     };

@@ -75,8 +75,9 @@ impl Node {
         }
     }
 
-    /// Handles a meta request from node `from`. A follower forwards a change of the sender's own
-    /// address, because the sender and the leader may both have outdated addresses for each other.
+    /// Handles a meta request from node `from`. If the sender announces its own new address, a
+    /// follower forwards the request to the leader. The sender may be unable to reach the leader
+    /// directly, because each may have an outdated address for the other.
     pub(crate) async fn handle_meta_from(&self, from: u64, request: MetaRequest) -> MetaResponse {
         let is_own = matches!(
             &request,

@@ -2,7 +2,8 @@
 //! get an error, instead of continuing from a cursor that now names another flow.
 //!
 //! If a follower does not catch up, the sales leader compares its own log with the follower's. If
-//! they contradict each other, it records a new id in the desired state, where every node finds it.
+//! the logs contradict each other, the leader records a new history id in the desired state. Every
+//! node reads the id from there.
 //!
 //! Invariant: the history changes only on proof of a loss: two committed entries that cannot both
 //! be in the same log.
@@ -79,8 +80,8 @@ impl Node {
             return;
         }
         let (store, history) = (self.store().clone(), change.id.clone());
-        // This fails if a recovery has started a later incarnation meanwhile, which may have its
-        // own history.
+        // This write fails if a recovery has started a later incarnation meanwhile. So it cannot
+        // overwrite that incarnation's history id.
         let write = move || store.set_incarnation(identity.incarnation, Some(history));
         if let Ok(Err(error)) = blocking(write).await {
             tracing::warn!(%error, "cannot record the change feed's new history; it will be retried");

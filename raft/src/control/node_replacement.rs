@@ -44,8 +44,8 @@ impl Node {
 
 /// The time until the node counts as gone, based on these reports. `None` if it already does.
 fn remaining_wait(reports: impl Iterator<Item = LivenessReport> + Clone) -> Option<Duration> {
-    // Use the longest observation: a node that has just started has not been watching for long
-    // enough.
+    // Use the longest observation time of any node. A node that has just started has observed the
+    // member only briefly, and must not prolong the wait.
     let observed_for = reports.clone().map(|watch| watch.observed_for).max()?;
     let last_seen = reports.filter_map(|watch| watch.last_seen).min();
     let silent = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));

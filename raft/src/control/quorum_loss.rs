@@ -1,9 +1,9 @@
-//! Pauses the heartbeats of a leader that has lost its quorum. The followers that it still reaches
-//! would otherwise follow it for ever, and no other node could be elected. The leader alternates
-//! between silence and probing until it has a quorum again or is replaced.
+//! Pauses the heartbeats of a leader that has lost its quorum. Otherwise, the followers that still
+//! receive its heartbeats would follow it for ever, and no other node could be elected. The leader
+//! turns its heartbeats off and on in phases, until it has a quorum again or is replaced.
 //!
-//! openraft can do the same, but it falls silent as soon as its lease expires. A few lost packets
-//! would then force an election.
+//! openraft has a similar feature, but it stops the heartbeats as soon as the lease expires. A few
+//! lost packets would then force an election.
 //!
 //! Invariant: only liveness depends on this module. Leases do not.
 
@@ -18,7 +18,8 @@ use crate::log::group_id::GROUPS;
 use crate::node::Node;
 use crate::options::Timing;
 
-/// For each group that this node leads: when it last had a quorum, or was first seen to lead.
+/// For each group that this node leads: when the node last had a quorum. If it has had none yet,
+/// the time at which its leadership was first observed.
 pub type QuorumTimes = BTreeMap<GroupId, Instant>;
 
 impl Node {
@@ -48,8 +49,8 @@ impl Node {
 
 /// Whether a leader sends no heartbeats when it has been without a quorum for this long.
 fn is_silent(without_quorum: Duration, timing: Timing) -> bool {
-    // The length of each silent or probing phase. A follower starts an election within half a
-    // phase.
+    // Phases without and with heartbeats alternate, and have this length. Without heartbeats, a
+    // follower starts an election within half a phase.
     let phase_ms = 2 * (timing.election_ms_min + timing.election_ms_max());
     let overdue = without_quorum.checked_sub(timing.quorum_timeout());
     overdue.is_some_and(|overdue| (overdue.as_millis() / u128::from(phase_ms)).is_multiple_of(2))

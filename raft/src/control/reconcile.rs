@@ -32,7 +32,7 @@ const LEADERSHIP_MIN: Duration = Duration::from_secs(2);
 /// fails because the target is slow.
 const TRANSFER_BACKOFF_MAX: Duration = Duration::from_mins(2);
 
-/// Maximum backoff after a successful transfer, when the target has lost the leadership again.
+/// Maximum backoff after a successful transfer. It applies if the leadership returns to this node.
 const TRANSFER_BACKOFF_AFTER_SUCCESS: Duration = Duration::from_secs(8);
 
 /// Timeout of a request for another node's view of a group.
@@ -67,8 +67,9 @@ struct TransferAttempt {
 }
 
 impl ReconcilerState {
-    /// Whether to attempt the `wanted` transfer now. The backoff doubles when attempts follow each
-    /// other closely, which means that the last one failed or the leadership came back.
+    /// Whether to attempt the `wanted` transfer now. If another attempt is needed soon after the
+    /// last one, then the last one failed or the leadership came back. In that case the backoff
+    /// doubles.
     fn may_try(&mut self, group: GroupId, wanted: (u64, u64), now: Instant) -> bool {
         let before = self.tried.get(&group);
         let pause = match before.filter(|before| before.wanted == wanted) {
@@ -144,9 +145,9 @@ impl Node {
                 .entry(group)
                 .or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
-            // A node that must not lead, or must leave the group, transfers leadership first. If it
-            // left while leading, a successor could be elected before this node's lease has
-            // expired.
+            // If this node must stop leading or must leave the group, it transfers leadership
+            // first. If it left the group while leading, a successor could be elected before this
+            // node's lease has expired.
             let own = cluster.nodes.get(&self.node_id());
             let leads = own.is_some_and(Member::leads);
             let goes = !leads || !cluster.voters().contains(&self.node_id());
@@ -251,8 +252,8 @@ impl Node {
         }
     }
 
-    /// On the meta leader: replaces voters that have been unreachable for long. Otherwise a
-    /// majority would no longer span both data centres.
+    /// On the meta leader: replaces voters that have been unreachable for a long time. Another node
+    /// of the same data centre takes over the vote, so every majority still spans both centres.
     async fn replace_lost_voters(&self, cluster: &Cluster) {
         if !self.is_confirmed_meta_leader() {
             return;

@@ -1,9 +1,9 @@
-//! Suspends the sales of a restored cluster while any of its nodes can reach a member of the source
-//! cluster, from which the backup was taken. Each node reports such a contact to the leader in its
-//! heartbeats.
+//! Suspends the sales of a restored cluster while its source cluster is still running. The source
+//! cluster is the one from which the backup was taken. If any node can reach a member of the source
+//! cluster, it reports that to the leader in its heartbeats.
 //!
-//! One such member is enough. It may belong to a majority that this cluster cannot reach. It could
-//! also sell alone after a forced recovery.
+//! One reachable member is enough to suspend sales. That member may belong to a majority whose
+//! other nodes are unreachable from here. It could also sell alone after a forced recovery.
 //!
 //! Invariant: nothing is stored, so sales resume by themselves once that member has stopped.
 

@@ -1,8 +1,8 @@
 //! The switch to a newer protocol, which is the point of no return of an upgrade.
 //!
-//! Invariant: the cluster switches only if every node supports the protocol. Unless an operator
-//! finalizes the upgrade, every node must also have been ready for [`UPGRADE_DELAY`], and none may
-//! have the setting `upgrade.hold`.
+//! Invariant: the cluster switches only if every node supports the protocol. An automatic switch
+//! has two more conditions: every node has been ready for [`UPGRADE_DELAY`], and no node has the
+//! setting `upgrade.hold`. An operator can skip both by finalizing the upgrade.
 
 use std::time::Duration;
 
@@ -37,15 +37,15 @@ impl Node {
         self.groups().peers.credentials().newest_protocol()
     }
 
-    /// Whether the cluster still uses the protocol of an older release. The oldest protocol does
-    /// not count, because it is not the newest protocol of any release. A cluster uses that
-    /// protocol only after an upgrade that converted the data directory.
+    /// Whether the cluster still uses the protocol of an older release, to which it could be rolled
+    /// back. The oldest protocol is an exception. A cluster uses it only after an upgrade has
+    /// converted the data directory, and no release has it as its newest protocol.
     pub fn is_rollback_possible(&self) -> bool {
         (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.protocol_version())
     }
 
-    /// Switches the cluster to the newest protocol now, even if a node holds the upgrade. Returns
-    /// that protocol. Repeating it changes nothing.
+    /// Switches the cluster to the newest protocol now, even if a node has set `upgrade.hold`.
+    /// Returns that protocol. Repeating the call changes nothing.
     pub async fn finalize_upgrade(&self) -> Result<u16, MetaResponse> {
         if self.protocol_version() < self.newest_protocol() {
             // An older leader would not understand the request.
@@ -85,8 +85,8 @@ impl Node {
         wait
     }
 
-    /// On the meta leader: stores the protocol that this node already uses in the replicated state.
-    /// The node may have adopted it at the founding, or in a handshake.
+    /// On the meta leader: records this node's active protocol in the replicated state. The record
+    /// can be behind, because a node also adopts a protocol at the founding or in a handshake.
     pub(super) async fn record_active_protocol(&self) {
         let recorded = self.meta_state().borrow().protocol;
         if self.protocol_version() > recorded.max(protocol::OLDEST) {

@@ -1,6 +1,7 @@
-//! A witness votes, but campaigns only as a last resort. The remaining voters cannot win its vote
-//! if they lack some of its entries, and only a leader can send them those entries. So the witness
-//! leads until one of them has caught up. Then `reconcile` transfers the leadership.
+//! A witness votes, but starts an election only as a last resort. If the other remaining voters
+//! lack some of the witness's entries, they cannot win its vote. Only a leader can send them those
+//! entries. So the witness leads until another voter has caught up. Then `reconcile` transfers the
+//! leadership.
 //!
 //! Invariant: a witness never deposes a leader, because it uses pre-vote.
 
@@ -18,7 +19,8 @@ use crate::runtime::spawn;
 /// several elections.
 const ELECTION_GRACE_FACTOR: u32 = 4;
 
-/// For each group without a known leader: when that began, or when this node last campaigned.
+/// For each group without a known leader: when the group lost its leader, or when this node last
+/// started an election.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
 
 impl Node {

@@ -1,8 +1,8 @@
 //! The acceptor of single-decree Paxos, whose state is the file `founding` in the data directory.
 //!
 //! Invariant: a promise or an acceptance is on disk before its response is sent. A request must
-//! name this directory's token, a random number that identifies it. So a node that has lost its
-//! volume cannot complete a round that it began with the old volume.
+//! include the directory's token, which is a random number that identifies the directory. A new
+//! volume has a new token, so a node cannot finish a round that it began on a lost volume.
 
 use qiang_engine::codec;
 use qiang_storage::{FoundingFile, OpenError, Store};
@@ -21,8 +21,8 @@ pub struct Ballot {
 /// The content of the file `founding`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcceptorState {
-    /// The directory's token. It is cleared once the directory holds a node, so that the node's id
-    /// can never be claimed a second time.
+    /// The directory's token. The node's id is derived from it. It is cleared once the directory
+    /// has a node's data, so that the same id can never be claimed a second time.
     pub token: Option<u64>,
     /// The highest ballot that was promised.
     pub promised: Ballot,

@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A node is admitted before it creates its data directory. So it never stores a number that the
 //!   cluster has given to another node.
-//! - A node replaces a voter only in its own data centre.
+//! - A new node replaces a voter only if both are in the same data centre.
 
 use qiang_storage::{new_node_id, node_number};
 
@@ -86,8 +86,8 @@ impl Node {
             Some(number) => number,
             None => self.number_of_candidate(cluster, &candidate.info).await?,
         };
-        // If the node was admitted earlier and removed before it started, the id made from its
-        // token cannot be used again. It then gets a random id.
+        // The id is normally derived from the token. That id cannot be reused if the node was
+        // admitted earlier and then removed before it started. In that case, use a random id.
         let node_id = new_node_id(number, candidate.token)
             .filter(|id| !cluster.removed.contains(id))
             .or_else(|| new_node_id(number, random_u64()))
@@ -114,15 +114,15 @@ impl Node {
         }
     }
 
-    /// Whether a node votes in the desired state, or still does in a group.
+    /// Whether a node is a voter in the desired state, or is still a voter in a Raft group.
     fn is_voter(&self, cluster: &Cluster, id: u64) -> bool {
         let votes_in = |group| self.members(group).is_ok_and(|it| it.voters.contains(&id));
         cluster.voters().contains(&id) || GROUPS.into_iter().any(votes_in)
     }
 
-    /// Chooses the candidate's number. The first choice is that of an unreachable member with the
-    /// same name. The second is that of the member with the same address. Otherwise it is a free
-    /// number.
+    /// Chooses the candidate's number. If an unreachable member has the same name, the candidate
+    /// gets that member's number. Otherwise, if a member has the same address, it gets that
+    /// member's number. If neither exists, it gets a free number.
     async fn number_of_candidate(&self, cluster: &Cluster, info: &NodeInfo) -> Result<u64, String> {
         let members = || cluster.nodes.iter();
         let namesakes = members().filter(|(_, member)| member.info.name == info.name);
@@ -132,7 +132,8 @@ impl Node {
         {
             return Ok(node_number(*id));
         }
-        // An address may pass to an unrelated node while its last owner is only restarting.
+        // An unrelated node may get a member's address while that member is only restarting. So do
+        // not replace the member if the two have different configured names.
         let owner = members().find(|(_, member)| member.info.peer_address == info.peer_address);
         if let Some((id, member)) = owner {
             let (number, name) = (node_number(*id), &member.info.name);

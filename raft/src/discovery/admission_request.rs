@@ -12,19 +12,21 @@ use super::messages::{Admission, DiscoveryRequest, NodeCandidate, Standing};
 use super::survey::Survey;
 use super::transport::DiscoveryTransport;
 
-/// Timeout of an admission. The leader calls back, checks its members, and commits a change.
+/// Timeout of an admission request. In this time, the leader connects back to the new node, checks
+/// the existing members, and commits a change.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks the meta leader in `survey` to add `candidate`. `seen` is the id of a cluster that an
-/// earlier survey may have found.
+/// Asks the meta leader in `survey` to add `candidate`. `seen` is the id of a cluster that this
+/// node has seen, possibly in an earlier survey. It is used only in an error message.
 pub async fn request_admission(
     transport: &DiscoveryTransport,
     candidate: &NodeCandidate,
     survey: &Survey,
     seen: &str,
 ) -> Result<Identity, String> {
-    // Only the listed addresses determine which cluster to join. Other addresses may be outdated.
-    // They may also belong to an unrelated cluster, whose former member had this node's address.
+    // Only the addresses in `--peers` determine which cluster to join. Other addresses may be
+    // outdated. They may also lead to an unrelated cluster that once had a member at this node's
+    // address.
     let greeted = survey
         .listed_contacts()
         .filter(|(_, contact)| contact.greeting.is_ok());

@@ -1,7 +1,8 @@
-//! A founding, which is a new cluster's id and first voters. This module also has the proposer of
-//! single-decree Paxos, by which the nodes choose one founding.
+//! A founding is the id and the first voters of a new cluster. The nodes choose one founding by
+//! single-decree Paxos. This module defines the founding and implements the proposer.
 //!
-//! Invariant: a new founding is proposed only if no node of a quorum has accepted another one.
+//! Invariant: a proposer creates a new founding only if none of the nodes in its quorum has already
+//! accepted one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,8 @@ impl Founding {
         if cluster.voters().is_empty() {
             return Err("all nodes are witnesses, which cannot lead".to_owned());
         }
-        // Further witnesses are admitted later, which bounds the size of a proposal.
+        // Keep only the voters and at most one witness, to bound the size of a proposal. The other
+        // nodes are admitted later.
         let witness = cluster.nodes.iter().find(|(_, member)| member.is_witness());
         nodes.retain(|id, info| match witness {
             Some((first, _)) if info.dc == WITNESS_DC => id == first,
@@ -77,7 +79,7 @@ impl Founding {
         })
     }
 
-    /// The identity of the directory with this token, if it is one of the voters.
+    /// The identity for the data directory with this token. `None` if its node is not a voter.
     pub fn identity_of(&self, token: u64) -> Option<Identity> {
         let node_id = self.voters.keys().find(|id| has_token(**id, token))?;
         Some(Identity {
@@ -104,7 +106,7 @@ pub struct Electorate<'a> {
 }
 
 impl<'a> Electorate<'a> {
-    /// The nodes of `survey`, and this node, whose own standing is `own`.
+    /// The empty nodes found by `survey`, plus this node. `own` is this node's state.
     pub fn new(survey: &'a Survey, own: &Standing) -> Self {
         let mut electorate = Electorate {
             survey,
@@ -149,8 +151,8 @@ impl<'a> Electorate<'a> {
         self.check_quorum(&self.candidates.keys().copied().collect())
     }
 
-    /// Whether this token is the lowest. That node proposes first, so that proposals rarely
-    /// collide.
+    /// Whether this token is the lowest. The node with the lowest token proposes first, so that
+    /// proposals rarely collide.
     pub fn is_first(&self, token: u64) -> bool {
         self.candidates.keys().next() == Some(&token)
     }

@@ -1,8 +1,8 @@
 //! Discovery on a running node: it responds to greetings, and looks for members that it cannot
 //! reach at their registered addresses.
 //!
-//! Invariant: finding a member changes only where this node dials it. The member registers its new
-//! address itself, once the meta group has a leader again.
+//! Invariant: when this node finds a member at a new address, it changes only its local address
+//! book. The member updates the desired state itself, once the meta group has a leader again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::node::Node;
 use crate::options::{NodeOptions, StartMode};
 use crate::peer::{Dial, PeerIdentity};
 
-/// The pause between two checks for failed connections. It is longer than a dialler's backoff, so a
-/// member that stays unreachable causes a survey after every pause.
+/// The pause between two checks for failed connections. It is longer than the reconnect backoff. So
+/// while a member stays unreachable, every check finds a new failure and starts a survey.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The discovery state of a running node.
@@ -93,8 +93,8 @@ impl Node {
             .other_nodes()
             .into_iter()
             .filter_map(|id| book.address(id));
-        // After a recovery, do not report the founding: a founder that has never started must then
-        // join as a new node.
+        // After a recovery, do not report the founding. A founder that has never started would
+        // otherwise start as an original voter. It must join as a new node instead.
         let is_recovered = self.store().identity().incarnation > FIRST_INCARNATION;
         Greeting {
             address: discovery.transport.address.clone(),

@@ -24,7 +24,7 @@ pub enum DiscoveryRequest {
     },
     /// The second phase of Paxos. The response is `()`.
     Accept {
-        /// The token with which the receiver has promised.
+        /// The token that the receiver had when it made its promise.
         to: u64,
         ballot: Ballot,
         founding: Founding,
@@ -42,7 +42,7 @@ pub struct NodeCandidate {
     pub number: Option<u64>,
     /// Its addresses, data centre and name. The name is empty if none is configured.
     pub info: NodeInfo,
-    /// The number of nodes that it requires for a founding. With 0, it takes part in none.
+    /// How many nodes it requires for a founding (`--expect`). With 0, it never founds a cluster.
     pub expect: usize,
     /// The newest protocol that it supports.
     pub protocol: u16,
@@ -83,7 +83,7 @@ pub enum Standing {
         /// The highest ballot that it has promised.
         promised: Ballot,
     },
-    /// It belongs to the cluster that its handshake names.
+    /// It has a cluster. The cluster's id is sent in the handshake.
     Member {
         /// Whether it is the meta leader.
         leads: bool,

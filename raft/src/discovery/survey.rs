@@ -1,8 +1,8 @@
-//! One round of greetings: to every address in the list of peers, to recent callers, and to the
-//! addresses that those nodes know.
+//! A survey is one round of greetings. It contacts every address in the list of peers. It then
+//! contacts the addresses that those peers know, and the nodes that recently greeted this node.
 //!
-//! Invariant: if each entry of the list stands for one node, any two sets of nodes that
-//! [cover](Survey::covers_listed) the list have a node in common.
+//! Invariant: any two sets of nodes that [cover](Survey::covers_listed) the list of peers have a
+//! node in common. This assumes that each entry of the list stands for one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use super::transport::{CALL_TIMEOUT, DiscoveryTransport};
 use crate::cluster::desired_state::NODES_MAX;
 use crate::peer::{PeerIdentity, within};
 
-/// Maximum addresses that are contacted in each of a survey's two steps. It allows for two IP
-/// versions, and for as many outdated addresses as current ones.
+/// Maximum addresses that are contacted in each of a survey's two steps. It allows four for each
+/// node: a current and an outdated address, each in IPv4 and IPv6.
 const ADDRESSES_MAX: usize = 4 * NODES_MAX;
 
 /// What one address has revealed.
 #[derive(Debug)]
 pub struct Contact {
-    /// The node's identity, if it completed a handshake. This is not authenticated by the secret.
+    /// The node's identity, if it completed a handshake. The shared secret does not cover it.
     pub identity: Option<PeerIdentity>,
     /// Its description, or why there is none.
     pub greeting: Result<Greeting, String>,
@@ -53,8 +53,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Contacts `peers` and the nodes that they know. Without `greets`, it only performs
-    /// handshakes, which every version understands.
+    /// Contacts `peers` and the nodes that they know. If `greets` is false, the survey performs
+    /// only handshakes, which nodes of every version support.
     pub async fn take(transport: &DiscoveryTransport, peers: &[String], greets: bool) -> Self {
         let mut survey = Survey::default();
         let resolve = |entry: &String| within(CALL_TIMEOUT, transport.dial.resolve(entry));

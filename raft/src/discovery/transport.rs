@@ -33,7 +33,8 @@ const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 /// Maximum decoded bytes of a message. It covers the addresses of several full clusters.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The first signed byte. It keeps a request from being reflected as a response.
+/// The first byte of the signed data, which gives the message's direction. It prevents an attacker
+/// from sending a signed request back as a response.
 const REQUEST: u8 = 0;
 const RESPONSE: u8 = 1;
 
@@ -52,7 +53,7 @@ pub struct DiscoveryTransport {
     /// This node's advertised peer address.
     pub address: String,
     credentials: Credentials,
-    /// The first key signs, and any of them verifies.
+    /// Messages are signed with the first key. A message that is signed with any key is accepted.
     keys: Vec<hmac::Key>,
     /// The advertised addresses of nodes that have sent a greeting, and when they last did.
     callers: Mutex<BTreeMap<String, Instant>>,

@@ -28,8 +28,9 @@ use crate::runtime::{blocking, random_below};
 /// The shortest pause between two surveys. A random pause of up to the same length is added.
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);
 
-/// At first, only the node with the lowest token proposes. After this many surveys that find a
-/// quorum, the others propose too, because that node may be unable to reach a quorum.
+/// At first, only the node with the lowest token proposes a founding. But that node may be unable
+/// to reach a quorum. So any other node proposes too, once this many of its surveys have found a
+/// quorum.
 const DEFERRED_SURVEYS: u32 = 10;
 
 /// A node that has no cluster yet. Clones share it.
@@ -49,7 +50,7 @@ struct WaitingState {
 /// What this process has learned so far.
 #[derive(Default)]
 struct Knowledge {
-    /// Whether it has completed a survey. Before that, it could overlook a reachable cluster.
+    /// Whether a survey has completed. Until then, this node may not know of a reachable cluster.
     has_surveyed: bool,
     /// The first cluster that an authenticated message has revealed.
     cluster_id: Option<String>,
@@ -153,7 +154,8 @@ impl WaitingNode {
         serve(stream, credentials, Arc::new(self.clone()))
     }
 
-    /// Takes the step that a survey allows. The error says what the node is waiting for.
+    /// Tries to found or join a cluster, based on one survey. The error says what the node is still
+    /// waiting for.
     async fn advance(&self, survey: &Survey, deferred: &mut u32) -> Result<Identity, String> {
         self.learn_from(survey);
         self.knowledge().has_surveyed = true;
@@ -189,13 +191,15 @@ impl WaitingNode {
                     .cluster_id
                     .get_or_insert_with(|| cluster_id.to_owned());
             }
-            // Keep the founding only if this node is one of its voters. If other nodes passed it on
-            // too, it could outlive all nodes that have data.
+            // Keep the founding only if this node is one of its voters. A node repeats a kept
+            // founding in its greetings. If non-voters did that, the founding could still spread
+            // after all nodes with data are gone.
             if chosen.is_some_and(|chosen| chosen.identity_of(self.token()).is_some()) {
                 knowledge.chosen = chosen.cloned();
             }
         }
-        // A listed node with data counts even if it is too old to greet, or has another secret.
+        // A listed node with data prevents a founding even if it sent no valid greeting. It may run
+        // an older version, or have another secret.
         let visible = survey
             .listed_contacts()
             .find_map(|(_, contact)| contact.cluster_id());

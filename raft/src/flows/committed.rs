@@ -82,8 +82,9 @@ impl CommittedLog {
         Ok(entries)
     }
 
-    /// Fails if the group has been reset, which clears its log and its list of skipped entries. A
-    /// concurrent read could then return skipped records, or report a gap that does not exist.
+    /// Fails if the group has been reset since this value was created. A reset clears the log and
+    /// the list of skipped entries. A read during a reset could therefore return skipped records,
+    /// or report a gap that does not exist.
     pub fn check_not_reset(&self) -> Result<(), FlowError> {
         if *self.group.applied.borrow() < self.applied {
             return Err(FlowError::Unavailable);
@@ -91,7 +92,8 @@ impl CommittedLog {
         Ok(())
     }
 
-    /// The first index after `from` at which this node has entries again, or else the end.
+    /// The first index after `from` at which the local log resumes after a gap. Returns `self.end`
+    /// if there is no such index.
     pub fn resumes_after(&self, from: u64) -> u64 {
         let starts = self.log.runs().into_iter().map(|run| run.start);
         let later = starts.filter(|start| *start > from);

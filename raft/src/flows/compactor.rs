@@ -1,8 +1,8 @@
-//! The compactor: a background task that builds snapshots, lets Raft purge the entries that they
-//! cover, and deletes flows past their retention. It handles one group at a time.
+//! The compactor is a background task that builds snapshots. It lets Raft purge the entries that
+//! the snapshots cover, and deletes flows past their retention. It handles one group at a time.
 //!
-//! A snapshot is due when the log has grown enough, or when expired flows cannot be deleted without
-//! one. So flows expire on time even in an idle cluster.
+//! A snapshot is due when the log has grown enough. It is also due when expired flows cannot be
+//! deleted without a new snapshot. So flows expire on time even in an idle cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -175,8 +175,8 @@ async fn release_old_entries(
     end: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    // If entries were deleted while only one snapshot existed, a second snapshot must still cover
-    // them.
+    // An idle follower deletes entries that only one snapshot covers. Include those entries, so
+    // that a second snapshot is built for them.
     let end = end.max(groups.shards.deleted().end());
     let Some(last_old) = end.checked_sub(1) else {
         return Ok(());
@@ -203,7 +203,8 @@ async fn release_old_entries(
         make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
     } else if !is_held {
         write_blank_if_idle(groups, raft);
-        // The last entry has itself expired, so wait for the leader to append a new one.
+        // Even the last entry has expired. A second snapshot needs a newer entry, so wait for the
+        // leader to append one.
         if applied <= last_old {
             return Ok(());
         }
@@ -215,8 +216,9 @@ async fn release_old_entries(
     Ok(())
 }
 
-/// While snapshots fail: lets Raft purge those entries before `end` that two existing snapshots
-/// cover. Deleting them needs no space, and may make room for the next snapshot.
+/// Used while new snapshots fail. Lets Raft purge the entries before `end`, as far as two existing
+/// snapshots cover them. Deleting those entries needs no disk space, and may make room for the next
+/// snapshot.
 async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
     let kept = groups.store.snapshots(SALES_GROUP).list();
     if let (Ok([oldest, _, ..]), Some(last_old)) = (kept.as_deref(), end.checked_sub(1)) {
@@ -240,7 +242,7 @@ impl Node {
 }
 
 /// Makes an idle leader write a no-op entry. Expired flows are deleted only when two snapshots
-/// cover them, and a second snapshot needs a new entry to end at.
+/// cover them. The second snapshot must end at a later entry than the first, so it needs a new one.
 fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
     let is_idle = raft.with_metrics(|metrics| {
         metrics.last_log_index == metrics.last_applied.map(|applied| applied.index)
@@ -265,8 +267,9 @@ fn bytes_since_snapshot(groups: &Groups, group: GroupId) -> u64 {
     })
 }
 
-/// Whether a group has only one snapshot and cannot rebuild it from flows, because its log was
-/// merged from several legacy logs. If that file were damaged, a single node would lose all data.
+/// Whether a group depends on a single snapshot file. A log that was merged from several legacy
+/// logs cannot rebuild the state by itself. If its only snapshot were damaged, a one-node cluster
+/// would lose all data.
 fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
     let log = store.log(group);
     let is_joined = log.is_ok_and(|log| log.joined_up_to().is_some());
@@ -348,8 +351,8 @@ pub async fn make_snapshot(
     Ok(())
 }
 
-/// Stops a group on this node and logs an error. Its log cannot reproduce the state in memory, so a
-/// restart would fail.
+/// Stops a group on this node and logs an error. This is called when the group's log cannot be
+/// replayed to the state in memory, which means that a restart would fail.
 async fn stop(groups: &Groups, group: GroupId, raft: &GroupRaft, why: &str) {
     if raft.with_metrics(|metrics| metrics.running_state.is_err()) {
         return;
@@ -372,10 +375,10 @@ struct SnapshotThreshold {
 impl SnapshotThreshold {
     /// The threshold after a snapshot of `snapshot_bytes`.
     ///
-    /// The log must grow by the snapshot's size. So snapshots at most double the bytes written, and
-    /// a restart replays at most about as much as it loads. Replaying the threshold's number of
-    /// entries takes about as long as loading the snapshot. So a few small entries do not cause a
-    /// large state to be rewritten repeatedly.
+    /// In bytes, the log must grow by the snapshot's size. So snapshots at most double the bytes
+    /// written, and a restart replays at most about as much as it loads. In entries, the log must
+    /// grow until a replay takes about as long as loading the snapshot. So a few small entries do
+    /// not cause a large state to be rewritten repeatedly.
     fn after(snapshot_bytes: u64, snapshot_entries: u64) -> Self {
         SnapshotThreshold {
             bytes: snapshot_bytes.max(SNAPSHOT_LOG_BYTES_MIN),

@@ -3,8 +3,8 @@
 //! A cursor is `index << 16 | position`. Cursors are unique and increase in commit order, so a
 //! reader that remembers its last cursor neither misses nor repeats a flow.
 //!
-//! Invariant: the last record of an entry has the highest possible position. So a cursor shows
-//! whether an entry was read completely, even after the entry has been deleted.
+//! Invariant: the last record of an entry always gets the highest possible position, 65535. So a
+//! cursor shows whether an entry was read completely, even after the entry has been deleted.
 
 use std::ops::RangeInclusive;
 
@@ -35,17 +35,18 @@ pub(crate) fn cursors_of(index: u64) -> RangeInclusive<u64> {
 /// The first entry that may hold flows. Entry 0 is the initial membership.
 pub(crate) const FIRST_ENTRY: u64 = 1;
 
-/// The entry at which a reader at `cursor` continues: the cursor's entry, or the next one if that
-/// was read completely.
+/// The entry at which a reader at `cursor` continues. This is the cursor's own entry, unless the
+/// reader has read all of it. Then it is the next entry.
 pub(crate) fn next_entry(cursor: u64) -> u64 {
     (cursor.saturating_add(1) >> POSITION_BITS).max(FIRST_ENTRY)
 }
 
-/// Whether a reader at the cursor `after` has read the flow at this position of its entry.
+/// Whether a reader at the cursor `after` has read `flow`. `position` is the flow's actual position
+/// in its entry.
 ///
-/// Older versions gave an entry's last record its actual position instead of [`LAST`]. A reader
-/// with such an old cursor has read that record too. The exception is the cursor `flow.cursor - 1`,
-/// which always means that the flow is unread.
+/// An entry's last record has the cursor position [`LAST`], but older versions used its actual
+/// position. So a cursor at or after the actual position also counts as having read the record. The
+/// exception is the cursor `flow.cursor - 1`, which always means that the flow is unread.
 pub(super) fn is_read(flow: &Flow, position: u64, after: u64) -> bool {
     let older_cursor = flow.index << POSITION_BITS | position;
     flow.cursor <= after || (older_cursor <= after && after + 1 != flow.cursor)

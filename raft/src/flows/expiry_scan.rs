@@ -11,9 +11,8 @@ use qiang_storage::GroupLog;
 use crate::clock::steady_time::EARLIEST;
 use crate::log::types::change_set_in;
 
-/// The sizes in bytes of the first and the largest read when scanning for expired entries. Each
-/// read is four times the size of the previous one. So all reads together are a third larger than
-/// the largest.
+/// The sizes in bytes of the first and the largest read in a scan for expired entries. Each read is
+/// four times the size of the previous one. So one scan reads at most 4/3 of `SCAN_BYTES_MAX`.
 const SCAN_BYTES_MIN: usize = 1 << 16;
 const SCAN_BYTES_MAX: usize = 16 << 20;
 
@@ -21,8 +20,9 @@ const SCAN_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub struct ExpiryScan {
     next: u64,
-    /// The entries after the last expired one that the scan skipped because their timestamps were
-    /// in the future: their first index, and their earliest timestamp.
+    /// The scan skips entries whose timestamps are in the future, and revisits them later. This
+    /// holds the first index and the earliest timestamp of those entries. It is cleared when a
+    /// later entry is found to be expired.
     ahead: Option<(u64, UnixMs)>,
 }
 

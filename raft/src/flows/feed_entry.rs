@@ -1,7 +1,7 @@
 //! A committed log entry as the change feed reads it: with the records of all shards.
 //!
-//! Cursors have the form of flow cursors (see `cursor`), but their position counts the entry's
-//! change events.
+//! A change event's cursor has the same form as a flow's cursor (see `cursor`). But its position
+//! counts the change events in the entry, not the flows.
 //!
 //! Invariant: a cursor names the same event on every node.
 

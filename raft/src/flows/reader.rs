@@ -35,8 +35,8 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 
 /// A page ends after this many bytes of entries, even if it has fewer flows than requested. The
 /// limit is needed because a page is held in memory and sent between nodes as one message. Pages
-/// share the connection that carries heartbeats, so a long poll does not make the connection look
-/// dead.
+/// use the same connection as heartbeats. The heartbeats keep that connection from looking dead
+/// during a long poll.
 const PAGE_BYTES: usize = 1 << 20;
 
 const _: () = assert!(PAGE_BYTES < FRAME_BYTES_MAX / 4);
@@ -71,8 +71,7 @@ impl FlowQuery {
 pub enum ScanLimit {
     /// It returns the page with a cursor from which the reader continues.
     Stop,
-    /// It keeps scanning. This is for readers that would take an empty page for the end of the
-    /// feed.
+    /// It keeps scanning. This is for readers that treat an empty page as the end of the feed.
     Continue,
 }
 
@@ -114,8 +113,8 @@ impl FlowReader {
         CommittedLog::new(self.group.clone(), self.log.clone())
     }
 
-    /// Adds the flows after the cursor `after` that match `wanted` to `page`, until it has `limit`
-    /// flows or the scan limit is reached. Blocks on the disk.
+    /// Scans the flows after the cursor `after`, and adds those that match `wanted` to `page`.
+    /// Stops when the page has `limit` flows, or at the scan limit. Blocks on the disk.
     fn scan(
         &self,
         mut page: Page,
@@ -193,8 +192,8 @@ impl FlowReader {
         Ok(next.max(first))
     }
 
-    /// The first index from `index` on that may hold flows of the shard. There are no entries
-    /// between the end of its legacy log and the start of the current log.
+    /// The first index at or after `index` that may hold flows of the shard. This skips the unused
+    /// indexes between the end of the shard's legacy log and the start of the current log.
     fn next_of(&self, index: u64) -> u64 {
         match &self.old {
             Some(old) if index > old.last_index => index.max(old.next_index),
@@ -216,8 +215,8 @@ impl FlowReader {
     }
 
     /// Whether this node can serve a read after the cursor `after`. It cannot if the next entry is
-    /// missing or not applied yet. A log whose entries were all deleted can serve a read at its
-    /// end, because it knows that nothing follows.
+    /// missing or not applied yet. If all entries were deleted, the node can still serve a cursor
+    /// at the end of the log, because it knows that no flows follow.
     pub fn has_entry_after(&self, after: u64) -> Result<bool, FlowError> {
         let next = self.start(after)?;
         let applied = *self.group.applied.borrow();
@@ -252,8 +251,9 @@ impl FlowReader {
             if !waiting || !matches!(timeout_at(until, notifier.next()).await, Ok(true)) {
                 return Ok(page);
             }
-            // Skip the entries that were already read without a match, and those of other shards.
-            // Then wait, so that a filtered reader does not read on every commit.
+            // Advance past the entries that were just scanned, and past those that concern only
+            // other shards. Then sleep, so that a reader with a filter does not scan after every
+            // commit.
             let first = *notifier.borrow();
             after = after.max(before(first.max(applied + 1)));
             sleep_until(until.min(read_at + POLL_INTERVAL)).await;

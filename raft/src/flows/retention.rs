@@ -1,5 +1,5 @@
-//! Deletes flows that are past retention. The compactor calls it, and uses the end of the expired
-//! entries to schedule snapshots.
+//! Deletes flows that are past retention. The compactor calls this module. It also schedules
+//! snapshots by the index at which the expired entries end.
 //!
 //! Invariant: a flow is deleted only if it has expired, Raft has purged it, and two snapshots
 //! contain its effects. So the shards can be rebuilt even if the newest snapshot is damaged. The
@@ -16,8 +16,8 @@ use crate::flows::expiry_scan::ExpiryScan;
 use crate::group::groups::Groups;
 use crate::log::group_id::SALES_GROUP;
 
-/// Maximum scans per round, which covers a few hundred megabytes. A round ends earlier when a scan
-/// finds nothing.
+/// Maximum scans per round. Together they cover a few hundred megabytes. A round ends earlier when
+/// a scan finds no more expired entries.
 const SCANS_PER_ROUND: usize = 32;
 
 /// The retention state of one log.
@@ -29,7 +29,8 @@ pub struct FlowRetention {
     end: u64,
 }
 
-/// The scan restarts when any of these change. For example, backfilled entries were never scanned.
+/// The scan restarts when any of these fields changes. For example, when backfill closes a gap, the
+/// fetched entries have not been scanned yet.
 #[derive(Default, PartialEq, Eq)]
 struct ScanInputs {
     retention_ms: u64,
@@ -91,7 +92,7 @@ impl FlowRetention {
     }
 }
 
-/// The end of the entries that neither Raft nor a restart needs.
+/// The index before which neither Raft nor a restart needs any entry.
 fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     let Some((floor, _)) = log.floor() else {
         return Ok(0);
@@ -118,7 +119,7 @@ fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
     let (shards, store) = (&groups.shards, &groups.store);
     let mut deleted = shards.deleted().clone();
     deleted.scan(log, end, |index| shards.is_skipped(index));
-    // Delete the entries anyway: they may be what fills the disk.
+    // If saving fails, still delete the entries. They may be the reason why the disk is full.
     if let Err(error) = deleted.save(store) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");
     }

@@ -18,12 +18,12 @@ use crate::runtime::spawn;
 /// How often the leader checks for ended promotions and data past its retention.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Replaces [`MAINTENANCE_INTERVAL`] while there is a backlog of data to purge. Grabs still get
-/// most of the time.
+/// Replaces [`MAINTENANCE_INTERVAL`] while there is a backlog of data to purge. Even at this
+/// interval, most of the sequencer's time remains available for grabs.
 const MAINTENANCE_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
 
-/// How long a node waits for the other voters' clock readings, if it becomes leader right after it
-/// starts. The voters have just elected it, so they normally respond within one heartbeat.
+/// A node that becomes leader right after it starts waits this long for the other voters' clock
+/// readings. Those voters have just elected it, so they normally respond within one heartbeat.
 const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl SequencerTask {
@@ -59,8 +59,9 @@ impl SequencerTask {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
         sequencer.serve_waiting_lists()?;
-        // Check the lease only after all commands of the batch have arrived. An earlier check would
-        // not cover a later command, whose client may already have seen a newer leader's state.
+        // Check the lease after the batch's last command has arrived. If the check came first, a
+        // new leader could take over before that command arrives. The command's client might then
+        // have seen newer state than this node has.
         sequencer.end_batch(self.has_lease());
         self.group.mailbox.end_batch();
         Ok(had_commands)
@@ -122,8 +123,8 @@ impl SequencerTask {
     }
 
     /// Whether this node holds the leader lease for the term in which its sequencer began to accept
-    /// writes. A lease for a later term does not count. Other nodes may have led in between, and
-    /// their entries may not have reached the sequencer yet.
+    /// writes. A lease for a later term does not count. Other nodes may have led between the two
+    /// terms, and their entries may not have reached the sequencer yet.
     pub(super) fn has_lease(&self) -> bool {
         self.leadership.is_some_and(|leadership| {
             let term = leadership.leader_id.term;

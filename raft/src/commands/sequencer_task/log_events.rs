@@ -48,9 +48,9 @@ impl SequencerTask {
         Ok(had_events)
     }
 
-    /// Handles a committed no-op entry. If this node proposed it as leader, the sequencer starts to
-    /// accept writes. If the sequencer already accepts writes in that term, the entry changes
-    /// nothing: the pending change sets can still be committed.
+    /// Handles a committed no-op entry. If this node proposed the entry as leader, the sequencer
+    /// starts to accept writes. If the sequencer already accepts writes in that term, the entry is
+    /// ignored, because the pending change sets can still be committed.
     pub(super) fn handle_blank_entry(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,

@@ -36,16 +36,16 @@ use crate::mailbox::command_list::ReplySender;
 use crate::options::PolicyCell;
 use crate::runtime::{InjectedDelays, capacity, is_simulated, random_u64, sleep_to_tick, spawn};
 
-/// The maximum number of log events that one iteration handles. The same limit applies to commands.
-/// It lets Raft and the peer connections run between iterations.
+/// The maximum number of log events, and of commands, that one iteration handles. The limit keeps
+/// iterations short, so that Raft and the peer connections can run between them.
 const ITERATION_EVENTS_MAX: usize = 1024;
 
 /// The longest sleep of the task. Payment deadlines are checked this often, because an unpaid order
 /// must expire within a second of its deadline.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval at which a leader proposes no-op entries while it cannot accept writes. It accepts
-/// writes once one of them is committed.
+/// A leader that cannot accept writes yet proposes a no-op entry at this interval. It starts to
+/// accept writes once one of those entries is committed.
 const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a leader without a quorum keeps commands queued before it refuses them. It is longer
@@ -89,8 +89,8 @@ pub struct SequencerTask {
     next_size_at: Instant,
     /// When this node first became ready to accept writes as the leader.
     first_write_session_at: Option<Instant>,
-    /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect: it
-    /// yields, so that commands that arrive together are decided together.
+    /// Delays that a simulation injects. Outside a simulation, only `end_round` has an effect. It
+    /// yields to other tasks, so that commands that arrive together are decided together.
     injected_delays: InjectedDelays,
 }
 
@@ -256,7 +256,8 @@ impl SequencerTask {
         }
     }
 
-    /// Whether this leader has had no quorum for [`NO_QUORUM_TIMEOUT`] while it could not propose.
+    /// Called while this leader cannot propose. Returns whether it has been without a quorum for
+    /// [`NO_QUORUM_TIMEOUT`].
     fn has_lost_quorum(&mut self) -> bool {
         if self.group.paused.load(Ordering::Acquire) || self.has_lease() {
             self.no_quorum_since = None;
@@ -267,8 +268,8 @@ impl SequencerTask {
     }
 
     /// If this node is the Raft leader but does not accept writes, proposes a no-op entry. Writes
-    /// resume when that entry is committed. This is needed because a refused or lost proposal stops
-    /// writes without always causing an election.
+    /// resume when that entry is committed. Raft proposes such an entry only after an election, but
+    /// a refused or lost proposal can stop writes without an election.
     fn seek_write_session(&mut self) -> Result<(), StopReason> {
         let Some(raft) = self.group.raft() else {
             return Ok(());
@@ -281,8 +282,9 @@ impl SequencerTask {
         if leads && now < self.next_blank_at {
             return Ok(());
         }
-        // Raft itself proposes a no-op entry after an election. Keep postponing the next one while
-        // this node is a follower, so that Raft's entry has time to commit.
+        // Raft itself proposes a no-op entry after an election. Advance the timer on a follower
+        // too. If this node is then elected, Raft's entry has time to commit before another is
+        // proposed.
         self.next_blank_at = now + BLANK_INTERVAL;
         if !leads {
             return Ok(());
@@ -326,8 +328,9 @@ impl SequencerTask {
         was_busy
     }
 
-    /// Stops this node's Raft instance, which could otherwise be elected and then decide nothing.
-    /// Raft is not running yet while the log is replayed at start-up, so this is called repeatedly.
+    /// Stops this node's Raft instance. Otherwise the node could become leader although its shards
+    /// are stopped. This function is called repeatedly, because Raft may not be running yet if the
+    /// shards stopped during the replay at start-up.
     fn shut_down_raft(&self) {
         if self.group.is_alive()
             && let Some(raft) = self.group.raft()

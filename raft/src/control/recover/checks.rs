@@ -89,9 +89,9 @@ impl Node {
                 (false, _) => {}
             }
         }
-        // Heartbeats count only if their sender did not respond to this node at all. A node of an
-        // old incarnation responds, and still sends heartbeats within that incarnation, but it must
-        // not block the recovery.
+        // If a survivor receives heartbeats from a node that did not respond here, that node is not
+        // lost. A node that did respond is a survivor or is in an old incarnation, so its
+        // heartbeats must not block the recovery.
         let is_silent =
             |id: &&u64| discovery.nodes.contains_key(*id) && discovery.answers[*id].is_err();
         for (id, state) in &survivors {
@@ -124,8 +124,8 @@ impl Node {
                 Some(Exclusion::Removed) => {
                     return refused(format!("node {number} was removed from the cluster"));
                 }
-                // An interrupted attempt may have started the next incarnation on only one
-                // survivor.
+                // Refuse only if no survivor is in that incarnation. An interrupted attempt may
+                // have started it on just one survivor.
                 Some(Exclusion::SupersededBy(by)) if by > newest && !force => {
                     return refused(format!(
                         "node {number} knows of the newer incarnation {by} of the cluster, which excludes it: run the command on a node of that incarnation, or use --force if that is lost too"
@@ -141,8 +141,8 @@ impl Node {
             if let Some(fault) = &state.report.fault {
                 return refused(format!("node {number} cannot write: {fault}"));
             }
-            // Ignore a group whose voters are all survivors: an interrupted attempt has restored
-            // it.
+            // Ignore a group whose voters are all survivors. An earlier, interrupted attempt has
+            // already recovered that group.
             let led =
                 state.report.groups.iter().find(|group| {
                     group.leader == Some(*id) && group.has_quorum && needs_lost(group)
@@ -156,8 +156,8 @@ impl Node {
                 ));
             }
         }
-        // After an interrupted attempt, the desired state still lists lost voters, the survivors
-        // are in different incarnations, or they are still fenced.
+        // An interrupted attempt leaves at least one of these signs: the desired state still lists
+        // lost voters, the survivors are in different incarnations, or a survivor is still fenced.
         let is_needed = survivors.values().any(|state| {
             let mut groups = state.report.groups.iter();
             state.is_fenced
@@ -189,8 +189,9 @@ impl Node {
 }
 
 /// Checks that the lost nodes are not a majority of any group. Otherwise committed entries might
-/// exist only on them. The voters are taken from the longest log. No later membership change can
-/// have been committed, because its majority would include a survivor, whose log would have it.
+/// exist only on them. The voters are taken from the longest surviving log. No later membership
+/// change can have been committed: the commit would have needed a survivor, so the change would be
+/// in that survivor's log.
 pub(super) fn check_majorities<'a>(
     ends: impl Iterator<Item = &'a GroupEnd>,
     is_lost: impl Fn(&u64) -> bool,

@@ -41,8 +41,8 @@ impl Discovery {
             .unwrap_or(0)
     }
 
-    /// Whether these nodes have the same history id. They differ if an interrupted attempt started
-    /// a new history on only some of them.
+    /// Whether these nodes have the same history id. The ids differ if an interrupted attempt
+    /// started a new history on only some of the nodes.
     pub(super) fn share_history(&self, nodes: &BTreeSet<u64>) -> bool {
         let states = nodes.iter().filter_map(|id| self.answers[id].as_ref().ok());
         let histories: BTreeSet<&str> = states.map(|state| state.history.as_str()).collect();
@@ -72,9 +72,9 @@ impl Discovery {
 }
 
 impl Node {
-    /// Requests the state of every node. It starts with this node, and continues with the nodes
-    /// that each responder knows. One node's list is not enough, because a node may have been
-    /// offline when another joined.
+    /// Requests the state of every node. The search starts with this node, and continues with the
+    /// nodes that each responder knows. A single node's member list may be incomplete, because that
+    /// node may have been offline when another node joined.
     pub(super) async fn discover_nodes(&self) -> Discovery {
         let (groups, own) = (self.groups(), self.node_id());
         let mut discovery = Discovery::default();
@@ -115,9 +115,10 @@ impl Node {
         }
     }
 
-    /// Why a running node cannot communicate with this one: a different protocol, TLS on only one
-    /// side, or a certificate from another CA. `None` if nothing responds, or if a different node
-    /// now has the address. That may be a new member, or an empty node that waits to join.
+    /// Why the running node `node` cannot communicate with this node: a different protocol, TLS on
+    /// only one side, or a certificate from another CA. `None` if nothing responds at `address`.
+    /// Also `None` if the address now belongs to a new member, or to an empty node that waits to
+    /// join.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
         let peers = &self.groups().peers;
         let response =

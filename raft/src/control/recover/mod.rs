@@ -1,14 +1,15 @@
 //! Disaster recovery after the permanent loss of a data centre. The surviving replicas of each
 //! group continue alone.
 //!
-//! Two of four replicas survive, which is not a majority. But every commit reached three replicas,
-//! so at least one survivor has it, and the log with the greater last log id has every commit. With
-//! five voters and two survivors that may not hold, so the recovery is refused unless it is forced.
+//! Two of four replicas survive, which is not a majority. But every committed entry reached three
+//! replicas, so at least one survivor has it. The survivor with the greater last log id therefore
+//! has all committed entries. If only two of five voters survive, both may lack a committed entry.
+//! The recovery is then refused unless it is forced.
 //!
 //! One node coordinates the recovery, in this module:
 //! 1. It finds all nodes (`discovery`) and checks that the recovery may proceed (`checks`).
-//! 2. It fences every survivor, which stops its groups, starts the next incarnation, and reports
-//!    where each log ends (`survivor`).
+//! 2. It fences every survivor. A fenced node stops its groups, starts the next incarnation, and
+//!    reports where each log ends (`survivor`).
 //! 3. For each group, the survivor with the longest log writes a membership that contains only
 //!    survivors (`plan`). Then the groups restart.
 //!
@@ -16,12 +17,12 @@
 //! - Nothing is changed until three things are certain. No group has a quorum that depends on the
 //!   lost nodes. No node of the lost data centre responds, in any protocol, or is seen by a
 //!   survivor. Every survivor responds, except those declared lost.
-//! - The survivors are all nodes of the data centre that appear in any survivor's meta log. Every
-//!   voter appears in a desired state that a majority stored. So at least one survivor has that
-//!   entry, even if it does not know that it was committed.
+//! - The survivors are all nodes of the data centre that appear in any survivor's meta log. This
+//!   includes all its voters. Every voter is listed in a desired state that a majority has stored,
+//!   so some survivor has that log entry, even if it does not know that the entry was committed.
 //! - After the first `Fence`, every node that took part rejects nodes of older incarnations.
-//! - A group resumes where its log ended when the plan was made. A survivor resumes only if the
-//!   same attempt fenced it, and that fence has held without interruption.
+//! - A group's log does not change between the plan and the restart. A survivor restarts its groups
+//!   only for the attempt that fenced it, and only if it has stayed fenced since then.
 //! - If acknowledged writes may be lost, a new history starts before anything is written, because
 //!   cursors will be reused.
 //! - After any crash, running the same command again completes the recovery.
@@ -89,9 +90,9 @@ impl Node {
     /// Recovers every group on the nodes of data centre `dc`. All other nodes, and the nodes of
     /// `dc` whose numbers are in `lost`, are treated as permanently lost.
     ///
-    /// With `force` it proceeds even if acknowledged writes may be lost. That is the case if the
-    /// lost nodes were a majority, or if the survivors know of a newer incarnation that is lost
-    /// too.
+    /// With `force`, the recovery proceeds even if acknowledged writes may be lost. Writes may be
+    /// lost in two cases: the lost nodes were a majority, or a newer incarnation existed and is
+    /// lost too.
     pub async fn recover(
         &self,
         dc: &str,

@@ -40,8 +40,9 @@ pub(super) fn plan(
         // A learner becomes a voter only if the desired state says so, or if it has the longest
         // log.
         let votes = |node: &u64| discovery.cluster.voters().contains(node);
-        // If several logs are equally long, prefer a node that is a voter in its own log. If it is
-        // the sole voter there and another node were chosen, it could become a second leader.
+        // If several logs are equally long, prefer a node that is a voter according to its own log.
+        // Such a node might be the sole voter there. It could then elect itself, and become a
+        // second leader beside the chosen node.
         let longest = holders.iter().max_by_key(|(node, end)| {
             let has_voted = end.voters.iter().any(|voters| voters.contains(node));
             (end.last, has_voted, votes(node), Reverse(*node))

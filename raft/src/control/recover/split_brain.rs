@@ -1,6 +1,6 @@
-//! Split-brain detection. A recovery abandons unreachable nodes. If those are still running and
-//! were recovered too, both sides sell the same stock and never contact each other. So every
-//! survivor keeps probing its former peers.
+//! Split-brain detection. A recovery abandons unreachable nodes. Those nodes may still be running,
+//! and may have been recovered too. The two sides then sell the same stock and never contact each
+//! other. To detect this, every survivor keeps probing its former peers.
 //!
 //! Invariant: a survivor records the abandoned nodes on disk before its groups resume.
 
@@ -139,8 +139,9 @@ pub async fn run_split_brain_detector(node: Node) {
     }
 }
 
-/// Fetches an abandoned node's state. Either side may have upgraded its protocol since. So the
-/// request uses the oldest protocol and a one-off connection, which never triggers an upgrade.
+/// Fetches an abandoned node's state. Either side may have upgraded its protocol since the
+/// recovery. So the request uses the oldest protocol, on a one-off connection. Such a connection
+/// never makes a node upgrade its protocol.
 async fn state_of(node: &Node, id: u64, address: &str) -> Option<SurvivorState> {
     let (peers, request) = (
         node.groups().peers.with_oldest_protocol(),
@@ -151,9 +152,9 @@ async fn state_of(node: &Node, id: u64, address: &str) -> Option<SurvivorState> 
     rpc::decode_response(Ok(answer)).ok()
 }
 
-/// Whether each node's desired state lists the other as removed. A node that was only offline, or
-/// was removed normally, still lists its peers as members. Incarnations cannot be compared, because
-/// each side increments its own.
+/// Whether each node's desired state lists the other node as removed. This does not hold for a node
+/// that was only offline or was removed normally, because it still lists its peers as members.
+/// Comparing incarnations would not work, because each side increments its own number.
 fn abandoned_each_other(own: (u64, &Cluster), other: (u64, &Cluster)) -> bool {
     own.1.removed.contains(&other.0) && other.1.removed.contains(&own.0)
 }

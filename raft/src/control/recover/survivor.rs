@@ -1,7 +1,7 @@
 //! A survivor's part in a recovery: it reports its state, stops its groups, and restarts them as
 //! the coordinator instructs.
 //!
-//! Invariant: a survivor writes nothing to its logs from when it reports their ends until it
+//! Invariant: once a survivor has reported where its logs end, it writes nothing to them until it
 //! resumes.
 
 use openraft::impls::Vote;
@@ -55,8 +55,8 @@ impl Node {
         Ok(on_disk.cluster.as_ref().clone())
     }
 
-    /// Starts the next incarnation on this node. All groups stop until this attempt resumes them,
-    /// and nodes of older incarnations are rejected.
+    /// Starts the next incarnation on this node, which then rejects nodes of older incarnations.
+    /// Stops all groups until the recovery attempt `attempt` resumes them.
     pub(crate) async fn fence(
         &self,
         incarnation: u64,
@@ -65,7 +65,7 @@ impl Node {
     ) -> Result<Fenced, String> {
         let groups = self.groups();
         let mut recovery_fence = groups.recovery_fence.lock().await;
-        // The coordinator was overtaken by another recovery, and its information is outdated.
+        // Another recovery has started since the coordinator collected the nodes' states.
         let own = groups.store.identity().incarnation;
         if incarnation <= own {
             return Err(format!("incarnation {own} has started in the meantime"));
@@ -81,8 +81,8 @@ impl Node {
         );
         let running = self.running();
         groups.stop_all().await;
-        // Running groups contribute their latest voters. Groups that an earlier attempt stopped
-        // keep the voters recorded then.
+        // For a running group, use its latest voters. If an earlier attempt stopped the group, use
+        // the voters that were recorded by that attempt.
         let before = recovery_fence.take().map(|before| before.voters);
         let mut voters = before.unwrap_or_default();
         voters.extend(voters_of(&running));
