@@ -1,8 +1,8 @@
 //! Whether a promotion is on sale. Grabs, early refusals and product pages share this rule.
 //!
 //! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores purchase
-//! limits and rate limits, which depend on the buyer or last only a moment. It also ignores units
-//! that are kept for waiting entries in two cases: during a large release, and when another member
+//! limits and rate limits, because they depend on the buyer or change quickly. In two cases, units
+//! that are kept for waiting entries count as free: during a large release, and when another member
 //! of a pool has a strict waiting list.
 
 use crate::command::Code;

@@ -1,14 +1,14 @@
 //! A change set: the records that the sequencer accepted in one batch of commands. It becomes one
 //! log entry.
 //!
-//! Each change set carries its own id and the id of the change set decided just before it. A change
-//! set whose predecessor is not the last applied change set is skipped by every replica. Without
-//! this chain, a rejected proposal followed by an accepted one in the same term would apply records
-//! to a state that never existed.
+//! Each change set carries its own id and the id of the change set decided just before it. Every
+//! replica skips a change set unless its predecessor was the last one applied. This matters when
+//! Raft rejects one proposal and accepts the next in the same term. The second one depends on
+//! changes that were never committed.
 //!
 //! The records of each shard are stored together, so a reader of one shard can skip the others.
-//! Order details and audit marks are in separate sections. Replicas skip the details, which are
-//! only for the change feed, and append the marks to the audit trail.
+//! Order details and audit marks are in separate sections. Replicas append the marks to the audit
+//! trail. They skip the details, which only the change feed needs.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -50,7 +50,7 @@ pub struct ShardRecords {
     pub records: Vec<FlowRecord>,
 }
 
-/// The records of one shard, encoded by its actor as they are accepted.
+/// The records of one shard. Its actor encodes each record when it accepts the change.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedRecords {
     count: usize,
@@ -146,14 +146,14 @@ const COUNT_BYTES_MAX: usize = 5;
 /// shard index, its length and its records.
 const VERSION: u8 = 2;
 
-/// Like [`VERSION`], but a shard's section may be followed by a section with its order details, and
-/// by one with its audit marks.
+/// Like [`VERSION`], but up to two more sections may follow a shard's records: one with order
+/// details, and one with audit marks.
 const VERSION_DETAILS: u8 = 3;
 
-/// The bit in a section's shard index that marks a section with order details.
+/// Set in a section's shard index if the section holds order details.
 const DETAILS_BIT: u8 = 0x80;
 
-/// The bit in a section's shard index that marks a section with audit marks.
+/// Set in a section's shard index if the section holds audit marks.
 const AUDIT_BIT: u8 = 0x40;
 
 /// The legacy encoding of a log with one shard: a version byte, both change set ids, then the
@@ -171,8 +171,8 @@ impl ChangeSet {
         self.encode_with(&[])
     }
 
-    /// Encodes this change set, and copies the audit marks of its records from `whole`. On each
-    /// shard, the records must be a prefix of those in the encoded change set `whole`.
+    /// Encodes this change set with the matching audit marks from `whole`, another encoded change
+    /// set. On each shard, this change set's records must be a prefix of the records in `whole`.
     pub fn encode_as_part_of(&self, whole: &[u8]) -> Result<Bytes, DecodeError> {
         Self::peek(whole)?;
         Ok(self.encode_with(&marks_in(whole)?))

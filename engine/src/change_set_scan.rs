@@ -29,8 +29,8 @@ pub enum ScannedRecord<'a> {
     Record(&'a FlowRecord),
 }
 
-/// Calls `visit` for each record of an encoded change set. Returns whether a record is about an
-/// order with pools.
+/// Calls `visit` for each record of an encoded change set. Returns whether any of the records
+/// belongs to an order that has pools.
 pub fn scan_change_set(
     change_set: &[u8],
     mut visit: impl FnMut(ScannedRecord<'_>),

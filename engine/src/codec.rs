@@ -15,8 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::protocol;
 
 /// The encoding version of values in which no [`Since`] field is set: bincode 2, little-endian,
-/// with variable-length integers. If such fields are set, the version is the protocol number of the
-/// newest one.
+/// with variable-length integers. Any other value uses the protocol number of the newest `Since`
+/// field that is set.
 pub const VERSION: u8 = 1;
 
 /// The first protocol version that can have [`Since`] fields.
@@ -47,17 +47,17 @@ pub enum DecodeError {
     },
 }
 
-/// An optional field that was added in protocol `PROTOCOL`. A value in which no such field is set
-/// keeps its earlier encoding. Set the field only once the cluster uses that protocol.
+/// An optional field that was added in protocol `PROTOCOL`. While all such fields are `None`, the
+/// enclosing value keeps its earlier encoding. Set it only once the cluster uses that protocol.
 ///
-/// The field needs a version byte at the start of the encoding. So it cannot be used in values that
-/// are written by [`put`], such as records.
+/// The field needs a version byte at the start of the encoding. [`put`] writes no such byte, so
+/// records and other values that it writes cannot have this field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Since<const PROTOCOL: u8, T>(pub Option<T>);
 
 thread_local! {
     /// The encoding version that this thread is writing or reading. It is a thread-local because
-    /// serde cannot pass context to a field. A field that needs a newer version raises it.
+    /// serde cannot pass context to a field. Writing a newer field raises the version.
     static CURRENT_VERSION: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
@@ -155,7 +155,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// Decodes what [`encode`] wrote, using at most `BYTES_MAX` bytes of memory. Untrusted input can
-/// declare a string of any length, and the decoder allocates memory before it reads the string.
+/// claim any string length, and the decoder would allocate that much in advance.
 pub fn decode_within<const BYTES_MAX: usize, T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, DecodeError> {

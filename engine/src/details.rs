@@ -1,6 +1,6 @@
-//! Order details: facts that the change feed shows and that records lack, such as the buyer of a
-//! paid order. The leader copies them from the response to a decision and stores them in the log
-//! entry, beside the records.
+//! Order details: data that the change feed needs but the records lack, such as the buyer of a paid
+//! order. The leader copies the details from the command's response into the log entry, beside the
+//! records.
 //!
 //! Invariant: details never affect the state. Replicas skip them without decoding them.
 

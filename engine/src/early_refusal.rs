@@ -16,14 +16,13 @@ pub struct EarlyRefusal {
     pub rejection: Rejection,
     /// Whether it counts as an attempt in the promotion's current rate window.
     pub counts_as_attempt: bool,
-    /// The refusal may overtake this many undecided grabs of other orders without changing any
-    /// result. This holds only if none of those grabs has `wait`.
+    /// The refusal may be sent ahead of up to this many undecided grabs of other orders, without
+    /// changing any result. This holds only if none of those grabs has `wait`.
     pub overtakes_max: u64,
 }
 
-/// Checks a grab against the promotion of its first item, in the same order as
-/// [`ShardSet::decide`](crate::shard::ShardSet::decide). The shard index identifies that
-/// promotion's shard.
+/// Checks a grab against the promotion of its first item. The checks run in the same order as in
+/// [`ShardSet::decide`](crate::shard::ShardSet::decide). `shard_index` is that promotion's shard.
 ///
 /// Returns `None` if the shard actor must decide. That is always so while an uncommitted change set
 /// could change the outcome. This function does not count attempts.
@@ -34,7 +33,7 @@ pub fn refuse(
     context: &DecisionContext,
 ) -> Option<EarlyRefusal> {
     let known_keys = known_keys.filters();
-    // Leave a possible retry to the shard actor, which replays the original response.
+    // The shard actor must decide if a change is uncommitted, or if the grab may be a retry.
     if published.has_uncommitted_change()
         || known_keys
             .orders()
@@ -115,7 +114,7 @@ fn overtakes_max(published: &PublishedPromotion, grab: &Grab, context: &Decision
     if published.counters().remaining > 0 {
         return 0;
     }
-    // Earlier grabs use the rate window's remaining attempts first. This grab needs one too.
+    // Earlier grabs use up the rate window's attempts. One attempt must remain for this grab.
     let left = published
         .attempts()
         .left(terms, grab.caller_limits.attempts, context);

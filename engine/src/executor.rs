@@ -1,8 +1,8 @@
 //! The interface between the engine and the threads that run its actors.
 //!
 //! The engine starts no thread. It hands a [`Job`] to the caller's [`Executor`], which calls
-//! [`Job::step`] until the job is done. A node makes these calls on a worker pool. A simulation
-//! makes them in a random order that its seed determines.
+//! [`Job::step`] until the job is done. A node runs the steps on a worker pool. A simulation runs
+//! them in a seeded random order.
 //!
 //! Invariant: the result of a job does not depend on how many threads work on it, or in which
 //! order.
@@ -22,13 +22,13 @@ pub trait Executor: Debug + Send + Sync {
     fn run(&self, job: Arc<dyn Job>, extra_threads: usize);
 }
 
-/// Work that is divided into pieces, which any number of threads can run at the same time.
+/// Work that is divided into pieces. Any number of threads can run pieces at the same time.
 pub trait Job: Send + Sync {
     /// Does one piece of the work. The search for a ready actor starts at `preferred`, so that a
-    /// thread tends to run the shards that are in its cache.
+    /// thread tends to stay on the shards that are already in its CPU cache.
     ///
-    /// A piece can make other actors ready. A thread that gets [`Step::Ran`] must call this method
-    /// again.
+    /// A piece can make other actors ready. So a thread that gets [`Step::Ran`] must call this
+    /// method again.
     fn step(&self, preferred: ShardIndex) -> Step;
 }
 
@@ -55,8 +55,8 @@ impl Executor for SingleThread {
     }
 }
 
-/// How many extra threads are worth waking, given the load of each shard and the minimum load that
-/// justifies a thread. The busiest shard is not counted, because it occupies one thread anyway.
+/// How many extra threads are worth waking. `loads` has each shard's load, and `per_thread` is the
+/// load that justifies one thread. The busiest shard is left out: it needs one thread anyway.
 pub(crate) fn extra_threads_for(loads: impl Iterator<Item = usize>, per_thread: usize) -> usize {
     let (total, largest) = loads.fold((0, 0), |(total, largest), load| {
         (total + load, load.max(largest))

@@ -32,8 +32,8 @@ pub enum IdError {
     },
 }
 
-/// The *plain* bytes, which are valid anywhere in an id and need no escaping in JSON: visible ASCII
-/// except the quotation mark and the backslash.
+/// The *plain* bytes: visible ASCII except the quotation mark and the backslash. They are valid
+/// anywhere in an id, and need no escaping in JSON.
 const PLAIN: [bool; 256] = {
     let mut plain = [false; 256];
     let mut byte = b'!';
@@ -204,7 +204,8 @@ impl Serialize for Pin {
     }
 }
 
-/// Only the binary encoding, which clients cannot send, may hold the placeholder.
+/// The placeholder for an erased account is accepted only in the binary encoding. Clients cannot
+/// send that encoding.
 impl<'de> Deserialize<'de> for Pin {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {

@@ -1,6 +1,6 @@
 //! Limit keys: values such as a payment card or a device, which identify a buyer across accounts.
 //!
-//! Invariant: only commands hold the values. Records and orders hold salted hashes.
+//! Invariant: raw key values appear only in commands. Records and orders hold salted hashes.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ pub struct OrderKey {
 }
 
 impl RequestKey {
-    /// The key as a promotion stores it. The salt is the promotion's id and creation time, so equal
+    /// Hashes the key for storage. The salt is the promotion's id and creation time, so equal
     /// values cannot be linked across promotions.
     pub fn hashed_for(&self, promotion: &Promotion) -> OrderKey {
         let mut hasher = Sha256::new().chain_update(promotion.created_at.0.to_be_bytes());

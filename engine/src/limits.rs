@@ -5,7 +5,7 @@
 /// a cluster.
 pub const SHARDS: u16 = 16;
 
-/// Longest id in bytes: order, promotion and pin ids, and sku ids (the public contract).
+/// The maximum length of an order id, promotion id, pin or SKU id, in bytes. It is part of the API.
 pub const ID_BYTES_MAX: usize = 128;
 
 /// Longest name of a node or a data centre, in bytes.
@@ -15,11 +15,11 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// part of the API.
 pub const ITEMS_MAX: usize = 32;
 
-/// The most lines and links to pools that an order stores. That is enough for the original items,
+/// The maximum number of lines plus pool links in a stored order. This covers the original items,
 /// the current items, and one emptied line on each shard.
 pub const ORDER_LINES_MAX: usize = 4 * ITEMS_MAX;
 
-/// Longest name of a declared channel, in bytes. Every grab has space for such a name.
+/// Longest name of a declared channel, in bytes. Every grab stores the name inline.
 pub const CHANNEL_BYTES_MAX: usize = 32;
 
 /// The most channels that a cluster may declare. They count towards [`TERMS_EXTRAS_BYTES_MAX`].
@@ -52,7 +52,7 @@ pub const PAYMENT_TIMEOUT_MS_DEFAULT: u64 = 20 * 60_000;
 /// Longest rate window: one day in milliseconds.
 pub const WINDOW_MS_MAX: u64 = 24 * 3_600_000;
 
-/// The rate window in which attempts are counted where no rate is configured, in milliseconds.
+/// The window for counting attempts if no rate limit is configured, in milliseconds.
 pub const WINDOW_MS_DEFAULT: u64 = 60_000;
 
 /// Latest time accepted anywhere, in milliseconds of Unix time: the start of the year 2500. Times
@@ -62,33 +62,33 @@ pub const TIME_MS_MAX: u64 = 16_725_225_600_000;
 /// The most orders on one shard. The limit comes from the 26-bit index of stored strings.
 pub const ORDERS_MAX: usize = 1 << 26;
 
-/// Log2 of the width of a deadline bucket, which is 64 ms. Expiry notices an order at most this
-/// long after its deadline.
+/// Log2 of the width of a deadline bucket, which is 64 ms. An expired order is detected at most one
+/// bucket width after its deadline.
 pub const DEADLINE_BUCKET_MS_LOG2: u32 = 6;
 
-/// The most orders that expire in a batch that also serves commands, so that mass expiry does not
-/// delay grabs. If the commands produced more records than this, their number of records is the
-/// limit instead.
+/// The most orders that expire in a batch that also has commands. It keeps mass expiry from
+/// delaying grabs. If the commands wrote more records than this, the budget rises to that number.
 pub const EXPIRY_BUDGET: usize = 1024;
 
-/// The most expiry records in any batch. It applies when there are few or no commands. Such a batch
-/// takes a few milliseconds, so expiry never delays a new command for longer.
+/// The most expiry records in any batch. A batch with few or no commands may use the whole budget.
+/// It then takes a few milliseconds, which bounds the delay for a new command.
 pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 
 /// The budget of one batch for serving or dismissing waiting entries, counted in record items. A
-/// typical entry costs six. One list gets at most half, so that a large draw does not delay others.
+/// typical entry costs six. One list gets at most half, so a large draw cannot starve other lists.
 pub const WAITING_BUDGET: usize = 8192;
 
 /// Order slots that the purge scans in one tick. Skipping a chunk of slots counts as one.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
 
 /// A promotion's IPv6 prefix can be changed only while its shard tracks at most this many IP
-/// addresses. The change recounts their usage, which takes about ten milliseconds and stalls every
-/// replica.
+/// addresses. The change recounts the usage of all those addresses. That stalls every replica for
+/// about ten milliseconds.
 pub const IPS_RECOUNTED_MAX: usize = 100_000;
 
-/// A period can be set only while its promotion has at most this many orders. The change indexes
-/// them by time, which stalls every replica. The same applies to recounting waiting orders.
+/// A limit period can be set only while the promotion has at most this many orders. Setting it
+/// indexes the orders by time, which stalls every replica. This bound also applies to a change that
+/// recounts waiting orders.
 pub const ORDERS_INDEXED_MAX: usize = 100_000;
 
 /// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
@@ -121,23 +121,24 @@ pub const REVENUE_COUNT_BUDGET: usize = 256;
 /// The number of order slots that one batch scans while it counts earlier revenue.
 pub const REVENUE_SCAN_BUDGET: u32 = 4096;
 
-/// The minimum retention of a returned order while one of its promotions can sell, in milliseconds.
-/// A shop's queue may redeliver the grab, and that retry must not reserve units again.
+/// The minimum retention of a returned order, in milliseconds. It applies while any of the order's
+/// promotions can still sell. A shop's queue may redeliver the grab. If the order had been purged,
+/// that retry would reserve units again.
 pub const GRAB_RETRY_WINDOW_MS: u64 = 24 * 3_600_000;
 
 /// Records between two checkpoints of the digest.
 pub const CHECKPOINT_RECORDS: u64 = 10_000;
 
-/// The most log entries that a leader may have proposed and not yet seen committed. At this limit,
-/// commands queue up in the mailbox, so batches grow with the load.
+/// The maximum number of proposed but uncommitted log entries on a leader. At this limit, commands
+/// queue up in the mailbox, so batches grow with the load.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// While at most this many changes are uncommitted, any queued command starts a new log entry. With
-/// more, the sequencer waits until half as many commands are queued as changes are uncommitted.
+/// While at most this many changes are uncommitted, any queued command starts a new log entry.
+/// Above that, the queue must first reach half the number of uncommitted changes.
 pub const UNCOMMITTED_CHANGES_FEW: usize = 8;
 
-/// One more thread is woken for this many commands. The busiest shard's commands do not count. With
-/// fewer, waking the thread and moving shards between caches costs more than it saves.
+/// The number of commands that justifies one more thread, not counting the busiest shard's. For
+/// fewer commands, the wake-up and the CPU cache misses cost more than the thread saves.
 pub const COMMANDS_PER_THREAD_MIN: usize = 96;
 
 /// The minimum number of encoded bytes that justifies one more thread, when applying log entries or
@@ -155,13 +156,13 @@ pub const ORDERS_PER_THREAD_MIN: usize = 1_024;
 /// Commands in one chunk. A chunk is never divided between log entries.
 pub const CHUNK_COMMANDS_MAX: usize = 16;
 
-/// The most records that one command can add. The worst case is a change of an order. It may empty
-/// and return the order and book its refund on every shard, write a record of the former two-phase
-/// commit, and withdraw each item's units from sale.
+/// The most records that one command can add. The worst case is a change of an order. It may write
+/// three records on each shard: the change, the return and the refund's booking. It may add one
+/// legacy two-phase commit record, and one record per item to take units off sale.
 pub const COMMAND_RECORDS_MAX: usize = 3 * SHARDS as usize + 1 + ITEMS_MAX;
 
-/// The most items in the records of one command. The worst case is an exchange, whose records hold
-/// the whole order twice, and its refunds three times.
+/// The most items in the records of one command. The worst case is an exchange. Its records hold
+/// two copies of the order and three copies of the order's refunds.
 pub const COMMAND_ITEMS_MAX: usize = 18 * ORDER_LINES_MAX;
 
 /// The most items that the commands of one chunk can add to a log entry.
@@ -203,17 +204,17 @@ const RECORD_BYTES_MAX: usize = 3 * ID_BYTES_MAX + 128;
 /// Bytes of a record's order details without their items: a pin and numbers.
 const DETAILS_BYTES_MAX: usize = ID_BYTES_MAX + 16;
 
-/// This many bytes of audit marks count as one item towards [`BATCH_ITEMS_MAX`]. It is the space
-/// that [`ENTRY_BYTES_MAX`] reserves for each item.
+/// This many bytes of audit marks count as one item towards [`BATCH_ITEMS_MAX`]. The value equals
+/// the space that [`ENTRY_BYTES_MAX`] reserves for each item.
 pub const AUDIT_BYTES_PER_ITEM: usize = 3 * ITEM_BYTES_MAX;
 
 /// The most items in the purge records of one log entry. An item appears up to three times: in its
-/// shard's list, in the first shard's list of the whole order, and in the original grant. The last
-/// order may have a sub-order on every shard.
+/// own sub-order, in the first sub-order's list of all items, and in the original grant. The last
+/// purged order may exceed the budget, with a sub-order on every shard.
 const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET * ITEMS_MAX + SHARDS as usize * ORDER_LINES_MAX);
 
-/// The largest log entry in bytes. It must fit into one message between nodes. The record on an
-/// order's first shard lists the order's items twice, and its details list them again.
+/// The largest log entry in bytes. It must fit into one message between nodes. Items count three
+/// times: the record on an order's first shard lists them twice, and the order details once.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + TERMS_BYTES_MAX
     + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ORDER_LINES_MAX)
@@ -223,9 +224,9 @@ pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
     + PURGED_ITEMS_MAX * ITEM_BYTES_MAX
     + (ENTRY_RECORDS_MAX + PURGE_BUDGET) * RECORD_BYTES_MAX;
 
-/// The most records in one log entry. They come from a full batch, the chunk that overfilled it,
-/// expiry and waiting lists. Each shard adds ended promotions, purges, the last expired order and
-/// a checkpoint.
+/// The most records in one log entry. The sum covers a full batch, one more chunk, expiry and
+/// waiting lists. For each shard, it adds ended promotions, purges, one expired order beyond the
+/// budget, and a checkpoint.
 pub const ENTRY_RECORDS_MAX: usize = BATCH_RECORDS_MAX
     + CHUNK_COMMANDS_MAX * COMMAND_RECORDS_MAX
     + EXPIRY_BUDGET_IDLE
@@ -244,5 +245,5 @@ const _: () = assert!(QUANTITY_MAX * ITEMS_MAX as u64 <= u64::MAX / 4);
 const _: () = assert!(TIME_MS_MAX + PAYMENT_TIMEOUT_MS_MAX < 1 << 46);
 
 /// The tolerated clock skew between nodes, in milliseconds. Starts, ends and deadlines are
-/// guaranteed to within one second, and this is half of that.
+/// guaranteed to be accurate to one second. The tolerance is half of that.
 pub const CLOCK_TOLERANCE_MS: u64 = 500;

@@ -1,10 +1,10 @@
 //! Pools: promotions whose stock and limits are shared by other promotions, their *members*.
 //!
-//! An order has a line for each pool of its items, like a cart that includes the pool. So every
-//! way of returning units also returns those of the pools. Responses and events hide these lines.
+//! An order gets an extra line for each pool of its items, as if the buyer had ordered the pool
+//! too. So any return also releases the pools' units. Responses and events hide these lines.
 //!
-//! Invariant: an order's units of a pool are those requested directly, plus the units of each
-//! member that is linked to the pool.
+//! Invariant: the quantity on a pool's line is the sum of the directly requested units and the
+//! units of all linked members.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Protocol versions, which cover both stored data and messages between nodes.
 //!
-//! Invariant: a cluster uses the newest protocol that all its nodes support. Nothing from a later
-//! protocol is written or sent, which allows rolling upgrades. A node always accepts everything
-//! that it supports, because another node may learn of a protocol upgrade first.
+//! Invariant: a cluster uses the newest protocol that all its nodes support. To allow rolling
+//! upgrades, no node writes or sends anything from a later protocol. But a node accepts every
+//! protocol that it supports, because another node may switch to a newer protocol first.
 
 /// The oldest protocol that this binary supports.
 pub const OLDEST: u16 = 12;
@@ -33,7 +33,7 @@ pub const ERASURE: u16 = 14;
 /// Log entries carry order details.
 pub const ORDER_DETAILS: u16 = 14;
 
-/// Heartbeats report a full memory, and grabs are refused with `memory_full`.
+/// Heartbeats report when a node's memory is full. Grabs are then refused with `memory_full`.
 pub const MEMORY_FULL: u16 = 14;
 
 /// A node's report has the field `catching_up`.

@@ -1,6 +1,6 @@
-//! Maps a promotion to its shard: MurmurHash64A of its id, with the seed that Jedis uses, modulo
-//! the number of shards. Also maps shards to logs in legacy data. Stored data depends on both
-//! mappings, so they never change.
+//! Maps a promotion to its shard. The shard is the MurmurHash64A of the id, modulo the number of
+//! shards. The hash uses Jedis' seed. Also maps shards to logs in legacy data. Stored data depends
+//! on both mappings, so they never change.
 
 use crate::ids::{PromotionId, ShardId, ShardIndex};
 pub use crate::limits::SHARDS;
@@ -13,8 +13,8 @@ pub fn shard_of(promotion_id: &PromotionId) -> ShardId {
     ShardId(u16::try_from(shard).expect("a remainder of 16 fits 16 bits"))
 }
 
-/// How shards were assigned to logs when a cluster could have several logs: by shard number modulo
-/// the number of logs. It is used to read legacy data.
+/// Maps shards to logs in legacy data, where a cluster could have several logs. A shard's log is
+/// its number modulo the number of logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLayout {
     logs: u16,

@@ -14,10 +14,10 @@ use crate::ids::{OrderId, UnixMs};
 pub struct WaitingList {
     /// The most entries.
     pub max: u32,
-    /// Whether free units are kept for the first entry, until there are enough for it.
+    /// Whether free units are reserved for the first entry until its full quantity is available.
     pub strict: bool,
-    /// How long a served entry is held for payment, in place of the promotion's timeout. If it is
-    /// set, served entries are [offers](Listing::is_offer).
+    /// The payment timeout for served entries. If set, it overrides the promotion's timeout, and
+    /// served entries are [offers](Listing::is_offer).
     pub payment_timeout_ms: Option<u64>,
 }
 
@@ -41,8 +41,8 @@ pub struct Draw {
     /// The time of the draw. Nothing is granted before it.
     pub at: UnixMs,
     seed: Bytes32,
-    /// Whether the draw has taken place. It is stored, so a clock that goes back cannot admit
-    /// entries after the seed was revealed.
+    /// Whether the draw has taken place. This is stored instead of derived from the time.
+    /// Otherwise, if the clock went back, buyers could enter after the seed was revealed.
     pub drawn: bool,
 }
 
@@ -53,7 +53,7 @@ impl Draw {
         Draw { at, seed, drawn }
     }
 
-    /// The SHA-256 of the seed, which is public from the start.
+    /// The SHA-256 of the seed. Unlike the seed, this hash is public before the draw.
     pub fn commitment(&self) -> Bytes32 {
         Sha256::digest(self.seed).into()
     }
@@ -89,7 +89,7 @@ impl fmt::Debug for Draw {
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// The ticket that all entries of a draw share. They are ordered by their rank in the draw.
+    /// The ticket of every entry in a draw. These entries are ordered by their rank instead.
     pub const DRAW: Ticket = Ticket(0);
 
     /// Marks an entry that was moved to the front. Among those, the highest ticket is served first.
@@ -125,8 +125,8 @@ pub struct Listing {
     pub in_draw: bool,
     /// Whether it was granted its units.
     pub served: bool,
-    /// Whether it was served as an *offer*, which does not count as unpaid if the buyer ignores or
-    /// cancels it. An exchange accepts the offer and clears this flag.
+    /// Whether it was served as an *offer*. An ignored or cancelled offer does not count as an
+    /// unpaid order. An exchange accepts the offer and clears this flag.
     pub is_offer: bool,
     /// Whether it was served fewer units than its grab requested.
     pub is_shrunk: bool,

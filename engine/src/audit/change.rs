@@ -3,7 +3,7 @@
 //! The order of the variants and of their fields is the stored format (see [`crate::codec`]):
 //! append, never reorder.
 //!
-//! Invariant: a description needs no other data to be shown, and holds no pin or IP address.
+//! Invariant: a description is self-contained, and holds no pin or IP address.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub enum AuditedChange {
     Erasure {
         /// The orders from which the step removed the account, sorted.
         order_ids: Vec<OrderId>,
-        /// Whether this is the last step, which hides the account in older events.
+        /// Whether this is the last step. The last step makes readers redact older events.
         is_complete: bool,
     },
     /// A waiting order shrank or was moved.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use crate::ids::UnixMs;
 
-/// A block takes no more entries once it has this many bytes. An append copies the last block if a
-/// reader shares it.
+/// A block takes no more entries once it has this many bytes. Blocks are small because an append
+/// must copy the last block while a reader shares it.
 const BLOCK_BYTES: usize = 32 << 10;
 
 /// One change in an audit trail.
@@ -93,7 +93,8 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
         }
     }
 
-    /// The entries up to and including `seq`, newest first, or those after `seq`, oldest first.
+    /// `NewestFirst` yields the entries up to and including `seq`. `OldestFirst` yields the entries
+    /// after `seq`.
     pub fn entries(&self, seq: u64, direction: Direction) -> impl Iterator<Item = EntryResult<C>> {
         let split = self.blocks.partition_point(|block| block.last_seq <= seq);
         let mut blocks = match direction {

@@ -19,7 +19,7 @@ pub(crate) struct AuditMark {
     pub(crate) records: std::ops::Range<usize>,
     pub(crate) at: UnixMs,
     pub(crate) by: Option<String>,
-    /// Set on the shard of the command's first record.
+    /// The change. Only the mark on the shard of the command's first record has it.
     pub(crate) change: Option<AuditedChange>,
 }
 

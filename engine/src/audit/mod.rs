@@ -1,9 +1,9 @@
 //! The audit trail: which token changed a promotion or an order, with the old and the new values.
 //!
-//! The leader describes each accepted [audited command](crate::command::AuditedCommand); see
-//! `change`. It stores the description in the same log entry as the records; see `mark`. Every
-//! replica appends the description to its trail when the entry is committed. The trail is saved in
-//! snapshots, so it outlives the log's retention, and a query never reads the log.
+//! The leader describes each accepted [audited command](crate::command::AuditedCommand) in
+//! `change`. The description is stored in a `mark`, in the same log entry as the command's records.
+//! Every replica appends the description to its trail when the entry is committed. The trail is
+//! saved in snapshots, so it outlives the log's retention, and a query never reads the log.
 //!
 //! Invariants: the trail is a function of the committed log, and no decision depends on it. It
 //! never holds a buyer's pin or IP address.
@@ -26,13 +26,13 @@ use crate::codec::DecodeError;
 use crate::ids::UnixMs;
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
-/// entries, so that many routine changes of orders cannot push out a refund or a price change.
-/// Together they must fit into the header of a snapshot.
+/// entries, so that many routine changes of orders cannot push out a refund or a price change. All
+/// three lists must fit into the header of a snapshot.
 const PROMOTIONS_BYTES_MAX: usize = 16 << 20;
 const REFUNDS_BYTES_MAX: usize = 16 << 20;
 const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
 
-/// The newest audited changes of promotions and orders. A clone shares nearly all its memory.
+/// The newest audited changes of promotions and orders. Cloning is cheap.
 ///
 /// The order of the fields is the stored format (see [`crate::codec`]).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,8 @@ impl AuditTrail {
         self.last_seq
     }
 
-    /// The entries up to and including `seq`, newest first, or those after `seq`, oldest first.
+    /// `NewestFirst` yields the entries up to and including `seq`. `OldestFirst` yields the entries
+    /// after `seq`.
     pub fn entries(
         &self,
         seq: u64,
@@ -70,7 +71,7 @@ impl AuditTrail {
         let mut call_offs: Vec<(UnixMs, Option<String>, CallOffProgress)> = Vec::new();
         for (_, mark) in marks_in(change_set)? {
             match mark.change {
-                // A call-off may release millions of orders, so each log entry gets one sum.
+                // A call-off may release millions of orders, so they are summed per log entry.
                 Some(AuditedChange::CallOff(step)) => {
                     let same = call_offs.iter_mut().find(|(_, by, sum)| {
                         *by == mark.by && sum.promotion_id == step.promotion_id

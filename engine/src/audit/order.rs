@@ -1,5 +1,5 @@
-//! Describes an audited change of an order. Like a response, it lists the requested items, without
-//! the units that they take from pools.
+//! Describes an audited change of an order. Like a response, the description lists only the
+//! requested items. It omits the units taken from pools.
 //!
 //! The order of the fields is the stored format (see [`crate::codec`]).
 //!
@@ -21,7 +21,7 @@ pub struct AuditedOrder {
     pub items: Vec<AuditedItem>,
     /// The pools of its items.
     pub pools: Vec<PromotionId>,
-    /// The reason for its return, if it keeps no units.
+    /// The return reason, if the change left the order without units.
     pub returned: Option<ReturnReason>,
     /// Whether the released units are on sale again.
     pub restocked: bool,
@@ -49,14 +49,14 @@ pub struct AuditedEntry {
     pub order_id: OrderId,
     /// The promotion of its list, and then its pools.
     pub promotion_ids: Vec<PromotionId>,
-    /// The units that it waited for before the change, and those that it waits for now.
+    /// The requested quantity before and after the change.
     pub quantity: (u32, u32),
     /// Whether it was moved to the front.
     pub is_moved: bool,
 }
 
 impl AuditedEntry {
-    /// Describes the record from an order's first shard, if it changes a waiting order.
+    /// Describes a change of a waiting order. `record` must come from the order's first shard.
     pub(super) fn of(record: &FlowRecord) -> Option<Self> {
         let FlowRecord::OrderReplaced(replaced) = record else {
             return None;

@@ -16,7 +16,7 @@ use crate::details::OrderDetails;
 use crate::ids::{PromotionId, ShardIndex};
 use crate::record::FlowRecord;
 
-/// The position that a cursor gives to the last event of an entry.
+/// The position by which a cursor names the last event of a log entry.
 const LAST: u16 = u16::MAX;
 
 /// For each event of an encoded change set, the position of the first event of its request.
@@ -34,9 +34,9 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
     if position == LAST {
         return ChangeSet::decode(change_set);
     }
-    // These records are dropped, because they belong to no single decision: a purge covers many
-    // orders, and a checkpoint or a count of revenue reflects the whole change set. The leader
-    // writes them after the commands of a batch, so the kept records do not depend on them.
+    // These records belong to no single decision, so they are dropped. A purge covers many orders.
+    // A checkpoint or a revenue count reflects the whole change set. The leader writes them after
+    // the commands of a batch, so no kept record depends on them.
     let is_kept = |stored: &&&StoredRecord| {
         !matches!(
             stored.record,
@@ -60,14 +60,14 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
     Ok(ChangeSet::of(change_set_id, prev_id, &records))
 }
 
-/// Assigns the decisions of a change set to their requests. On each shard, a request's withdrawals
-/// come directly after its record about the order.
+/// Assigns the decisions of a change set to their requests. On each shard, a request first writes
+/// the order's record, and its withdrawals follow directly.
 #[derive(Default)]
 struct Requests {
     /// The number of events so far.
     events: usize,
-    /// For each shard: the position of its latest request's first event, and the withdrawals that
-    /// may still follow.
+    /// The latest request on each shard: the position of the request's first event, and the
+    /// withdrawals that may still follow.
     latest: BTreeMap<ShardIndex, (usize, Vec<Withdrawal>)>,
 }
 
@@ -102,7 +102,8 @@ impl Requests {
         position
     }
 
-    /// If the record is a withdrawal of its shard's latest request, returns that request's start.
+    /// If the record is a withdrawal, and belongs to the latest request on its shard, returns the
+    /// position of that request's first event.
     fn take_withdrawal(&mut self, stored: &StoredRecord) -> Option<usize> {
         let FlowRecord::PromotionChanged(changed) = &stored.record else {
             return None;

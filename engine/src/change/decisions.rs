@@ -1,11 +1,11 @@
-//! Finds the decisions in a change set, which stores each shard's records separately.
+//! Finds the decisions in a change set. A change set stores each shard's records separately.
 //!
-//! A decision about an order writes a record on each of the order's shards. So an order's n-th
-//! record on each shard belongs to the same decision. An exchange can add shards, so the count
-//! starts again wherever the number of sub-orders changes.
+//! A decision about an order writes a record on each of the order's shards. So the n-th records of
+//! an order on all its shards form one decision. An exchange can add shards to an order. The
+//! numbering therefore restarts whenever the number of sub-orders changes.
 //!
 //! Invariant: every record is in exactly one decision, and the decisions keep the order of each
-//! shard's records. Applying them one after the other therefore passes only through valid states.
+//! shard's records. So the state is valid after each decision, if they are applied in order.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -125,7 +125,7 @@ fn is_ready(members: &Positions, records: &[StoredRecord], unvisited: &[Range<us
 /// For each record, the records of its decision.
 fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
     let mut by_order: BTreeMap<(&OrderId, u8), SmallVec<[Positions; 1]>> = BTreeMap::new();
-    // By section and order: the number of sub-orders since the order was last replaced.
+    // The sub-order count from the latest `OrderReplaced` record, by section and order id.
     let mut sub_orders: BTreeMap<(usize, &OrderId), u8> = BTreeMap::new();
     for (position, stored) in records.iter().enumerate() {
         if let Some(order_id) = order_to_join(&stored.record) {
@@ -144,8 +144,8 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
     }
     let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
     for mut decisions in by_order.into_values() {
-        // A change that releases all units without restocking them is stored as a change and a
-        // return. It can only be the order's last decision.
+        // Releasing all units without restocking writes two records: `OrderChanged`, then
+        // `Returned`. They form one decision, which is always the order's last.
         if let [.., changed, returned] = decisions.as_mut_slice()
             && matches!(records[changed[0]].record, FlowRecord::OrderChanged(_))
             && returned.iter().all(|at| returns_nothing(&records[*at]))
@@ -162,7 +162,7 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
     members
 }
 
-/// Joins the records that one step of an erasure has on several shards.
+/// One step of an erasure has records on several shards. Joins them into one decision.
 fn join_erasure_steps(records: &[StoredRecord], members: &mut [Positions]) {
     let mut steps: BTreeMap<_, Positions> = BTreeMap::new();
     for (position, stored) in records.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Change events: one event for each decision in a log entry, whatever shards it concerns.
+//! Change events: one event for each decision in a log entry, even if it spans several shards.
 //!
 //! An entry stores each shard's records separately. `decisions` joins the records of each decision
 //! and puts the decisions in one order. `order_event` describes a decision about an order. `cut`
@@ -97,7 +97,7 @@ impl ChangeEvent {
         }
     }
 
-    /// Whether the event concerns this promotion, or an order that has it as an item or a pool.
+    /// Whether the event concerns this promotion. An order event concerns its items and its pools.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             ChangeEvent::Order(order) => {
@@ -120,7 +120,7 @@ impl ChangeEvent {
         }
     }
 
-    /// The event of one decision. `None` for bookkeeping.
+    /// The event of one decision. `None` for internal records, such as purges and checkpoints.
     fn of(decision: &[&StoredRecord]) -> Option<Self> {
         Some(match &decision.first()?.record {
             FlowRecord::PromotionCreated { promotion } => Self::PromotionCreated(promotion.clone()),

@@ -1,6 +1,6 @@
 //! Describes a decision about an order, from its records on all shards and their details.
 //!
-//! Invariant: a fact that the log entry lacks is `None`. It is never guessed.
+//! Invariant: if the log entry lacks a value, the event's field is `None`. It is never guessed.
 
 use std::net::IpAddr;
 
@@ -23,12 +23,13 @@ pub struct OrderEvent {
     pub order_id: OrderId,
     /// The buyer after the decision.
     pub pin: Option<Pin>,
-    /// The requested items that have units before or after the decision, on all shards.
+    /// The buyer's items on all shards. An item is left out if it had no units before the decision
+    /// and has none after it.
     pub items: SmallVec<[EventItem; 1]>,
     /// The units that these items take from each pool. A pool has no price.
     pub pools: Vec<EventItem>,
-    /// The order's optional parts after the decision. All keys are included if the order was placed
-    /// or served. For an exchange, only the added keys are. Otherwise there are no keys.
+    /// The order's optional parts after the decision. A newly placed or served order lists all its
+    /// keys. An exchange lists only the keys that it added. Other events list no keys.
     pub extras: Option<Box<OrderExtras>>,
     /// What the decision pays and refunds.
     pub amounts: Vec<Amount>,
@@ -102,7 +103,7 @@ struct DecisionRecords<'a> {
 }
 
 impl OrderEvent {
-    /// The event of one decision. `None` for bookkeeping, and for decisions about promotions.
+    /// The event of one decision. `None` for internal records and for decisions about promotions.
     pub(super) fn of(all: &[&StoredRecord]) -> Option<Self> {
         let main = all.iter().find(|stored| stored.details.is_some());
         let main = main.or(all.first())?;
@@ -116,7 +117,7 @@ impl OrderEvent {
                 Some(decision.granted(granted))
             }
             FlowRecord::GrantedTogether(granted) => Some(decision.granted(granted)),
-            // In the legacy two-phase commit, the seal of the first shard granted the order.
+            // In the legacy two-phase commit, `Sealed` on the first shard granted the order.
             FlowRecord::Sealed {
                 order_id,
                 pay_by,
@@ -197,7 +198,8 @@ impl<'a> DecisionRecords<'a> {
             line.map_or(0, |line| line.quantity)
         };
         let links = self.extras().map_or(&[][..], |extras| &extras.pools);
-        // The details list a pool only while the order has units that were requested directly.
+        // The details list a pool as an item only if the buyer still has directly requested units
+        // of it. This change may have released the last of them, so add any missing pool.
         for link in links {
             if items.iter().all(|item| item.promotion_id != link.pool) {
                 items.push(EventItem::of(link.pool.clone(), 0, None));
@@ -206,7 +208,7 @@ impl<'a> DecisionRecords<'a> {
         for item in &mut items {
             let pooled = units_from(links, &item.promotion_id, released);
             item.released = released(&item.promotion_id).saturating_sub(pooled);
-            // Without details, the quantities are those of the records: the released units.
+            // Without details, the quantity is unknown: the records hold only the released units.
             item.quantity = item.quantity.filter(|_| self.details.is_some());
         }
         let paid = matches!(changed.state, OrderState::Confirmed { .. });
@@ -294,7 +296,7 @@ impl<'a> DecisionRecords<'a> {
             .flat_map(lines_of)
     }
 
-    /// Adds the prices to the promotions and quantities of the whole order.
+    /// Builds the order's items from promotions and quantities. The prices come from the details.
     fn priced<'i>(
         self,
         units: impl Iterator<Item = (&'i PromotionId, u32)>,

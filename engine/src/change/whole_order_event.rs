@@ -1,5 +1,5 @@
-//! Describes the decisions whose records hold the whole order. Such a decision places an order with
-//! pools or keys, adds an order to a waiting list, serves or changes an entry, or is an exchange.
+//! Describes the decisions whose records hold the whole order. These are: granting an order with
+//! pools or keys, joining a waiting list, serving or changing a waiting order, and an exchange.
 
 use smallvec::SmallVec;
 

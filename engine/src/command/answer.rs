@@ -57,8 +57,8 @@ pub enum Answer {
         orders: Vec<Order>,
         /// The position at which to continue, or `None` at the end.
         next: Option<Position>,
-        /// Identifies the replica that `next` is valid on. Other replicas store the orders at other
-        /// positions.
+        /// Identifies the replica that produced `next`. That position is valid only there, because
+        /// each replica stores its orders at different positions.
         state: u16,
     },
     /// The grab is on a waiting list.
@@ -167,21 +167,23 @@ pub enum Code {
     WaitingListFull,
     /// The promotion grants nothing before its draw.
     DrawPending,
-    /// The order is on a waiting list, so it cannot be paid, and can only shrink or be moved.
+    /// The order is on a waiting list, so it cannot be paid. The only allowed changes are a lower
+    /// quantity and a move to the front.
     OrderWaiting,
     /// More units than one key may take.
     KeyLimit,
     /// The promotion limits a key that the request lacks.
     MissingKey,
-    /// The promotion has had an order, so its pools cannot be changed.
+    /// A promotion's pools cannot be changed after its first order.
     PoolsFixed,
     /// The named promotion would be a pool and also have pools.
     NestedPool,
-    /// The draw would have no waiting list or be outside the sale, or the change reschedules a draw
-    /// that is not pending.
+    /// The draw lacks a waiting list, or its time is outside the sale. Also used for an attempt to
+    /// reschedule a draw that is not pending.
     InvalidDraw,
-    /// The order would have too many items, counting their pools. If the rejection names a
-    /// promotion, the order's history has no space for another exchange into that promotion.
+    /// The order would have too many items, including their pools. A rejection that names a
+    /// promotion has another cause: the order's history is full, and cannot record an exchange into
+    /// that promotion.
     TooManyItems,
     /// The account cannot be erased, because it has orders that are not closed.
     OpenOrders,
@@ -199,6 +201,6 @@ pub enum Refusal {
     Overloaded,
     /// This node cannot decide commands at the moment. Nothing was changed.
     Unavailable,
-    /// The command was proposed, and it is unknown whether it was committed.
+    /// The command was proposed to Raft. It may or may not have been committed.
     OutcomeUnknown,
 }

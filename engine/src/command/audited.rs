@@ -15,7 +15,7 @@ pub struct AuditedCommand {
     /// The called-off promotion, if the command releases an order as part of a call-off. The audit
     /// trail sums these releases.
     pub called_off: Option<PromotionId>,
-    /// The command, which is not wrapped again.
+    /// The inner command. It is never `Command::Audited` itself.
     pub command: Command,
 }
 

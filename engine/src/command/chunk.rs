@@ -1,4 +1,4 @@
-//! A chunk: a few consecutive commands of one caller, which the sequencer takes as a unit.
+//! A chunk: a few consecutive commands of one caller. The sequencer never splits a chunk.
 //!
 //! Invariant: a log entry always has room for one more chunk, even if its batch is nearly full. So
 //! a chunk's commands are committed together or not at all, and a chunk gets one reply.
@@ -65,8 +65,8 @@ impl CommandChunk {
                 }
                 next += 1;
                 size_max += size;
-                // End the chunk here, because a promotion's terms can be large and a search takes
-                // long.
+                // End the chunk after an erasure, a promotion's terms or a search. The first two
+                // can be large, and a search is slow.
                 if is_erasure
                     || size_max.terms_bytes > 0
                     || matches!(command, Command::FindOrders(_))
@@ -112,7 +112,7 @@ impl fmt::Debug for CommandChunk {
 /// The most that a command can add to a log entry.
 fn size_max_of(command: &Command) -> ChangeSetSize {
     let (records, items, terms_bytes) = match command {
-        // Each record may have an audit mark. One mark repeats the items or the terms.
+        // Each record may get an audit mark. One of the marks also copies the items or the terms.
         Command::Audited(audited) => {
             let size = size_max_of(&audited.command);
             let repeated = size.items.div_ceil(3) + size.terms_bytes / AUDIT_BYTES_PER_ITEM;
@@ -122,7 +122,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
                 size.terms_bytes,
             )
         }
-        // Each item may have pools. Their links and the keys count as further items.
+        // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
             let items_per_line = if grab.options.0.is_some() {

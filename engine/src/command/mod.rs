@@ -60,9 +60,8 @@ impl Grab {
     }
 }
 
-/// Limits that a caller sends with a grab, for clients that manage their own limits. Each applies
-/// in addition to the promotion's limit of the same kind, so it can lower that limit but never
-/// raise it.
+/// Limits that are sent with a grab, by clients that manage their own limits. The promotion's
+/// limits still apply, so a caller can lower a limit but never raise it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CallerLimits {
     /// Attempts in the promotion's current rate window.
@@ -111,9 +110,10 @@ pub struct PromotionChange {
     /// Units to add. A negative number removes units, at most all that remain.
     pub add_quantity: Option<i64>,
     pub title: Option<String>,
-    /// New start, if the promotion has not started. `Some(None)` starts it at once.
+    /// New start, allowed only before the sale starts. `Some(None)` starts the sale at once.
     pub starts_at: Option<Option<UnixMs>>,
-    /// New end. `Some(None)` removes it. A future end, or none, reopens an ended promotion.
+    /// New end; `Some(None)` removes it. Removing the end or moving it into the future reopens an
+    /// ended promotion.
     pub ends_at: Option<Option<UnixMs>>,
     /// New limits, replacing all of them.
     pub limits: Option<Limits>,
@@ -133,8 +133,8 @@ pub struct PromotionChange {
 /// A change of the terms that need [`protocol::REVISIONS`]. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Revision {
-    /// New imported quantity. The stock changes by the new value minus the previous value. So other
-    /// changes of the stock are kept, and a retry adds nothing.
+    /// New imported quantity. The difference from the previous imported quantity is added to the
+    /// stock. So other stock changes are kept, and a retry adds nothing.
     pub quantity: Option<u64>,
     pub sku_ids: Option<Vec<String>>,
     pub kind: Option<u32>,
@@ -143,11 +143,11 @@ pub struct Revision {
 /// A change of the terms that need [`protocol::FAIR_SALES`]. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ExtraTermsChange {
-    /// New waiting list. `Some(None)` removes it and returns its entries.
+    /// New waiting list. `Some(None)` removes the list and cancels its waiting orders.
     pub waiting_list: Option<Option<WaitingList>>,
-    /// New time of the draw, if it has not taken place.
+    /// New time of the draw. Only a pending draw can be rescheduled.
     pub draw_at: Option<UnixMs>,
-    /// New pools, if the promotion has never had an order.
+    /// New pools. They can be set only before the promotion's first order.
     pub pools: Option<Vec<PromotionId>>,
     /// New rate limit for each caller. `Some(None)` removes it.
     pub caller_rate: Option<Option<CallerRate>>,
@@ -227,7 +227,8 @@ pub struct Exchange {
     /// Target quantities. They may exceed the current ones, or name new promotions. These
     /// promotions must not also be in [`OrderChange::items`].
     pub take: Items,
-    /// The buyer's keys. A key is used if a promotion limits it and the order's line lacks it.
+    /// The buyer's keys. A key is added to an order line only if the line's promotion limits that
+    /// kind of key, and the line has no such key yet.
     pub keys: Vec<RequestKey>,
 }
 
@@ -247,7 +248,7 @@ pub enum Command {
         reason: ReturnReason,
         /// Whether to cancel even if the order is paid.
         refund: bool,
-        /// The order's promotions. If they are given, an order whose grab has not arrived yet is
+        /// The order's promotions. If they are given and the grab has not arrived yet, the order is
         /// cancelled in advance.
         promotion_ids: Vec<PromotionId>,
         /// One of the order's promotions, to tell apart orders with the same id.
@@ -310,8 +311,8 @@ pub enum Command {
     },
     /// Another command, whose change is recorded in the audit trail. Since protocol 14.
     Audited(Box<AuditedCommand>),
-    /// Like [`Command::EndPromotion`], and records that the caller will release the promotion's
-    /// orders.
+    /// Like [`Command::EndPromotion`], but also records that the caller will release the
+    /// promotion's orders.
     CallOff {
         promotion_id: PromotionId,
         /// Whether paid orders will be released too.
@@ -377,7 +378,7 @@ impl Command {
     }
 
     /// Whether the command confirms, cancels or changes an order, or stops or resumes a promotion.
-    /// These are admitted even under overload, because a delay blocks stock or buyers.
+    /// These are admitted even under overload: a delay would hold up stock or buyers.
     pub fn is_urgent(&self) -> bool {
         matches!(
             self.inner(),
@@ -389,8 +390,8 @@ impl Command {
     }
 
     /// Whether the command is idempotent, even if it is retried much later. Most commands are,
-    /// because their result is permanent: an order, or a created or deleted promotion. The
-    /// exceptions:
+    /// because a retry finds their lasting result, such as the order or the created promotion. The
+    /// exceptions are:
     ///
     /// - A change of a promotion may add units each time.
     /// - A retried stop would stop a promotion that was resumed since.

@@ -80,8 +80,8 @@ pub enum Position {
 }
 
 impl Position {
-    /// A search at this position has already found all held orders whose deadline is before the
-    /// returned time.
+    /// Returns a time. At this position, the search has already found all held orders with an
+    /// earlier deadline.
     pub fn held_are_found_before(self) -> UnixMs {
         match self {
             Position::Due { bucket, .. } => {

@@ -1,7 +1,7 @@
 //! The list of erased accounts. It stores a hash of each account, never the account itself.
 //!
-//! Invariant: a clone is an immutable view. It costs one reference count, and a later change of the
-//! original copies only about 1/256 of the entries.
+//! Invariant: a clone is an immutable view. Cloning only increments a reference count. Changing the
+//! original afterwards copies only about 1/256 of the entries.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ impl PinHash {
         PinHash(hash.finalize().into())
     }
 
-    /// What an entry of the list adds to its shard's digest.
+    /// This list entry's contribution to the shard's digest.
     pub(crate) fn digest_term(self, through: u64) -> u64 {
         murmur_hash_64a(&self.0, through)
     }
@@ -43,7 +43,7 @@ impl fmt::Display for PinHash {
 pub struct ErasedPins {
     /// The entries, grouped by the first byte of their hash.
     groups: Arc<BTreeMap<u8, Arc<BTreeMap<PinHash, u64>>>>,
-    /// No entry has a higher index. It lets readers of recent entries skip the hashing.
+    /// An upper bound on all stored indexes. Readers of later log entries can skip hashing the pin.
     through_max: u64,
 }
 

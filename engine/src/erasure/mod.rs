@@ -49,7 +49,7 @@ pub struct OrdersErased {
 pub struct ErasedOrder {
     /// The sub-order before the erasure.
     pub before: SubOrder,
-    /// Whether the order was granted to the erased account. Only its first shard stores that.
+    /// Whether the erased account was the original buyer. Only the first shard stores that buyer.
     pub was_granted_to_pin: bool,
 }
 
@@ -67,8 +67,8 @@ pub struct PinErased {
 /// The result of one step of an erasure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErasureStep {
-    /// The account was removed from this many orders. Another step must follow. After a step with
-    /// no orders, the next one may complete the erasure.
+    /// The account was removed from this many orders. Another step must follow. If the count is 0,
+    /// the next step may complete the erasure.
     Orders(u32),
     /// The erasure is complete.
     Complete {
@@ -82,9 +82,9 @@ pub enum ErasureStep {
 pub struct ErasedOrderIds {
     /// The orders from which the account was removed, sorted.
     pub order_ids: Vec<OrderId>,
-    /// Of these, the orders that it transferred to another account. They keep their current owner.
+    /// The orders that the erased account transferred to another. They keep their current owner.
     pub handed_over_ids: Vec<OrderId>,
-    /// Of these, the orders that it received from another account. They keep their original owner.
+    /// The orders that the erased account received from another. They keep their original owner.
     pub received_ids: Vec<OrderId>,
 }
 
@@ -146,7 +146,7 @@ impl SubOrder {
         self.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin)
     }
 
-    /// This sub-order without the account `pin`, and without its IP address and its keys.
+    /// A copy of this sub-order, with the account `pin`, the IP address and the keys erased.
     pub(crate) fn without(&self, pin: &Pin) -> SubOrder {
         let mut order = self.clone();
         remove_keys(&mut order.extras);

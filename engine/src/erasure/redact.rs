@@ -9,7 +9,7 @@ use crate::ids::Pin;
 use crate::record::{FlowRecord, OrderReplaced};
 
 impl ErasedPins {
-    /// Redacts the record's fields that appear in its flow. `index` is the record's log index.
+    /// Redacts only the fields that the record's flow shows. `index` is the record's log index.
     pub fn redact_flow(&self, index: u64, record: &mut FlowRecord) {
         match record {
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
@@ -64,8 +64,8 @@ impl ErasedPins {
                 is_redacted = true;
             }
         }
-        // If the exchange transferred the order, redaction may have removed keys from `before` but
-        // not from `after`. Readers would see those keys as new.
+        // If the exchange changed the owner, redaction may have removed keys from `before` only.
+        // Readers would then see those keys in `after` as newly added, so remove them there too.
         if is_redacted && let Some(extras) = &mut replaced.after.extras {
             extras.keys.retain(|key| shown_keys.contains(key));
         }

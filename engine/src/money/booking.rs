@@ -14,7 +14,7 @@ pub struct Booking {
     pub order_id: OrderId,
     /// The amounts to add to the revenue of this shard's promotions.
     pub amounts: SmallVec<[Amount; 1]>,
-    /// The sub-order's refund afterwards, if the decision changes it.
+    /// The sub-order's refund totals after the decision. `None` if they do not change.
     pub refund: Option<Box<Refund>>,
     pub at: UnixMs,
 }
@@ -32,7 +32,7 @@ pub struct Refund {
     /// The time of payment. It is set only for a returned order, because the `Returned` state does
     /// not store it.
     pub confirmed_at: Option<UnixMs>,
-    /// The sum of the refunds for each promotion and currency, sorted by both. No sum is zero.
+    /// One sum for each promotion and currency, sorted by promotion, then currency. No sum is zero.
     pub amounts: SmallVec<[RefundedAmount; 1]>,
 }
 
@@ -51,7 +51,7 @@ impl RefundedAmount {
 }
 
 impl Booking {
-    /// The sub-order's refund before this booking, if the booking changes it.
+    /// The sub-order's refund totals before this booking. `None` if they do not change.
     pub(crate) fn refund_before(&self) -> Option<Refund> {
         let mut refund = self.refund.as_deref()?.clone();
         refund.confirmed_at = None;
@@ -76,8 +76,7 @@ impl Refund {
         self.confirmed_at.is_none() && self.amounts.is_empty()
     }
 
-    /// Converts it to the value of an order's `refund` field, which is `None` if there was no
-    /// refund.
+    /// The value for an order's `refund` field: `None` if this refund is empty.
     pub fn boxed(self) -> Option<Box<Self>> {
         (!self.is_empty()).then(|| Box::new(self))
     }

@@ -1,8 +1,8 @@
 //! Computes the value of an order. Each item is split into *lots*: units that were granted at the
 //! same price.
 //!
-//! Invariant: a lot has only units that the buyer requested. The units that an item also takes from
-//! its pools are in no lot, so nothing is paid twice.
+//! Invariant: a lot has only units that the buyer requested. An item also takes units from its
+//! pools. Those units belong to no lot, so nothing is paid twice.
 
 use smallvec::SmallVec;
 
@@ -19,8 +19,8 @@ pub(crate) struct Lot<'a> {
 }
 
 impl Order {
-    /// The lots of all items: one for the units of the grab, and one for each exchange. No lot is
-    /// empty.
+    /// The lots of all items. Each item has one lot for the original grab and one for each exchange
+    /// that added units. Empty lots are left out.
     pub(crate) fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
         let lots = self.items.iter().flat_map(move |item| {
             let lot = |price, quantity| Lot {

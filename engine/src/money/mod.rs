@@ -1,12 +1,13 @@
 //! Money: the payments and refunds of an order, and the revenue of a promotion.
 //!
-//! A shard cannot derive these amounts from its own records. A pool's shard does not know which
-//! units were bought through a member, and a snapshot may lack old prices. So the leader computes
-//! them from the whole order, and writes a [`Booking`] after the record that moved the units.
+//! A shard cannot derive these amounts from its own records. A pool's shard cannot tell direct
+//! purchases from the units that members took, and a snapshot may lack old prices. So the leader
+//! computes the amounts from the whole order. It stores them in a [`Booking`], right after the
+//! record that changed the order.
 //!
-//! Invariant: only the records of [`crate::protocol::EXACT_MONEY`] change an amount. Every replica
-//! therefore has the same amounts. There are no amounts until the cluster has switched to that
-//! protocol.
+//! Invariant: only records introduced by [`crate::protocol::EXACT_MONEY`] change an amount. Every
+//! replica therefore has the same amounts. There are no amounts until the cluster has switched to
+//! that protocol.
 //!
 //! The order of the fields is the stored format (see [`crate::codec`]).
 

@@ -10,7 +10,7 @@ use crate::protocol;
 /// The payments and refunds of all buyers of a promotion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revenue {
-    /// One total for each currency in which money has moved, sorted by currency.
+    /// One total for each currency that has payments or refunds, sorted by currency.
     totals: Vec<Total>,
     /// Which payments the totals include.
     pub coverage: Coverage,
@@ -29,8 +29,8 @@ pub struct Total {
 /// Which payments a [`Revenue`] includes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Coverage {
-    /// The promotion was created before the cluster wrote bookings, and its orders from that time
-    /// are not counted yet.
+    /// The promotion is older than the cluster's first bookings. Its earlier orders have not been
+    /// counted yet.
     #[default]
     Uncounted,
     /// All of them.
@@ -73,7 +73,7 @@ impl Revenue {
         revenue
     }
 
-    /// One total for each currency in which money has moved, sorted by currency.
+    /// One total for each currency that has payments or refunds, sorted by currency.
     pub fn totals(&self) -> &[Total] {
         &self.totals
     }
@@ -94,12 +94,12 @@ impl Revenue {
         }
     }
 
-    /// False until the orders from before the cluster wrote bookings have been counted.
+    /// Whether the orders that are older than the first bookings have been counted.
     pub fn is_counted(&self) -> bool {
         self.coverage != Coverage::Uncounted
     }
 
-    /// Whether payments may be missing from a counted revenue, or a total is too large to show.
+    /// Whether the count may have missed payments, or a total is too large to show.
     pub fn is_incomplete(&self) -> bool {
         let is_too_large = |total: &Total| total.paid.shown() == SHOWN_CENTS_MAX;
         self.coverage == Coverage::Incomplete || self.totals.iter().any(is_too_large)

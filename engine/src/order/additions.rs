@@ -1,8 +1,8 @@
-//! Updates an order's *additions* in an exchange. An addition records the price of added units, and
-//! the time from which they count for limits per period.
+//! Updates an order's *additions* in an exchange. An addition records the price of the added units,
+//! and when they were added. Limits per period use that time.
 //!
-//! Invariant: on the line of a pool, only the units that the buyer requested directly (the buyer's
-//! *own* units) have a price. The units that members take from the pool have none.
+//! Invariant: on a pool's line, only the buyer's *own* units have a price. These are the units that
+//! the buyer requested directly. Units that members take from the pool have no price.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,8 +50,8 @@ impl PricedUnits {
 }
 
 impl Order {
-    /// The prices of the units that the order releases if each item keeps `kept` units. The newest
-    /// units are released first.
+    /// The prices of the units that a change would release. `kept` returns how many units an item
+    /// keeps. The newest units are released first.
     pub(crate) fn released_prices(&self, kept: impl Fn(&PromotionId) -> u32) -> PricedUnits {
         let mut released = PricedUnits::default();
         for item in &self.items {
@@ -121,14 +121,14 @@ impl OrderExtras {
         self.additions.retain(|added| added.quantity > 0);
     }
 
-    /// Releases `released` of the buyer's `own` units of a pool, newest first, by removing their
-    /// price. They keep their time, because the same exchange may give them to a member of the
-    /// pool.
+    /// The buyer has `own` directly requested units of a pool. Releases `released` of them, newest
+    /// first, by removing their price. The additions keep their timestamps, because the same
+    /// exchange may reassign these units to a member of the pool.
     fn release_own_units(&mut self, pool: &PromotionId, own: u32, released: u32) {
         let is_priced = |added: &Addition| added.promotion_id == *pool && added.price.is_some();
         let priced = self.additions.iter().filter(|added| is_priced(added));
         let priced: u32 = priced.map(|added| added.quantity).sum();
-        // Earlier versions also priced the units that members took. If so, remove all prices.
+        // Earlier versions also priced the members' units. For such an order, remove all prices.
         let mut left = if priced > own { priced } else { released };
         for position in (0..self.additions.len()).rev() {
             let added = &mut self.additions[position];

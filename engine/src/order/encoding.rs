@@ -1,4 +1,4 @@
-//! The encoded forms of a stored sub-order, and of an order in a response to another node.
+//! Two encodings: of a stored sub-order, and of an order in a response to another node.
 //!
 //! Invariant: an order is written with the oldest variant that can hold it.
 
@@ -129,7 +129,7 @@ impl From<EncodedOrder> for SubOrder {
     }
 }
 
-/// An order in a response. It is encoded like a first sub-order without the lines of its pools.
+/// An order in a response. It is encoded like a first sub-order, but has no pool lines.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct OrderResponse(SubOrder);
@@ -143,8 +143,8 @@ impl From<Order> for OrderResponse {
 
 impl From<OrderResponse> for Order {
     fn from(OrderResponse(mut first): OrderResponse) -> Self {
-        // These lines already exclude the units that members take from pools. Set the links to the
-        // pools last, so that `join` does not subtract those units again.
+        // The units that members take from pools are already subtracted from these lines. Hide the
+        // pool links from `join`, or it would subtract those units again.
         let extras = first.extras.take();
         let mut order = Order::join(first, []);
         order.extras = extras;

@@ -20,10 +20,10 @@ pub struct OrderExtras {
     pub pools: Vec<PoolLink>,
     /// The keys of the lines on this shard. Empty in responses.
     pub keys: Vec<OrderKey>,
-    /// The units that exchanges have added, oldest first. The first shard keeps those of the whole
-    /// order, and every other shard those of its own lines.
+    /// The units that exchanges have added, oldest first. The first shard stores all additions of
+    /// the order. Any other shard stores only the additions to its own lines.
     pub additions: Vec<Addition>,
-    /// The promotions on this shard that count the order as unpaid because of
+    /// This shard's promotions for which the order counts as unpaid, because they set
     /// `unpaid_counts_cancels`. Ordinary expiry is counted separately. Empty in responses.
     pub abandoned: Vec<PromotionId>,
 }
@@ -76,7 +76,7 @@ impl SubOrder {
         self.extras.as_deref().unwrap_or(&NO_EXTRAS)
     }
 
-    /// Whether the order was ever granted units. A tombstone and an unserved entry were not.
+    /// Whether the order was ever granted units. False for a tombstone or an unserved entry.
     pub fn was_granted(&self) -> bool {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }

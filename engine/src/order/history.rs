@@ -8,8 +8,8 @@ use crate::ids::{PromotionId, ShardIndex};
 use crate::limits::{ITEMS_MAX, ORDER_LINES_MAX};
 
 impl Order {
-    /// Shrinks the order until it is within the size limits. Drops the oldest emptied lines that
-    /// `may_drop` allows, and merges the oldest additions. Returns whether that was enough.
+    /// Shrinks the order until it is within the size limits. Drops the oldest emptied lines if
+    /// `may_drop` allows it, and merges the oldest additions. Returns whether the order fits now.
     pub(crate) fn trim_history(
         &mut self,
         shard_of: impl Fn(&PromotionId) -> ShardIndex,
@@ -43,9 +43,9 @@ impl Order {
     }
 }
 
-/// Finds the oldest two consecutive additions with the same line and price, and merges them. The
-/// result has the later time, so a limit per period never counts too few units. Returns whether it
-/// found such a pair.
+/// Merges the oldest pair of consecutive additions that have the same line and price. Returns
+/// whether such a pair exists. The merged addition gets the later time, so that a limit per period
+/// never undercounts.
 fn merge_oldest(additions: &mut Vec<Addition>) -> bool {
     for position in 0..additions.len() {
         let (earlier, later) = additions.split_at_mut(position + 1);

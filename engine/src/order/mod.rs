@@ -1,7 +1,7 @@
 //! Orders: the buyer, the granted items and the state. An order id is granted at most once.
 //!
-//! Readers see an [`Order`]. Shards and records store it as one [`SubOrder`] for each shard of its
-//! promotions. `split` converts between the two.
+//! Readers see an [`Order`]. In shards and records, an order is split into one [`SubOrder`] for
+//! each shard that it touches. `split` converts between the two.
 
 mod additions;
 mod encoding;
@@ -117,8 +117,8 @@ pub enum ReturnReason {
     Downstream,
     /// Not paid in time.
     Expired,
-    /// The order was still waiting when its promotion or its waiting list was closed, or it was
-    /// over a limit when its turn came.
+    /// A waiting order was dropped. Its promotion or its waiting list was closed, or the order
+    /// exceeded a limit when it was next to be served.
     #[serde(rename = "not_served")]
     NotServed,
 }
@@ -135,9 +135,9 @@ impl ReturnReason {
         }
     }
 
-    /// Whether a held order's line counts as unpaid under `unpaid_counts_cancels` when the order is
-    /// returned for this reason. An emptied line counts on expiry. Otherwise a buyer could avoid
-    /// the limit by emptying the line just before the deadline.
+    /// Whether returning a held order for this reason makes a line count as unpaid. This applies
+    /// only with `unpaid_counts_cancels`. A line without units counts if the order expires.
+    /// Otherwise a buyer could avoid the limit by emptying the line just before the deadline.
     pub fn abandons_line(self, has_units: bool) -> bool {
         self == ReturnReason::User || self == ReturnReason::Expired && !has_units
     }
@@ -221,13 +221,13 @@ impl OrderState {
 /// The attempt id of an order that was decided on all its shards at once, without two-phase commit.
 pub const ATOMIC_TRY: TryId = TryId(0);
 
-/// Links a sub-order to the rest of its order. An order that spans several shards is a *cart*, and
-/// each of them stores a sub-order with its own items.
+/// Links a sub-order to the rest of its order. An order that spans several shards is a *cart*. Each
+/// of those shards stores a sub-order with its own items.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubOrderLink {
     /// The id of the attempt to grant the order. All sub-orders of the order have the same id.
     pub try_id: TryId,
-    /// The time of the grant. Under the former two-phase commit, the deadline for the other shards.
+    /// The time of the grant. In the legacy two-phase commit: the tentative sub-orders' deadline.
     pub tentative_until: UnixMs,
     /// Whether this is the shard of the order's first item.
     pub role: CartRole,
@@ -240,7 +240,7 @@ impl SubOrderLink {
 }
 
 /// Legacy two-phase commit: the latest outcome that all other shards of an order have acknowledged.
-/// Other orders have [`Told::Nothing`].
+/// Orders that did not use two-phase commit have [`Told::Nothing`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
     /// None yet.
@@ -286,7 +286,7 @@ pub struct SubOrder {
     pub order_id: OrderId,
     /// See [`Order::buyer`].
     pub buyer: Option<Buyer>,
-    /// The [lines](Order::lines) on this shard, including those of pools and those without units.
+    /// The [lines](Order::lines) on this shard, including pool lines and emptied lines.
     pub items: GrantedItems,
     /// See [`Order::granted_at`].
     pub granted_at: UnixMs,

@@ -19,7 +19,7 @@ impl SubOrder {
         self.cart.as_deref().is_none_or(SubOrderLink::is_first)
     }
 
-    /// The lines that this sub-order lists. Those of other shards have no price.
+    /// The lines that this sub-order lists. Lines that belong to other shards have no price.
     pub fn lines(&self) -> OrderLines {
         let line = |(position, item): (usize, &GrantedItem)| OrderLine {
             promotion_id: item.promotion_id.clone(),
@@ -113,7 +113,7 @@ impl Order {
         shards.iter().map(sub_order).collect()
     }
 
-    /// The only sub-order that the order would have if all its lines were on one shard.
+    /// Converts the order into a single sub-order, as if all its lines were on one shard.
     pub(super) fn on_one_shard(&self) -> SubOrder {
         let items_with = |units: fn(&OrderLine) -> u32| -> GrantedItems {
             let item = |line: &OrderLine| GrantedItem {

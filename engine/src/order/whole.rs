@@ -1,4 +1,4 @@
-//! A whole order: the one form in which responses, lists, exports and rebuilds see an order.
+//! A whole order. Responses, lists, exports and rebuilds all use this form.
 //!
 //! Invariant: `items` has only what the buyer asked for, and is never empty. The units that those
 //! items take from pools are stored separately, so no reader can count a unit twice.
@@ -22,8 +22,8 @@ pub struct Order {
     pub buyer: Option<Buyer>,
     /// The original buyer, if the order has been transferred to another account.
     pub granted_pin: Option<Pin>,
-    /// The buyer's items, in the order of the request. An item whose units were all released has a
-    /// quantity of 0, and so has the one item of a tombstone.
+    /// The buyer's items, in the order of the request. The quantity is 0 if all units of the item
+    /// were released. A tombstone has one item, with quantity 0.
     pub items: OrderLines,
     /// When it was granted. For a tombstone, when it was cancelled. For an unserved entry of a
     /// waiting list, when it joined.
@@ -34,7 +34,7 @@ pub struct Order {
     pub extras: Option<Box<OrderExtras>>,
     /// What was refunded, if anything was.
     pub refund: Option<Box<Refund>>,
-    /// See [`Order::lines`]. Empty if they equal `items`.
+    /// See [`Order::lines`]. Empty if the lines equal `items`.
     lines_with_pools: Vec<OrderLine>,
 }
 
@@ -42,7 +42,7 @@ pub struct Order {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderLine {
     pub promotion_id: PromotionId,
-    /// The units that the order has. A returned order keeps those that it last had.
+    /// The current quantity. A returned order keeps the quantity from before its return.
     pub quantity: u32,
     /// The units of the grab. It is 0 if an exchange added the line.
     pub granted_quantity: u32,
@@ -122,7 +122,7 @@ impl Order {
         &self.items[0].promotion_id
     }
 
-    /// Whether the order was ever granted units. A tombstone and an unserved entry were not.
+    /// Whether the order was ever granted units. False for a tombstone or an unserved entry.
     pub fn was_granted(&self) -> bool {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }
@@ -178,8 +178,8 @@ impl Order {
         let (extras, id) = (self.extras(), &item.promotion_id);
         let additions = extras.additions.iter();
         let own = additions.filter(move |added| added.promotion_id == *id && extras.is_own(added));
-        // Earlier versions did not distinguish units that were bought directly from a pool from
-        // those that its members took.
+        // Earlier versions mixed the buyer's own units of a pool with the members' units. The sum
+        // can then exceed the item's quantity. In that case, report no additions.
         let units: u64 = own.clone().map(|added| u64::from(added.quantity)).sum();
         own.filter(move |_| units <= u64::from(item.quantity))
     }
@@ -210,7 +210,7 @@ pub(crate) fn line_of<'a>(lines: &'a [OrderLine], id: &PromotionId) -> Option<&'
 }
 
 /// The part of a line that the buyer requested directly. `None` if the line only serves as a pool.
-/// The first line always stays an item, because it identifies the order.
+/// The order's first line is never `None`, because it identifies the order.
 fn item_of(line: &OrderLine, all: &[OrderLine], links: &[PoolLink]) -> Option<OrderLine> {
     let id = &line.promotion_id;
     let own = |units: fn(&OrderLine) -> u32| {

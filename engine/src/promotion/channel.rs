@@ -136,7 +136,7 @@ pub struct Channels {
 
 const BUILT_IN: u8 = 0b1111;
 
-/// The set has declared channels only because the request named no channels.
+/// Flag: the request named no channels, so the declared channels were included by default.
 const BY_DEFAULT: u8 = 1 << 4;
 
 /// In the encoding only: the list of declared channels follows the bits.
@@ -158,7 +158,7 @@ impl Channels {
         declared: None,
     };
 
-    /// The default for a new promotion: the built-in channels and those declared at present.
+    /// The default for a new promotion: all built-in and all currently declared channels.
     pub fn by_default(declared: &[Channel]) -> Self {
         let all: Channels = Channel::ALL.iter().chain(declared).copied().collect();
         all.into_default()
@@ -173,13 +173,13 @@ impl Channels {
         self
     }
 
-    /// Whether the set has declared channels only because the request named no channels.
+    /// Whether the declared channels were included by default, because the request named none.
     pub fn is_declared_by_default(&self) -> bool {
         self.bits & BY_DEFAULT != 0
     }
 
-    /// Whether two requests asked for the same channels. Two default sets always match, even if
-    /// different channels were declared at the time.
+    /// Whether two requests asked for the same channels. Two default sets always match, even if the
+    /// cluster's declared channels changed between the requests.
     pub(crate) fn is_same_request(&self, other: &Channels) -> bool {
         let is_default = |set: &Channels| set.is_declared_by_default() || *set == Channels::ALL;
         is_default(self) && is_default(other) || self.iter().eq(other.iter())
@@ -195,7 +195,7 @@ impl Channels {
         }
     }
 
-    /// Whether the set has a declared channel, so that it needs protocol 14.
+    /// Whether the set has a declared channel. Such a set needs protocol 14.
     pub fn has_declared(&self) -> bool {
         self.declared.is_some()
     }

@@ -91,7 +91,7 @@ tags! {
     }
 }
 
-/// Stored instead of a waiting list's size, to show that tags follow. A real size is never 0.
+/// A marker in the position of a waiting list's size: tags follow. A real size is never 0.
 const TAGGED_LIST: u32 = 0;
 
 impl WaitingList {
@@ -351,7 +351,7 @@ pub(super) struct EncodedPromotion {
     created_at: UnixMs,
 }
 
-/// The closure of a promotion, and the state that was added later.
+/// Whether and why a promotion is closed, and the fields that were added later.
 #[derive(Serialize, Deserialize)]
 enum MoreState {
     Open,

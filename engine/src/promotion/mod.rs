@@ -1,5 +1,6 @@
-//! Promotions: the terms that a shop sets and the counters that the engine keeps. The state is
-//! derived from both and the current time. It is never stored, so it cannot be stale.
+//! Promotions: the terms that a shop sets and the counters that the engine keeps. A
+//! `PromotionState`, such as `SoldOut`, is computed from the terms, the counters and the current
+//! time. It is never stored, so it cannot be stale.
 
 mod channel;
 mod encoding;
@@ -42,7 +43,8 @@ pub struct Limits {
     pub period_ms: Option<u64>,
     /// Whether a buyer's own cancel of an unpaid order counts towards `unpaid_per_pin`.
     pub unpaid_counts_cancels: bool,
-    /// If set, waiting orders use none of these limits. They are checked when they are served.
+    /// If set, a waiting order does not count towards these limits until it is served. The limits
+    /// are checked at that time.
     pub ignores_waiting: bool,
 }
 
@@ -112,8 +114,8 @@ pub struct Terms {
     /// The pools. A grant takes the same number of units from each of them.
     pub pools: Vec<PromotionId>,
     pub caller_rate: Option<CallerRate>,
-    /// The quantity from the latest import, if an import has corrected the quantity. Its difference
-    /// from the original quantity is included in [`Counters::added`].
+    /// The corrected quantity, if a later import has changed it. [`Counters::added`] includes the
+    /// difference between this and the original quantity.
     pub imported_quantity: Option<u64>,
 }
 
@@ -135,8 +137,8 @@ impl Terms {
             .max(list.min_protocol_version())
     }
 
-    /// Whether a pending draw is outside the sale. Nobody could enter a draw before the start, and
-    /// nobody could win a draw after the end.
+    /// Whether a pending draw is outside the sale. A draw before the start would have no entries,
+    /// and a draw after the end would have no winners.
     pub fn has_draw_outside_sale(&self) -> bool {
         self.pending_draw().is_some_and(|draw| {
             self.starts_at.is_some_and(|start| draw.at <= start)
@@ -280,7 +282,7 @@ pub struct Promotion {
     /// Increases by one with every change of the terms, the quantity or the lifecycle state.
     pub version: u64,
     pub created_at: UnixMs,
-    /// What its buyers have paid and got back.
+    /// The payments and refunds of its buyers.
     pub revenue: Revenue,
 }
 
@@ -304,7 +306,7 @@ impl Promotion {
         self.counters.original == quantity && *self.created_terms == terms
     }
 
-    /// Whether it has ended because it reached its end time, and was not called off before.
+    /// Whether the promotion ended by reaching its end time. False if it was called off earlier.
     pub(crate) fn has_run_out(&self, now: UnixMs) -> bool {
         let ended_at = self.closed.map_or(now, |(_, at)| at);
         self.state(now) == PromotionState::Ended

@@ -67,8 +67,8 @@ impl OrderReplaced {
 
 impl GrantRecord {
     /// For a multi-shard order, sets the attempt id and returns the `sealed` flow. Consumers may
-    /// group the sub-orders of an order by attempt id. So all sub-orders get the same id, and other
-    /// orders get different ids.
+    /// group sub-orders by attempt id. So the id must be unique to the order, and equal on all its
+    /// shards.
     fn seal(&mut self) -> Option<FlowRecord> {
         let cart = self.cart.as_mut()?;
         cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));

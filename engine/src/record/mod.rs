@@ -130,7 +130,7 @@ pub enum FlowRecord {
     PinErased(Box<PinErased>),
     /// A promotion was called off. The releases of its orders follow in later log entries.
     PromotionCalledOff(CallOff),
-    /// The money that the previous record moved. Consumers see it as a part of that record's flow.
+    /// The payments and refunds of the previous record. Consumers see them in that record's flow.
     Booked(Box<Booking>),
     /// Sets the revenue of a promotion that was created before the cluster wrote bookings.
     RevenueCounted(Box<RevenueCounted>),
@@ -142,7 +142,7 @@ pub struct CallOff {
     pub promotion_id: PromotionId,
     /// Whether paid orders are released too.
     pub refund: bool,
-    /// Whether this ends the promotion. Otherwise it was closed already, and does not change.
+    /// Whether this record ends the promotion. If false, the promotion was already closed.
     pub ends: bool,
     pub at: UnixMs,
 }
@@ -185,9 +185,9 @@ impl PlacedOrder {
 /// granted. If it holds fewer, the difference is returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderReplaced {
-    /// The sub-order before. `None` if an exchange brings the order to this shard.
+    /// The old sub-order. `None` if an exchange adds the order's first line on this shard.
     pub before: Option<SubOrder>,
-    /// The sub-order after. It has a line for every line of `before`.
+    /// The new sub-order. It keeps every line of `before`.
     pub after: SubOrder,
     /// How many sub-orders the order has afterwards.
     pub sub_orders: u8,
@@ -212,9 +212,9 @@ impl OrderReplaced {
         self.changes_entry() && before.is_some_and(|before| before.state != self.after.state)
     }
 
-    /// The keys that readers see: all keys of a served order, or those that an exchange added.
-    /// Other keys may belong to a former owner, and erasing that owner would not redact this
-    /// record.
+    /// The keys that readers see: all keys of a served order, or the keys that an exchange added.
+    /// Other keys are hidden because they may belong to a former owner. This record may not name
+    /// that owner, so an erasure could not redact those keys.
     pub fn new_keys(&self) -> impl Iterator<Item = &OrderKey> {
         let before = self.before.as_ref().filter(|_| !self.is_grant());
         let known = before.map_or(&[][..], |before| &before.extras().keys);
@@ -299,10 +299,10 @@ pub enum ReturnedFrom {
     Tentative,
     /// The order did not exist: the cancel arrived before the grab and leaves a tombstone.
     Unknown {
-        /// A promotion of this shard that the order names.
+        /// One of the promotions that the cancel named. It is on this shard.
         promotion_id: PromotionId,
     },
-    /// On a waiting list. The order held no units, so the record's lines have none.
+    /// On a waiting list. The order held no units, so the record's lines release none.
     Waiting {
         ticket: Ticket,
     },

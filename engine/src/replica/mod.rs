@@ -1,4 +1,4 @@
-//! The replicated state: the shard actors, and the position in the log that their shards reflect.
+//! The replicated state: the shard actors, and how far they have applied the log.
 //!
 //! Invariant: a replica is a function of the log alone. Followers, start-up, the snapshot builder
 //! and `qiang flows rebuild` all replay the log through this module, so the recovery path is in
@@ -85,8 +85,8 @@ impl Fatal {
 }
 
 impl Replica {
-    /// The state of `shards` shards before the first log entry. `hash_seed` seeds the hash tables
-    /// whose keys clients choose. It does not affect any result.
+    /// The state of `shards` shards before the first log entry. `hash_seed` protects the hash
+    /// tables against keys that clients choose to collide. The seed affects no result.
     pub fn new(shards: usize, hash_seed: u64) -> Self {
         Self::from_shards((0..shards).map(|_| Shard::new(hash_seed)))
     }
@@ -157,7 +157,7 @@ impl Replica {
     /// include it already, and the replica must have all shards.
     pub fn insert_order(&mut self, mut order: Order) -> Result<(), ApplyError> {
         let shard_of = |id: &_| shard_of(id).shard_index();
-        // The order comes from a copy, which may still have emptied lines that the shards dropped.
+        // The order was exported, so it may still have emptied lines that the shards had dropped.
         let abandoned = order.extras().abandoned.clone();
         order.trim_history(shard_of, |id| !abandoned.contains(id));
         let mut sub_orders = order.split(shard_of, None).into_iter();
@@ -170,8 +170,8 @@ impl Replica {
         self.shards().map(Shard::order_count).sum()
     }
 
-    /// Builds the Bloom filters of all orders. If this is not called, the sequencer builds them
-    /// when it gets the replica, which blocks the sequencer's thread.
+    /// Builds the Bloom filters of all orders. Call this before passing the replica to a sequencer.
+    /// Otherwise the sequencer's thread blocks while it builds the filters.
     pub fn build_filters(&mut self, executor: &dyn Executor) {
         let filters = Filters::sized_for(self.shards());
         self.filters = Some(filters.clone());
@@ -184,8 +184,8 @@ impl Replica {
         );
     }
 
-    /// Applies committed change sets, each with its log index. Each actor decodes and applies its
-    /// own sections of them, in parallel with the others.
+    /// Applies committed change sets, each with its log index. The actors work in parallel: each
+    /// decodes and applies its own shard's sections.
     pub fn apply_entries(
         &mut self,
         entries: &[(u64, Bytes)],
@@ -239,8 +239,8 @@ impl Replica {
         ChangeSet::decode_sections(bytes, |shard| !self.skips(shard))
     }
 
-    /// Applies one committed change set on the calling thread. This is for tools that have decoded
-    /// the change set because they also inspect its records. The audit trail is not updated.
+    /// Applies one committed change set on the calling thread. This is for tools that inspect the
+    /// records, and so have already decoded them. The audit trail is not updated.
     pub fn apply_change_set(
         &mut self,
         index: u64,
@@ -272,8 +272,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Records this change set as the last applied one. If its predecessor is not the last applied
-    /// change set, records it as skipped instead.
+    /// Checks the chain. If `previous` is the last applied change set, `change_set_id` becomes the
+    /// last applied one. Otherwise the entry at `index` is recorded as skipped.
     fn advance(
         &mut self,
         index: u64,

@@ -1,8 +1,8 @@
 //! Saves and loads a replica. The format is a header ([`Head`]), followed by the blocks of each
 //! shard in order.
 //!
-//! The file is sequential, so the actors work in waves: the calling thread reads or writes the
-//! bytes of a few shards, and their actors decode or encode them in parallel.
+//! The file is sequential, so the work is done in *waves* of a few shards. The calling thread reads
+//! or writes the bytes of a wave, and the shards' actors decode or encode them in parallel.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -28,8 +28,8 @@ const HEAD_VERSION: u8 = 2;
 /// so older nodes never get this version.
 const HEAD_VERSION_AUDIT: u8 = 3;
 
-/// The encoded bytes that one wave buffers for each thread, about a million orders. A larger shard
-/// takes several waves. In unit tests it is small, so that their shards take several waves too.
+/// The buffer size of one wave per thread, in bytes. It fits about a million orders, and a larger
+/// shard takes several waves. Unit tests use a small size, so that they also need several waves.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
 /// The most bytes that one wave buffers for all threads together.
@@ -124,8 +124,8 @@ impl Replica {
         })
     }
 
-    /// Reads what [`Replica::save`] wrote, and returns when its oldest promotion was created. It
-    /// needs the memory of only one block.
+    /// Scans a saved replica and returns the creation time of its oldest promotion. Only one block
+    /// is in memory at a time.
     pub fn oldest_promotion_at(input: &mut impl Read) -> Result<Option<UnixMs>, LoadError> {
         let mut oldest = None;
         for _ in 0..Head::read(input)?.shards {
