@@ -27,9 +27,8 @@ pub(crate) struct Batcher {
     batch_bytes_max: usize,
     /// A reusable buffer for one value with its checksum.
     encoded: Vec<u8>,
-    /// Whether the previous write was unsynced. Two consecutive writes are never both unsynced.
-    /// Recovery relies on that to distinguish corruption of the write-ahead log from truncation by
-    /// a crash.
+    /// Whether the previous write was unsynced. If so, the next write is synced. Recovery relies on
+    /// this rule to tell a corrupt write-ahead log from one that a crash truncated.
     unsynced: bool,
 }
 

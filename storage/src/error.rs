@@ -180,8 +180,8 @@ impl OpenError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The directory already has a later incarnation. Its data may be valid only in that
-    /// incarnation.
+    /// The directory already has a later incarnation. The directory's data may be invalid in an
+    /// earlier one.
     #[error(
         "data directory {} has incarnation {found} and cannot go back to {given}: nothing was changed; check which nodes belong to the current cluster",
         dir.display()

@@ -52,11 +52,11 @@ pub struct Identity {
     /// The cluster epoch, starting at 1. Running `recover` after the loss of a data centre
     /// increments it. Nodes of different incarnations reject each other.
     pub incarnation: u64,
-    /// The id of the change feed. While it stays the same, a log position refers to the same flow.
-    /// `None` means the cluster id, which serves as this id until the cluster first loses flows.
+    /// The id of the change feed. Under one id, a log position always refers to the same flow. It
+    /// is `None` until the cluster first loses flows. Until then, the cluster id is used.
     pub history: Option<String>,
-    /// A later incarnation of the cluster that excludes this node, if the node has learned of one.
-    /// The node can then be recovered only by force.
+    /// Set if the node has learned that the cluster continued without it, in this later
+    /// incarnation. Running `recover` on this node must then be forced.
     pub outlived_by: Option<u64>,
     /// The number of logs that the cluster's shards share.
     pub logs: u16,
@@ -115,8 +115,8 @@ struct IdentityFile {
     joined: bool,
     /// Absent before version 6. It then defaults to true for a node that founded its cluster.
     has_history: Option<bool>,
-    /// Set while an upgrade from an older format is in progress. The rest of the directory is then
-    /// read as the older format, but older binaries already refuse it.
+    /// Set while an upgrade from an older format is in progress. This binary still reads the
+    /// directory in the older format. Older binaries already refuse the directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_becoming: bool,
     /// Absent before version 7, and when no logs were merged.

@@ -11,8 +11,8 @@ use crate::log::state::GroupState;
 use crate::log::tail::SharedValues;
 
 /// Called once when an operation is durable or has failed. It runs on the writer thread, or on the
-/// caller's thread if the operation is rejected immediately. It must be short and must not wait for
-/// the store, because it delays all later acknowledgements.
+/// caller's thread if the operation is rejected immediately. All later acknowledgements wait for
+/// it, so it must be short and must not wait for the store.
 pub type WriteCallback = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
 /// A change other than an append.
@@ -51,8 +51,7 @@ pub(crate) enum WriteOperation {
     Change {
         group: Arc<GroupState>,
         edits: Vec<LogEdit>,
-        /// If the change moves the end of the log: the log's new count of truncations and resets,
-        /// and its new end index.
+        /// The log's new `LogState::epoch` and its new end index, if the change moves the end.
         end: Option<(u64, u64)>,
         done: Option<WriteCallback>,
     },

@@ -12,13 +12,13 @@ pub struct Options {
     /// changes no file system metadata, and is two to ten times cheaper than syncing a growing
     /// file. Four files cover all memtables that may be waiting for a flush.
     pub recycled_wals: usize,
-    /// The bytes preallocated in each of the first two WAL files when opening, so that even the
-    /// first grabs overwrite a file instead of growing it. Ideally equal to `memtable_bytes`. Tests
-    /// and tools use 0 to disable it.
+    /// The bytes preallocated in each of the first two WAL files when the store opens. Even the
+    /// first grabs then overwrite a file instead of growing it. Ideally equal to `memtable_bytes`.
+    /// Tests and tools use 0, which disables preallocation.
     pub wal_warm_bytes: usize,
-    /// The bytes of each group's newest entries that are cached, so that replication and apply do
-    /// not read from disk. Entries that are not yet durable are always kept, even beyond this
-    /// limit.
+    /// The cache size for each group's newest entries, in bytes. Replicating and applying these
+    /// entries needs no disk reads. Entries that are not yet durable are always kept, even beyond
+    /// this limit.
     pub tail_bytes_per_group: usize,
     /// The capacity of the writer's queue, in operations. A full queue blocks the caller, which
     /// provides backpressure.

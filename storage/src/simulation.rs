@@ -3,8 +3,8 @@
 //!
 //! Batches are built by the same code as on the writer thread.
 //!
-//! Invariant: callbacks run in submission order, each after the sync that its batch needs, and
-//! never after the process has ended. Nothing depends on a clock.
+//! Invariant: callbacks run in submission order. If a batch needs a sync, its callbacks wait for
+//! that sync. No callback runs after the process has ended. Nothing depends on a clock.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -34,8 +34,8 @@ pub struct WrittenBatch {
 }
 
 impl WrittenBatch {
-    /// Whether the real store would sync this batch, which takes time. If not, its callbacks could
-    /// run at once. That is the case if the batch holds only committed indexes, is empty, or failed
+    /// Whether the real store would sync this batch. A sync takes time; without one, the callbacks
+    /// could run at once. False if the batch holds only committed indexes, is empty, or failed
     /// because the disk is full.
     pub fn awaits_sync(&self) -> bool {
         self.awaits_sync
@@ -65,7 +65,7 @@ struct PendingBatch {
     operations: Vec<WriteOperation>,
     summary: BatchSummary,
     status: Result<WriteStatus, WriteError>,
-    /// The numbers of batches and of changes on the disk after this batch was written.
+    /// `on_disk` counts the written batches up to this one. `last_change` counts their changes.
     on_disk: u64,
     last_change: u64,
 }
@@ -91,7 +91,7 @@ impl Store {
         identity: &Identity,
         options: &Options,
     ) -> Result<Self, OpenError> {
-        // This comes first, because it unlocks the directory.
+        // End the previous process first, because it holds the directory's lock.
         let process_number = disk.begin_process();
         let directory = DataDirectory::acquire(dir, identity, |_| Ok(disk.has_database()))?;
         if directory.is_new() {

@@ -188,8 +188,8 @@ impl Store {
     }
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does
-    /// nothing unless that is later than the directory's own incarnation. This blocks for a few
-    /// syncs of small files.
+    /// nothing unless `incarnation` is later than the directory's own. This blocks for a few syncs
+    /// of small files.
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.
@@ -235,9 +235,9 @@ impl Store {
         self.inner.core.directory.format()
     }
 
-    /// Durably raises the directory's format version, so that older binaries refuse it. Call this
-    /// before writing any data in that format. Does nothing if `format` is not higher. This blocks
-    /// for a few syncs of small files.
+    /// Durably raises the directory's format version, so that older binaries refuse to start. Call
+    /// this before writing any data in that format. Does nothing if `format` is not higher. This
+    /// blocks for a few syncs of small files.
     ///
     /// # Errors
     /// The store was opened offline, or the file cannot be written.

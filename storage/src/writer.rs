@@ -16,8 +16,8 @@ use crate::batch::{Batcher, WriteStatus};
 use crate::operation::WriteOperation;
 use crate::store::StoreCore;
 
-/// The interval at which new committed indexes are written. They let a restarted node apply its log
-/// without waiting for the leader. That benefit justifies a small write, but not an extra sync.
+/// The interval at which new committed indexes are written. With a stored index, a restarted node
+/// can apply its log without waiting for the leader. This is worth a small write, but not a sync.
 const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The minimum interval between updates of the sync watermark. It is also updated when the writer
@@ -32,8 +32,8 @@ pub(crate) struct WriterThread {
     /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<WriteOperation>,
     last_committed_write: Instant,
-    /// The last synced change, the last change recorded in the watermark, and the time of that
-    /// update.
+    /// `synced` is the last synced change. `watermark` is the last change recorded in the sync
+    /// watermark, at the time `last_watermark_update`.
     synced: u64,
     watermark: u64,
     last_watermark_update: Instant,
@@ -78,8 +78,8 @@ impl WriterThread {
     /// Waits for the next operation. While waiting, it writes the committed indexes that are due.
     fn next(&mut self) -> Option<WriteOperation> {
         loop {
-            // A write is usually committed soon afterwards. The timeout lets this thread save the
-            // new committed index, so no other thread has to wake it for that.
+            // Raft usually commits an entry soon after it is written. Wait with a timeout, so that
+            // this thread can save the new committed index without being woken by another thread.
             match self.queue.recv_timeout(COMMITTED_WRITE_INTERVAL) {
                 Ok(operation) => return Some(operation),
                 Err(RecvTimeoutError::Disconnected) => return None,

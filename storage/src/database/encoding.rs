@@ -27,16 +27,14 @@ impl fmt::Display for GroupId {
 pub(crate) enum MetaKind {
     /// The index of the first stored entry.
     First = 1,
-    /// The index of the last entry that Raft has purged, with the opaque bytes that Raft stored for
-    /// it.
+    /// The last index that Raft has purged, followed by Raft's opaque marker for that entry.
     Floor = 2,
     /// The last saved vote, as opaque bytes.
     Vote = 3,
-    /// The index of the last entry saved as committed, with the opaque bytes that Raft stored for
-    /// it.
+    /// The last index saved as committed, followed by Raft's opaque marker for that entry.
     Committed = 4,
-    /// A range of entries that is missing because the node installed a snapshot instead of
-    /// receiving them. The key holds the first index, and the value holds the last.
+    /// A range of entries that the node never received, because it installed a snapshot instead.
+    /// The key holds the first index, and the value holds the last.
     Gap = 5,
     /// The group's last position before it left this node, as opaque bytes. Only older versions
     /// write it.

@@ -1,9 +1,9 @@
 //! A simulated disk: ordered maps in memory that replace RocksDB.
 //!
 //! A written batch is visible at once and survives a process crash. A synced batch also survives a
-//! power failure. Of the unsynced batches, a power failure keeps a prefix whose length the
-//! simulation chooses. This matches RocksDB, which recovers its write-ahead log (WAL) up to the
-//! first record with a bad checksum.
+//! power failure. A prefix of the unsynced batches survives it too, and the simulation chooses how
+//! many. This matches RocksDB, which recovers its write-ahead log (WAL) up to the first record with
+//! a bad checksum.
 //!
 //! Invariant: a process that has ended can no longer change the disk. Nothing here depends on a
 //! clock or on randomness.
@@ -23,8 +23,8 @@ pub(crate) type FamilyNumber = usize;
 
 pub(crate) const META: FamilyNumber = GROUPS_MAX as usize;
 
-/// Entries per simulated table file, the unit that retention deletes. It is small, so that
-/// simulations see both deleted entries and expired entries that are still on disk.
+/// Entries per simulated table file. Retention deletes only whole files. The number is small, so
+/// that simulations cover both cases: an expired entry is gone, or it is still on disk.
 const FILE_ENTRIES: u64 = 64;
 
 /// The free bytes reported by a disk that is not full.
@@ -52,7 +52,7 @@ impl DiskImage {
     }
 }
 
-/// A simulated process that uses a disk. The disk notifies it when it ends.
+/// A simulated process that uses a disk. The disk calls `end` when the process ends.
 pub(crate) trait DiskUser: Send + Sync {
     /// Drops all pending work and unlocks the data directory.
     fn end(&self);
@@ -179,8 +179,8 @@ impl SimulatedDisk {
     }
 }
 
-/// Ends a process. The disk's lock must not be held, because the dropped work may hold handles of
-/// the store.
+/// Ends a process. The caller must not hold the disk's lock: this drops pending operations, which
+/// may own the store's last handle.
 fn end(process: Option<Weak<dyn DiskUser>>) {
     if let Some(process) = process.and_then(|process| process.upgrade()) {
         process.end();

@@ -23,8 +23,8 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// A table file is synced incrementally after this many bytes. One large sync at the end of a flush
 /// would delay WAL syncs.
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
-/// A memtable's arena block is the total memtable budget divided by this. Blocks must be small
-/// because every group has a memtable.
+/// The total memtable budget divided by this is the size of an arena block. Blocks must be small,
+/// because every group's memtable allocates at least one.
 const ARENA_BLOCK_DIVISOR: usize = 512;
 
 /// An open RocksDB. It has one column family for each group's entries, and one for metadata.
@@ -151,9 +151,9 @@ impl RocksDb {
         self.db.delete_file_in_range_cf(self.log(group), from, to)
     }
 
-    /// Fills two WAL files with `bytes` of padding each and retires them. RocksDB then recycles
-    /// them, so later writes overwrite a file instead of growing it. The padding never reaches a
-    /// memtable or a table file.
+    /// Fills two WAL files with `bytes` of padding each, and makes them obsolete by a flush.
+    /// RocksDB then recycles these files, so later writes overwrite a file instead of growing it.
+    /// The padding never reaches a memtable or a table file.
     ///
     /// This runs at every open, because RocksDB does not recycle the files of an earlier process.
     pub(crate) fn warm(&self, bytes: usize) -> Result<(), OpenError> {
@@ -187,7 +187,7 @@ impl RocksDb {
     }
 }
 
-/// The key that warming the WAL writes. It is shorter than any group's key, so it cannot collide.
+/// The key that `RocksDb::warm` writes. It is shorter than any group's key, so it cannot collide.
 const WARM_KEY: &[u8] = b"w";
 
 /// The options for a synced or unsynced write.

@@ -1,7 +1,7 @@
-//! Restores file ownership after the user root has worked in a data directory, so that the
-//! directory's owner can still use it.
+//! Gives files that root created in a data directory to the directory's owner. Otherwise the owner
+//! could no longer use the directory.
 //!
-//! Invariant: ownership never changes outside the directory, whatever its owner puts there
+//! Invariant: no file outside the directory changes its owner, even if the directory is modified
 //! concurrently. Symbolic links are not followed, and files with several hard links are skipped.
 
 use std::fs::File;

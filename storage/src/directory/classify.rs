@@ -39,8 +39,8 @@ pub(super) enum DirectoryState {
     Complete,
 }
 
-/// Whether a directory still counts as empty if it has an entry with this name. A node that waits
-/// for its cluster creates such files, and a dedicated file system has `lost+found`.
+/// Whether this entry is ignored when checking that a directory is empty. A node creates the lock
+/// and founding files while it waits for its cluster. `lost+found` belongs to the file system.
 pub fn holds_no_data(name: &str) -> bool {
     matches!(name, LOCK | FOUNDING | FOUNDING_NEXT | "lost+found")
 }

@@ -12,8 +12,8 @@ use crate::identity::{self, FIRST_START_FORMAT, IDENTITY};
 use crate::{Identity, IdentityError, OldLogs};
 
 impl DataDirectory {
-    /// Durably stores `incarnation`, and `history` if it is given. An unchanged incarnation is
-    /// written again, because an earlier attempt may have failed after its rename.
+    /// Durably stores `incarnation`, and `history` if it is given. Even an unchanged incarnation is
+    /// written, because an earlier attempt may have renamed the file and then failed to sync.
     pub(crate) fn set_incarnation(
         &self,
         incarnation: u64,
@@ -37,8 +37,7 @@ impl DataDirectory {
     }
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does
-    /// nothing unless `incarnation` is later than both the node's own and any that was recorded
-    /// before.
+    /// nothing if the node's own incarnation, or the one already recorded, is at least as high.
     pub(crate) fn set_outlived_by(&self, incarnation: u64) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {

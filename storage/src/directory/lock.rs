@@ -11,8 +11,8 @@ use rustix::fs::{FlockOperation, flock};
 use super::LOCK;
 use crate::OpenError;
 
-/// How long to retry the lock. A node that was just killed, or a child that it was starting, may
-/// still be exiting.
+/// How long to retry the lock. A killed node, or a child process that it had just forked, may hold
+/// the lock until it has exited.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const LOCK_RETRY: Duration = Duration::from_millis(5);
 

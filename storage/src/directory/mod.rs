@@ -39,9 +39,9 @@ use crate::{Identity, OpenError, legacy};
 
 const LOCK: &str = "lock";
 const IDENTITY_NEW: &str = "identity.json.new";
-/// The temporary file for an updated identity. Creating a directory uses a different name on
-/// purpose. Otherwise, if `identity.json` were lost, a leftover file would look like an unfinished
-/// creation, and restarting the creation would delete the database.
+/// The temporary file for an updated identity. Its name must differ from `IDENTITY_NEW`. Otherwise,
+/// if `identity.json` were lost, a leftover file would look like an unfinished creation. The next
+/// start would then create the directory again and delete the database.
 pub(crate) const IDENTITY_NEXT: &str = "identity.json.next";
 const DATABASE: &str = "db";
 /// A file that every RocksDB database has.
@@ -58,8 +58,8 @@ pub(crate) struct DataDirectory {
     published: Mutex<Identity>,
     /// The format version found when opening. `None` while the directory is being created.
     format: Option<u64>,
-    /// The version that the format was durably raised to since opening, or 0. It changes only under
-    /// the `identity` mutex.
+    /// The new format version, if it was durably raised since opening. Otherwise 0. It changes only
+    /// under the `identity` mutex.
     raised_to: AtomicU64,
     #[cfg_attr(
         not(feature = "simulation"),
@@ -193,9 +193,8 @@ impl DataDirectory {
         self.root.join(SNAPSHOTS)
     }
 
-    /// Prepares the directory for writing, once its database is durable up to `change`. It writes
-    /// the sync watermark, then finishes the creation of a new directory or upgrades an older
-    /// format.
+    /// Prepares the directory for writing. The database must be durable up to `change`. Writes the
+    /// sync watermark first. Then finishes creating a new directory, or upgrades an older one.
     pub(crate) fn complete(&self, change: u64) -> Result<SyncWatermark, OpenError> {
         let identity = self.identity();
         let synced = SyncWatermark::begin(&self.root, &identity, change)?;
@@ -233,8 +232,8 @@ impl DataDirectory {
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 
-    /// Checks that the database exists. A complete directory without one has lost its Raft votes,
-    /// and starting it empty could violate Raft's safety guarantees.
+    /// Checks that the database exists. If a complete directory has none, the node has lost its
+    /// Raft votes. Starting with an empty database could then violate Raft's safety guarantees.
     pub(crate) fn check_database(
         &self,
         has_database: impl FnOnce(&Path) -> io::Result<bool>,
@@ -265,7 +264,8 @@ pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Makes a directory's own entry durable. Skips a parent that this user may not read.
+/// Syncs the parent of `dir`, so that `dir` survives a power failure. Does nothing if this user may
+/// not read the parent.
 fn sync_parent(dir: &Path) -> io::Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     match parent.map_or(Ok(()), sync_directory) {

@@ -1,9 +1,9 @@
 //! The sync watermark: the file `synced`, which holds the sequence number of the last synced
 //! change.
 //!
-//! A write-ahead log (WAL) file that is lost, emptied, truncated or damaged at its end looks like
-//! the result of a crash, so RocksDB recovers from it without an error. To detect that loss, the
-//! writer updates the watermark several times per second.
+//! A write-ahead log (WAL) file can be lost, emptied, truncated or damaged at its end. To RocksDB
+//! this looks like a crash, so it recovers without an error. To detect that loss, the writer
+//! updates the watermark several times per second.
 //!
 //! The watermark itself is not synced. An update always survives a process crash. It survives a
 //! power failure once the kernel has written the page, which takes up to about half a minute. An

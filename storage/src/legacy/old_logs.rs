@@ -1,5 +1,5 @@
-//! The record of the several logs that clusters had before all shards shared one. It is stored in
-//! `identity.json`.
+//! Older clusters had several logs. After they are merged, `identity.json` records where each one
+//! ended.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,8 +37,8 @@ impl OldLogs {
 }
 
 impl GroupLog {
-    /// If this log was merged from several former logs, the index at which the merge took place.
-    /// Entries up to there cover only some shards, so only a snapshot has the complete state.
+    /// The index of the merge, if this log was merged from several former logs. The entries up to
+    /// that index cover only some shards, so only a snapshot has the complete state.
     pub fn joined_up_to(&self) -> Option<u64> {
         let old = self.inner.core.directory.identity().old_logs?;
         (self.group.id == GroupId(0) && old.is_joined).then(|| old.last_index())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::GroupLog;
 
 impl GroupLog {
-    /// The log's last position, if an older version deleted the log when its group left this node.
+    /// The last position of a deleted log. Older versions saved it when a group left this node.
     pub fn tombstone(&self) -> Option<Bytes> {
         self.group.state().tombstone.clone()
     }

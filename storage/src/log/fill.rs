@@ -1,8 +1,8 @@
-//! Gaps that installing a snapshot leaves in a log, and backfilling them from another node's log.
+//! Installing a snapshot leaves a gap in the log. This module backfills it from other nodes.
 //!
-//! Invariant: a backfilled entry becomes visible only after it is durable, and a gap shrinks on
-//! disk only after its entries are stored. After a crash in between, the entries are just fetched
-//! again.
+//! Invariant: backfilled entries are made durable first. Only then does the gap shrink, in memory
+//! and on disk, which makes them visible. After a crash between these steps, the entries are just
+//! fetched again.
 
 use std::ops::Range;
 
@@ -16,9 +16,9 @@ use crate::operation::LogEdit;
 use crate::{GroupId, WriteError};
 
 impl GroupLog {
-    /// The ranges of entries that are missing because the node installed a snapshot instead of
-    /// receiving them, in order. Other nodes may have these entries. Ranges that retention has
-    /// already passed are not included.
+    /// The ranges of entries that the node never received, because it installed a snapshot instead.
+    /// Other nodes may have these entries. The ranges are sorted, and exclude entries that
+    /// retention has expired.
     pub fn gaps(&self) -> Vec<Range<u64>> {
         let state = self.group.state();
         state.gaps.iter().map(|gap| gap.0..gap.1 + 1).collect()
@@ -38,9 +38,9 @@ impl GroupLog {
         Ok(gaps)
     }
 
-    /// Backfills the committed entries `values`, starting at `first_index`. Does nothing if they do
-    /// not all lie in one gap, which can happen when retention has passed them meanwhile. This
-    /// blocks until they are durable and readable, so call it from a background thread.
+    /// Backfills the committed entries `values`, starting at `first_index`. Does nothing unless
+    /// they all lie in one gap. For example, retention may have removed the gap meanwhile. This
+    /// blocks until the entries are durable and readable, so call it from a background thread.
     ///
     /// # Errors
     /// The store does not accept writes, or this write fails.
@@ -111,8 +111,8 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     state
         .gaps
         .splice(gap..=gap, before.into_iter().chain(after));
-    // The cache of recent entries does not contain the filled entries, so reads of them must go to
-    // disk. Evicting older entries is safe: they were submitted earlier and are therefore durable.
+    // The tail cache lacks the filled entries, so move its start past them to make readers use the
+    // disk. The evicted entries are durable, because they were submitted earlier.
     state.tail.evict_before(filled.end);
     let mut edits = Vec::new();
     if before.is_none() {

@@ -88,8 +88,8 @@ impl GroupLog {
 
     /// Removes the entries after `last_kept`, or all entries above the floor if it is `None`.
     ///
-    /// Readers see the change at once. It is written in order, so no later operation can be durable
-    /// without it. This blocks while the writer's queue is full.
+    /// Readers see the change at once. Operations are written in order, so the truncation is
+    /// durable before any later operation is. This blocks while the writer's queue is full.
     ///
     /// # Errors
     /// `last_kept` is below the floor, or the store does not accept writes.
@@ -117,7 +117,7 @@ impl GroupLog {
     ///
     /// A floor beyond the last entry means that a snapshot was installed. Raft's log is then empty
     /// and continues at `through + 1`. Entries that were never saved as committed are removed,
-    /// because they can no longer be confirmed.
+    /// because they may differ from the leader's committed entries.
     ///
     /// The change becomes durable as with [`GroupLog::truncate_after`].
     ///
@@ -231,8 +231,8 @@ impl GroupLog {
         }
     }
 
-    /// Reads a single entry from disk. Use it when [`GroupLog::read`] reports damage, which may be
-    /// in a neighbouring entry.
+    /// Reads a single entry from disk. Use it when [`GroupLog::read`] reports damage: this entry
+    /// may be intact, and only its neighbour damaged.
     ///
     /// # Errors
     /// The entry is damaged or missing.
@@ -260,8 +260,8 @@ impl GroupLog {
     }
 
     /// Saves the committed index. This is cheap: the index is added to a later batch, or written
-    /// without a sync within about 50 ms. It is never written before its entries. An index that has
-    /// no entry yet is kept only in memory.
+    /// without a sync within about 50 ms. The entries are always written first. If the log has no
+    /// entry at that index yet, the index is kept only in memory.
     pub fn save_committed(&self, index: u64, marker: Bytes) {
         let mut state = self.group.state();
         state.committed = Some((index, marker));
@@ -293,7 +293,7 @@ impl GroupLog {
         }
     }
 
-    /// Fails if the store refuses writes because one has failed.
+    /// Fails if the store rejects writes after an earlier failure.
     pub fn check_fault(&self) -> Result<(), WriteError> {
         self.inner.core.check_fault()
     }
@@ -448,8 +448,8 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>
 }
 
 /// The edit that persists the first index. Entries below it count as deleted, even if a table file
-/// still contains them. Once Raft has purged any entry, the stored first index is never removed. It
-/// never exceeds the index of the next append.
+/// still contains them. The first index never exceeds the index of the next append. Its key is
+/// never deleted once Raft has purged an entry.
 fn put_first(id: GroupId, first: u64) -> LogEdit {
     LogEdit::Put {
         key: meta_key(id, MetaKind::First).to_vec(),

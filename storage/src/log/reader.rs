@@ -66,8 +66,8 @@ pub(crate) fn read_run(
         .collect())
 }
 
-/// Reads one entry with a point lookup. This can succeed next to damaged data, where [`read_run`]
-/// fails because its iterator reads ahead.
+/// Reads one entry with a point lookup. This can succeed even if the next entry is damaged.
+/// [`read_run`] would fail there, because its iterator reads ahead.
 pub(crate) fn read_one(
     database: &KeyValueDb,
     group: GroupId,
@@ -106,7 +106,7 @@ impl From<ReadError> for RunError {
 }
 
 /// The groups that have entries, a floor or a committed index. A vote or a tombstone does not
-/// count, because these outlive their group.
+/// count, because both remain after a group has left the node.
 pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     let mut groups = Vec::new();

@@ -23,7 +23,7 @@ impl GroupLog {
     /// This blocks until the change is durable, so call it from a background thread.
     ///
     /// # Errors
-    /// An entry to delete is above the floor, so Raft may still need it, or the write fails.
+    /// The write fails, or an entry to delete is above the floor, where Raft may still need it.
     pub fn delete_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
         let id = self.group.id;
@@ -50,8 +50,8 @@ impl GroupLog {
     }
 
     /// Prepares for installing a snapshot up to `through`. If the log ends before that index, this
-    /// removes the entries that were never saved as committed, because the leader may have
-    /// committed different ones.
+    /// removes the entries that were never saved as committed. The leader may have committed
+    /// different entries at those indexes.
     ///
     /// This blocks until the removal and all earlier truncations are durable, so call it from a
     /// background thread.
@@ -68,8 +68,8 @@ impl GroupLog {
                 return Ok(());
             }
             let kept_end = state.committed_end.max(state.raft_first());
-            // Write a deletion even if nothing is left, because an earlier truncation may still be
-            // queued.
+            // Write a deletion even if there is nothing to remove. An earlier truncation may still
+            // be queued, and waiting for this write makes that truncation durable too.
             let edits = truncate(&mut state, self.group.id, kept_end).unwrap_or_else(|| {
                 vec![LogEdit::DeleteEntries {
                     from: kept_end,
@@ -83,8 +83,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Finishes installing a snapshot up to `through`. If the log ends before that index, it
-    /// continues after the snapshot, as with [`GroupLog::purge`].
+    /// Finishes installing a snapshot up to `through`. A log that ends before that index is moved
+    /// forward to continue after the snapshot, as with [`GroupLog::purge`].
     ///
     /// This blocks until the change is durable, so call it from a background thread.
     ///
@@ -101,8 +101,8 @@ impl GroupLog {
         self.wait(&durable)
     }
 
-    /// Waits for a callback. A simulation has no writer thread, so there this call writes and syncs
-    /// all queued operations itself.
+    /// Waits for a callback. A simulation has no writer thread. In a simulation, this call writes
+    /// and syncs all queued operations itself.
     pub(super) fn wait(
         &self,
         durable: &Receiver<Result<(), WriteError>>,

@@ -21,8 +21,8 @@ pub(crate) struct GroupState {
     pub(crate) order: Mutex<()>,
     /// Held only briefly, by callers and by the writer.
     state: Mutex<LogState>,
-    /// The index after the last entry that the writer has put into a batch, and the value of
-    /// `LogState::epoch` when that entry was submitted. Only the writer changes these.
+    /// The writer has put all entries below `written_end` into batches. `written_epoch` is the
+    /// `LogState::epoch` of the last of these entries. Only the writer changes the two fields.
     written_end: AtomicU64,
     written_epoch: AtomicU64,
 }
@@ -35,14 +35,14 @@ pub(crate) struct LogState {
     pub(crate) floor: Option<(u64, Bytes)>,
     /// The index of the next append. `None` if the log was never written, and may start anywhere.
     pub(crate) end: Option<u64>,
-    /// The ranges of entries that are missing because a snapshot was installed instead, as sorted
-    /// inclusive pairs. Each is within `first..end` or directly before `first`.
+    /// The gaps that installed snapshots have left in the log, as sorted inclusive ranges. Each gap
+    /// is within `first..end` or directly before `first`.
     pub(crate) gaps: Vec<(u64, u64)>,
     pub(crate) vote: Option<Bytes>,
-    /// The group's last position, written by older versions when they removed it from this node.
+    /// The group's last position. Older versions saved it when the group left this node.
     pub(crate) tombstone: Option<Bytes>,
     pub(crate) committed: Option<(u64, Bytes)>,
-    /// Entries below this index were present when they were saved as committed, so they are final.
+    /// Entries below this index are final: they were in the log when the commit index was saved.
     pub(crate) committed_end: u64,
     /// All entries below this index are durable.
     pub(crate) durable_end: u64,
@@ -65,15 +65,15 @@ impl GroupState {
         }
     }
 
-    /// Records that the writer has put all entries below `end` into batches. `epoch` is the log's
-    /// count of truncations and resets when they were submitted.
+    /// Records that the writer has put all entries below `end` into batches. `epoch` is the value
+    /// of `LogState::epoch` when those entries were submitted.
     pub(crate) fn on_written(&self, epoch: u64, end: u64) {
         self.written_end.store(end, Ordering::Relaxed);
         self.written_epoch.store(epoch, Ordering::Relaxed);
     }
 
-    /// The committed index and its opaque marker, if the writer has already put the entry at that
-    /// index into a batch. An entry that a queued truncation will remove does not count.
+    /// The committed index and its opaque marker. `None` until the writer has put that entry into a
+    /// batch, and while a truncation is queued.
     pub(crate) fn written_committed(&self) -> Option<(u64, Bytes)> {
         let state = self.state();
         let is_written = |(index, _): &&(u64, Bytes)| {
@@ -140,8 +140,8 @@ impl LogState {
         runs
     }
 
-    /// Records that all entries below `end` are durable. `epoch` is the log's count of truncations
-    /// and resets when they were submitted.
+    /// Records that all entries below `end` are durable. `epoch` is the value of `LogState::epoch`
+    /// when those entries were submitted.
     pub(crate) fn on_durable(&mut self, epoch: u64, end: u64) {
         if epoch == self.epoch && end > self.durable_end {
             self.durable_end = end;

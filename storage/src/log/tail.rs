@@ -1,7 +1,7 @@
 //! The tail cache: a group's newest entries in memory.
 //!
-//! Invariant: it ends where the log ends and holds every entry that is not yet durable. It also
-//! holds as many older entries as fit its byte limit.
+//! Invariant: the cache ends where the log ends and holds every entry that is not yet durable. It
+//! also holds as many older entries as fit its byte limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use bytes::Bytes;
 /// vector avoids a reference count update per entry.
 pub(crate) type SharedValues = Arc<Vec<Bytes>>;
 
-/// The approximate overhead per entry, in bytes: a chunk, a vector and a reference count. It is
-/// larger than most entries' values.
+/// The approximate overhead per entry, in bytes: a chunk, a vector and a reference count. Most
+/// entries are smaller than this overhead.
 const ENTRY_BYTES: usize = 160;
 
 /// The estimated memory use of `values`.
@@ -111,8 +111,8 @@ impl TailCache {
         self.end = end;
     }
 
-    /// Evicts the chunks that begin before `start`. Those chunks must be durable. A backfill needs
-    /// this, because its entries are not cached.
+    /// Evicts the chunks that begin before `start`. Those chunks must be durable. This makes
+    /// readers fetch backfilled entries from disk, because the cache lacks them.
     pub(crate) fn evict_before(&mut self, start: u64) {
         while let Some(oldest) = self.chunks.pop_front_if(|oldest| oldest.first < start) {
             self.bytes -= oldest.bytes;

@@ -2,12 +2,12 @@
 //! exists.
 //!
 //! RocksDB either stops reading a write-ahead log (WAL) file at the first bad record, or drops that
-//! record's whole block. So this module copies only the intact batches into a temporary directory,
-//! opens the database with those copies, and deletes them before it returns. Damaged metadata is
-//! treated as absent.
+//! record's whole block. So this module copies the intact batches into temporary WAL files, and
+//! opens the database with those. The temporary files are deleted right afterwards. Damaged
+//! metadata is treated as absent.
 //!
-//! Invariant: the data directory is never modified, and no data is invented. If an entry is lost
-//! but was known to be committed, reading it returns an error that reports it as missing.
+//! Invariant: the data directory is never modified, and no data is invented. Reading a lost entry
+//! returns an error if the entry was known to be committed.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};

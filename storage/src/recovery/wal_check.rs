@@ -44,7 +44,7 @@ struct WalScan {
     number: u64,
     /// The first batch's sequence number.
     first: Option<u64>,
-    /// The sequence number that follows the last batch before the first bad record.
+    /// The end of the readable part: the next sequence number at the first bad record.
     end: u64,
     /// The offset of the first bad record.
     cut_at: Option<u64>,
@@ -136,7 +136,7 @@ fn scan_all(database: &Path) -> Result<Vec<WalScan>, OpenError> {
     Ok(scans)
 }
 
-/// A lower bound for the sequence number that follows the last change recoverable from these files.
+/// These files can be recovered at least up to the returned sequence number, which is exclusive.
 fn readable_end(scans: &[WalScan]) -> u64 {
     let mut end = 0;
     for scan in scans {
@@ -167,8 +167,8 @@ pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     Ok(found)
 }
 
-/// Finds the first damaged file. It counts the intact batches after a file's readable part,
-/// including those in later files. The file is damaged if there are more than a crash can leave.
+/// Finds the first damaged file. A file is damaged if more than `UNSYNCED_BATCHES_MAX` intact
+/// batches follow its readable part. Batches in later files count too.
 fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
     let (mut last, mut damaged, mut lost) = (None::<&WalScan>, None, 0);
     for scan in scans {
@@ -243,9 +243,9 @@ fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option
             WalRecord::Damaged { length } => {
                 *head = None;
                 let cut_at = *scan.cut_at.get_or_insert(block_at + at as u64);
-                // In the block with the first damage, the length may be wrong too, so try every
-                // byte. Later blocks start with a record, usually left over from before the file
-                // was recycled, so skip whole records there.
+                // In the first damaged block, the record's length may be wrong too, so advance by
+                // one byte. Later blocks start at a record boundary, so skip whole records there.
+                // Those records are usually left over from the file's previous use.
                 let step = if cut_at < block_at { length } else { 1 };
                 at = block.len().min(at + step);
             }

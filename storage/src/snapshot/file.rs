@@ -9,9 +9,9 @@
 //! ```
 //! Integers are little-endian, and checksums are CRC-32C.
 //!
-//! Invariant: a changed byte, a lost, moved or repeated block, and a truncated or extended file are
-//! all detected. That happens before the affected content is returned, or at the latest at the end
-//! of the file.
+//! Invariant: a reader detects changed bytes, a truncated or extended file, and lost, moved or
+//! repeated blocks. It fails before it returns the affected content, or at the latest at the end of
+//! the file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, Write};
@@ -190,7 +190,7 @@ pub struct SnapshotReader {
     blocks: u64,
     content_bytes: u64,
     ended: bool,
-    /// The file offset at which the snapshot ends and the owner tag starts. 0 until it is reached.
+    /// The file offset of the snapshot's end, before the owner tag. 0 until the reader gets there.
     end_at: u64,
 }
 

@@ -141,8 +141,8 @@ impl SnapshotDir {
         }
     }
 
-    /// The newest valid snapshot. If this process has already verified it, only its header is read,
-    /// because Raft requests it repeatedly while another node is down.
+    /// The newest valid snapshot. Raft requests it repeatedly while another node is down. So if
+    /// this process has already verified the file, only the header is read.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -197,8 +197,7 @@ impl SnapshotDir {
     }
 
     /// Durably removes all of the group's snapshot files, including damaged and unfinished ones. A
-    /// snapshot that is being written at the same time fails. A crash during the call may leave
-    /// some files.
+    /// concurrent snapshot write fails. A crash during the call may leave some files.
     ///
     /// # Errors
     /// A file cannot be removed.

@@ -5,8 +5,8 @@
 //!          checksum u32 of the preceding tag bytes, "QIANGOWN"
 //! ```
 //! Integers are little-endian, and the checksum is CRC-32C. A snapshot is sent to other nodes
-//! without its tag, and the receiver appends its own. The bytes before the tag are the same with or
-//! without it.
+//! without its tag, and the receiver appends its own. Adding or removing the tag does not change
+//! the rest of the file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
