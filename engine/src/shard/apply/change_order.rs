@@ -1,7 +1,7 @@
 //! Applies and reverts a change of an order: fewer units, another payment deadline or another pin.
 //!
-//! Invariant: an order whose pin or quantities have changed remembers what it was granted, so that
-//! a retry of its grab is still recognised.
+//! Invariant: if an order's pin or quantities have changed, the shard keeps its original grant. So
+//! a retry of the grab is still recognised.
 
 use smallvec::SmallVec;
 
@@ -131,8 +131,8 @@ impl Shard {
     }
 }
 
-/// Subtracts `units` from an item's quantity, or adds them. `None` if the item is missing or the
-/// result is out of range.
+/// Subtracts `units` from an item's quantity if `take` is true, and adds them otherwise. `None` if
+/// the item is missing or the result is out of range.
 fn adjust_quantity(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
     let quantity = quantity?;
     *quantity = if take {

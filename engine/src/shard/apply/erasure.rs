@@ -1,5 +1,5 @@
-//! Applies and reverts the records of an erasure. An order is erased by removing it and inserting
-//! it again without the account, so every index that refers to the account is updated.
+//! Applies and reverts the records that erase a buyer's account. Each order is removed and then
+//! inserted again without the account. This updates every index that refers to the account.
 
 use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
 use crate::order::SubOrder;

@@ -22,7 +22,7 @@ pub enum ApplyError {
     /// The order is in another state.
     #[error("order {0} is not in the state that the record expects")]
     WrongState(OrderId),
-    /// The list of erased accounts differs.
+    /// The list of erased accounts is not what the record expects.
     #[error("an erased account is not in the state that the record expects")]
     WrongErasure,
     /// A counter of the promotion would fall below zero or stop balancing.

@@ -17,7 +17,7 @@ use crate::shard::{Shard, ip_bytes};
 
 pub(crate) struct NewOrder<'a> {
     pub(crate) order_id: &'a OrderId,
-    /// The index position for its id. See [`Shard::vacancy`].
+    /// The position in the order index at which the id will be inserted. See [`Shard::vacancy`].
     pub(crate) vacancy: Vacancy,
     /// Absent for a tombstone.
     pub(crate) buyer: Option<(&'a Pin, IpAddr, &'a Channel)>,
@@ -216,7 +216,7 @@ impl Shard {
     pub(crate) fn move_order(&mut self, slot: u32, to: OrderState) -> Result<(), ApplyError> {
         let from = self.orders.get(slot).state();
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
-        // A waiting order is returned without ever having held its units.
+        // No units move when a waiting order is closed, because it never held any.
         let moves_units = from.holds_units() || to.holds_units();
         for line in lines.iter().filter(|_| moves_units) {
             self.move_units(
@@ -309,8 +309,9 @@ impl Shard {
         let quantity = u64::from(quantity);
         self.change_promotion_at(number, |promotion| {
             let counters = &mut promotion.counters;
-            // Units count as granted when they leave the stock, and as returned when an order gives
-            // them back. Reverting either step lowers the same counter again.
+            // Units count as granted when they leave the stock, and as returned when an order
+            // releases them. Reverting a grant lowers `granted`, and reverting a return lowers
+            // `returned`.
             match (from, to) {
                 (Units::Remaining, Units::Held) => counters.granted += quantity,
                 (Units::Held, Units::Remaining) => {

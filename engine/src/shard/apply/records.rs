@@ -234,7 +234,8 @@ impl Shard {
         changed
     }
 
-    /// Like [`Shard::change_promotion`], but only for changes of the counters.
+    /// Like [`Shard::change_promotion`], but does not update the promotion's indexes. Call it
+    /// directly only to change counters.
     pub(crate) fn change_promotion_at(
         &mut self,
         number: u32,
@@ -381,7 +382,7 @@ impl Shard {
         self.move_units(number, item.quantity, Units::Remaining, Units::Held)
     }
 
-    /// Puts the units of a grant back in stock, without counting them as granted or returned.
+    /// Undoes a grant: puts its units back in stock and lowers `granted`. `returned` is unchanged.
     pub(crate) fn return_granted_units(&mut self, slot: u32) -> Result<(), ApplyError> {
         let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
         lines.iter().try_for_each(|line| {
@@ -433,7 +434,8 @@ impl Shard {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
-            // Without this order, the revenue count cannot tell whether these lines were pools.
+            // Only the order shows which of its lines belong to pools. Once it is purged, the
+            // tracked refunds of its promotions cannot be trusted.
             for item in &order.items {
                 self.forget_refunds(&item.promotion_id);
             }

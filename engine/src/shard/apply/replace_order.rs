@@ -1,4 +1,5 @@
-//! Applies and reverts the replacement of a sub-order: a served or changed entry, or an exchange.
+//! Applies and reverts the replacement of a sub-order. That happens in an exchange, and when an
+//! entry of a waiting list is served or changed.
 
 use super::moves::Units;
 use crate::record::OrderReplaced;
@@ -36,11 +37,11 @@ impl Shard {
             .filter(|state| state.holds_units())
             .map(Units::of)
             .next();
-        // If the order holds no units before or after, none move, so any value works.
+        // If neither version of the order holds units, no units move and this default is unused.
         let held = held.unwrap_or(Units::Held);
         for (promotion_id, before, after) in replaced.units() {
             let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));
-            // New units count as granted when they are held, even if the order is paid already.
+            // New units always pass through `Held`, even in a paid order, so they count as granted.
             let steps = match (after > before, forward) {
                 (true, true) => [(Units::Remaining, Units::Held), (Units::Held, held)],
                 (true, false) => [(held, Units::Held), (Units::Held, Units::Remaining)],

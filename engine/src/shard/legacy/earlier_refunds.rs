@@ -2,8 +2,9 @@
 //! revenue count needs these totals. Old orders do not show which of their returned units had been
 //! paid, so the refunds are taken from the records.
 //!
-//! Invariant: these refunds are not replicated state. They depend on the snapshot that the replica
-//! loaded, so they are not saved, compared or shown. Only the leader's revenue count reads them.
+//! Invariant: these totals are not replicated state, because they depend on which snapshot the
+//! replica loaded. They are never saved, compared or shown. Only the leader's revenue count reads
+//! them.
 
 use crate::ids::{OrderId, PromotionId};
 use crate::money::{Cents, Revenue, Total, amounts_between};
@@ -11,8 +12,8 @@ use crate::order::{Order, OrderState};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Starts to track the refunds of a promotion that was just inserted. It is not tracked if its
-    /// revenue is counted already, or if the replica may have missed some refunds.
+    /// Starts to track the refunds of a promotion that was just inserted. The promotion is skipped
+    /// if its revenue is already counted, or if the replica may have missed some refunds.
     pub(crate) fn watch_refunds(&mut self, number: u32) {
         let promotion = self.promotion_at(number);
         if !promotion.revenue.is_counted() && promotion.counters.returned == 0 {
@@ -29,8 +30,8 @@ impl Shard {
         }
     }
 
-    /// Runs `change`, which applies a record about an order, or reverts it if `forward` is false.
-    /// Notes what the record refunds.
+    /// Runs `change` and adds any resulting refund to the tracked totals. `change` applies a record
+    /// about an order, or reverts that record if `forward` is false.
     pub(crate) fn noting_refunds(
         &mut self,
         order_id: &OrderId,
@@ -68,8 +69,8 @@ impl Shard {
         Ok(())
     }
 
-    /// This shard's part of an order, if the order is paid. Only the first shard has the links to
-    /// pools, so on other shards a pool's line looks like an item.
+    /// This shard's part of an order, if the order is paid. Only the order's first shard knows
+    /// which lines belong to pools. On other shards, such a line looks like a purchased item.
     fn paid_lines(&self, order_id: &OrderId) -> Option<Order> {
         let slot = self.order_slot(order_id)?;
         let is_paid = matches!(self.orders.get(slot).state(), OrderState::Confirmed { .. });

@@ -1,4 +1,4 @@
-//! Support for data that earlier formats wrote. It is read forever and never written.
+//! Support for data in earlier formats. Those formats stay readable, but are no longer written.
 
 mod earlier_refunds;
 mod old_prices;

@@ -1,16 +1,18 @@
-//! The prices of orders from data format 5, whose snapshots stored none.
+//! Recovers the prices of orders from data format 5. Snapshots of that format stored no prices.
 //!
-//! Invariant: an order gets a price only if a replay of the log would give it the same one.
+//! Invariant: an order gets a price only if replaying the log would give it the same price.
 
 use crate::order::UnitPrice;
 use crate::promotion::Promotion;
 use crate::shard::Shard;
 
-/// A promotion starts at version 1. Changing its price and changing it back reaches version 3.
+/// A promotion starts at version 1. Changing its price and then restoring it takes it to version 3.
+/// So up to version 2, a price that equals the original price has never changed.
 const VERSION_WITH_ONE_PRICE_MAX: u64 = 2;
 
 impl Promotion {
-    /// The price of all its grants, if the promotion's price cannot have changed.
+    /// The price of every grant of this promotion. `None` if it has no price or the price may have
+    /// changed.
     pub(crate) fn only_price(&self) -> Option<UnitPrice> {
         let is_unchanged = self.terms.price == self.created_terms.price;
         let price = self.terms.price.as_ref().and_then(UnitPrice::of);
@@ -19,7 +21,8 @@ impl Promotion {
 }
 
 impl Shard {
-    /// Whether any granted order lacks the price of a promotion for which `expects_price` is true.
+    /// Whether any granted order has a line without a price. Only the promotions for which
+    /// `expects_price` returns true are checked.
     pub fn lacks_prices(&self, expects_price: impl Fn(&Promotion) -> bool) -> bool {
         (0..self.orders.end()).any(|slot| {
             let order = self.orders.get(slot);

@@ -2,13 +2,13 @@
 //!
 //! When each shard had its own log, a multi-shard order was a distributed transaction. Each shard
 //! reserved its units (a *tentative* grant). The first shard then committed (*sealed*) the order
-//! and notified the other shards, which did the same. Finally, the first shard recorded what all of
-//! them had acknowledged (*told*). When such an order is paid or returned today, the same log entry
-//! includes a *told* record, so the order never needs to be resolved again.
+//! and notified the other shards, which also committed. Finally, the first shard wrote a *told*
+//! record with the step that all other shards had acknowledged. Today, paying or returning such an
+//! order adds a *told* record to the same log entry, so the order is never in doubt again.
 //!
-//! Invariant: `unsettled` holds the orders in doubt. These are the shard's tentative orders and, on
-//! a first shard, the orders whose state the other shards may not know. They are resolved before
-//! anything else is decided.
+//! Invariant: `unsettled` holds the orders in doubt. An order is in doubt if it is tentative, or if
+//! this is its first shard and the other shards may not know its state. These orders are resolved
+//! before anything else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::{
@@ -136,8 +136,8 @@ impl Shard {
         })
     }
 
-    /// The record that commits another shard's tentative sub-order after the first shard has
-    /// committed.
+    /// The record that commits a tentative sub-order on this shard. It is used when the order's
+    /// first shard has already committed.
     fn sealed(&self, slot: u32, pay_by: UnixMs, at: UnixMs) -> Option<FlowRecord> {
         let order = self.orders.get(slot);
         (order.state() == OrderState::Tentative).then(|| FlowRecord::Sealed {
@@ -155,8 +155,8 @@ impl ShardSet<'_> {
     /// Finds the next order in doubt, starting at the shard and slot `from`. Returns the position
     /// at which to continue and the records that resolve the order, or `None` if all are resolved.
     ///
-    /// The first shard decides. If it has not committed the order, all sub-orders are aborted.
-    /// Otherwise the other shards take its state.
+    /// The order's first shard determines the outcome. If it has not committed the order, all
+    /// sub-orders are aborted. Otherwise the other sub-orders get the state of the first.
     pub fn settle(
         &self,
         from: (ShardIndex, u32),

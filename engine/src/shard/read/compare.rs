@@ -10,10 +10,12 @@ impl PartialEq for Shard {
 }
 
 impl Shard {
-    /// Whether this shard, loaded from a snapshot, equals one that was replayed from the flows.
+    /// Whether this shard equals `replayed`. This shard was loaded from a snapshot, and `replayed`
+    /// was built by replaying the flows.
     ///
-    /// Snapshots of data format 5 stored no prices, and later snapshots may still lack some of
-    /// them. A replay derives the prices from the promotion, so that difference is expected.
+    /// Snapshots of data format 5 stored no prices, and later snapshots may still lack some. A
+    /// replay derives all prices from the promotions. So prices missing from the snapshot are
+    /// ignored.
     pub fn matches_replay(&self, replayed: &Shard) -> bool {
         self.equals_with(replayed, |saved, mut replayed| {
             let both = saved.prices.iter().zip(&replayed.prices);

@@ -1,5 +1,6 @@
-//! An order-independent running hash over promotions and orders. Each of them contributes one hash
-//! to a wrapping sum. `apply` updates the sum by subtracting the old hash and adding the new one.
+//! A running hash over promotions and orders that does not depend on their sequence. Each promotion
+//! and order adds one hash to a wrapping sum. `apply` updates the sum by subtracting the old hash
+//! and adding the new one.
 
 use crate::money::{Cents, Currency, Refund, Revenue};
 use crate::order::OrderState;
@@ -48,8 +49,8 @@ pub(crate) fn erased_order_term(order_id: &[u8]) -> u64 {
     murmur_hash_64a(order_id, u64::MAX)
 }
 
-/// What a promotion's revenue adds to the digest. It is 0 until there is a booking or the revenue
-/// is counted, so older nodes have the same digest. A grab does not change it.
+/// What a promotion's revenue adds to the digest. This is 0 until there is a booking or the revenue
+/// is counted, so nodes of older versions compute the same digest. Grabs do not change the value.
 pub(crate) fn revenue_term(promotion: &Promotion) -> u64 {
     let revenue = &promotion.revenue;
     if *revenue == Revenue::default() {

@@ -1,5 +1,5 @@
-//! Searches for orders, one bounded step per command. Grabs wait while a step runs, so each step
-//! scans a limited number of positions and returns the position at which the next one continues.
+//! Searches for orders, one step per command. Grabs wait while a step runs, so each step scans a
+//! limited number of positions. It returns the position at which the next step continues.
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
 //! bucket. Closed and waiting orders are found by scanning the slots. The entries of one waiting
@@ -89,7 +89,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The waiting list that a filter selects. `None` before a draw, because the ranking is secret.
+    /// The waiting list that a filter selects. `None` while a draw is pending, because the ranking
+    /// is secret until the draw.
     fn entries_of(&self, filter: &OrderFilter) -> Option<&EntryTree> {
         let id = filter.promotion_id.as_ref()?;
         let shard = self.shard_of(id);
@@ -99,8 +100,8 @@ impl ShardSet<'_> {
         (is_public && is_wanted).then_some(&shard.waiting.get(number)?.tree)
     }
 
-    /// Whether all matching orders are on one list. A filter by pool also matches the entries on
-    /// its members' lists.
+    /// Whether all matching orders are on one waiting list. That may be false for a pool, because a
+    /// filter by pool also matches the entries on the lists of the pool's members.
     fn is_one_list(&self, filter: &OrderFilter) -> bool {
         let has_members = |id| {
             let shard = self.shard_of(id);
@@ -174,9 +175,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The position at which to continue after one shard's deadline bucket. That is the same bucket
-    /// on the next shard, or the next bucket after the last shard. After the last bucket, the scan
-    /// of all slots begins.
+    /// The position at which to continue after one shard's deadline bucket. Normally that is the
+    /// same bucket on the next shard. After the last shard, it is the next bucket. After the last
+    /// bucket, it is the start of the slot scan.
     fn next_bucket_position(
         &self,
         bucket: u64,
@@ -226,8 +227,8 @@ impl ShardSet<'_> {
         next.filter(|_| filter.promotion_id.is_none())
     }
 
-    /// Whether an order matches the search. Only one of its sub-orders matches, so it is found
-    /// once.
+    /// Whether a sub-order matches the search. At most one sub-order of each order matches, so no
+    /// order is found twice.
     fn is_match(&self, sub_order: SubOrderRef, search: &OrderSearch, position: Position) -> bool {
         let filter = &search.filter;
         let shard = self.shard(sub_order.shard_index);

@@ -1,19 +1,19 @@
 //! Publishes promotions to readers on other threads, each as it was last committed.
 //!
-//! When a change set has been decided, the actor describes what it changed as [`ViewUpdate`]s
-//! ([`Shard::take_dirty`]). The node publishes them once the change set is committed. Nearly every
-//! update changes only counters, which are overwritten in place. Any other change replaces the
-//! whole [`PublishedPromotion`].
+//! After a change set is decided, each actor describes the changed promotions as [`ViewUpdate`]s
+//! ([`Shard::take_dirty`]). The node publishes the updates once the change set is committed. Nearly
+//! every update changes only counters, which are overwritten in place. Any other change replaces
+//! the whole [`PublishedPromotion`].
 //!
-//! Before its updates are published here, a change set may already be committed and visible on
-//! another node. So no grab is refused early while its promotion has an *uncommitted change*: a
-//! change of its version or remaining units that is decided but not published here yet.
+//! Another node may show a committed change set before this node has published its updates. So a
+//! grab is never refused early while its promotion has an *uncommitted change*. That is a change to
+//! the promotion's version or remaining units that is decided but not yet published on this node.
 //!
 //! Invariants:
-//! - Updates are published in the order in which they were taken, or withdrawn newest first.
-//! - While a promotion's version is the same, only its counters and its revenue have changed.
-//! - While a promotion has no uncommitted change, nobody has seen a committed version or remaining
-//!   quantity other than the published one.
+//! - Updates are published in the order in which they were created, or withdrawn newest first.
+//! - Only a promotion's counters and revenue can change without a new version.
+//! - If a promotion has no uncommitted change, its published version and remaining quantity are at
+//!   least as new as those that any client has seen.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -87,7 +87,8 @@ pub struct ViewUpdate {
 enum UpdateKind {
     /// Only the counters and the number of waiting entries have changed.
     Counters(Counters, u32),
-    /// A new promotion, or a new version or revenue. The field holds the value that it replaces.
+    /// A new promotion, or one whose version or revenue changed. The field holds the previously
+    /// published promotion, if any.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
 }
@@ -166,7 +167,8 @@ impl PublishedPromotion {
     }
 
     /// Whether an unpublished change set changes the promotion's version or remaining units. Call
-    /// this first, so that later reads are at least as new as anything that a client has seen.
+    /// this before reading the promotion. If it returns false, the values read afterwards are at
+    /// least as new as any that a client has seen.
     pub fn has_uncommitted_change(&self) -> bool {
         self.shared.uncommitted_changes.load(Ordering::Acquire) != 0
     }
@@ -201,7 +203,7 @@ impl Shard {
         self.dirty = dirty;
     }
 
-    /// How many promotions have changed since they were last taken.
+    /// How many promotions have changed since the last `take_dirty`.
     pub(crate) fn dirty_count(&self) -> usize {
         self.dirty.len()
     }

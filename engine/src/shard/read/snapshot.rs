@@ -1,8 +1,9 @@
 //! Saves and loads one shard as a sequence of length-prefixed blocks.
 //!
-//! The first block has the numbers of promotions and orders and the digest. Blocks of promotions
-//! and blocks of orders follow. If the shard has erased accounts, the first block also has their
-//! number, and their blocks precede the orders. The loaded shard must have the saved digest.
+//! The first block holds the promotion count, the order count and the digest. The blocks of
+//! promotions follow, and then the blocks of orders. If the shard has erased accounts, the first
+//! block also holds their count, and their blocks come before the orders. After loading, the
+//! shard's digest must equal the saved digest.
 
 use std::io::{self, Read, Write};
 
@@ -19,14 +20,14 @@ const BLOCK_BYTES_MAX: u32 = 64 << 20;
 
 const BLOCK_ORDERS: usize = 1024;
 
-/// Promotions in one block. Each has its terms twice: as created and as changed.
+/// The most promotions in one block. Each stores both its original and its current terms.
 const BLOCK_PROMOTIONS: usize = 128;
 
 const BLOCK_ERASED_PINS: usize = 4096;
 
 const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as usize);
 
-/// The numbers of promotions, orders and nonces, the digest, and the number of erased accounts.
+/// The counts of promotions, orders and nonces; the digest; and the count of erased accounts.
 type FirstBlock = ((u64, u64, u64), u64, Since<14, u64>);
 
 /// Why a saved state could not be loaded.
@@ -48,7 +49,7 @@ pub enum LoadError {
 pub(crate) enum SaveCursor {
     #[default]
     Start,
-    /// The orders from this slot on are left.
+    /// The orders from this slot on are not saved yet.
     Orders(u32),
     Done,
 }

@@ -1,7 +1,8 @@
-//! Adds bookings to a decision that confirms an order, or that returns or changes a paid order.
+//! Adds bookings (records of payments and refunds) to a decision. They are needed when an order is
+//! confirmed, and when a paid order is returned or changed.
 //!
 //! Invariant: once a promotion's revenue is counted, its payments minus its refunds equal the value
-//! of its paid units, including those of purged orders.
+//! of its paid units. That includes the paid units of purged orders.
 
 use smallvec::SmallVec;
 
@@ -51,9 +52,9 @@ impl ShardSet<'_> {
             Some(_) if is_returned => amounts_between(Some(&order), None),
             Some(_) => amounts_between(Some(&order), Some(&changed(&order, records))),
         };
-        // A counted revenue proves that the cluster uses `EXACT_MONEY`, even if this node does not
-        // know that yet. Add the booking anyway: the command is then retried until the node has
-        // switched, so no payment is missed.
+        // If any revenue is marked as counted, the cluster already uses `EXACT_MONEY`, even if this
+        // node has not switched yet. In that case, add the booking anyway. The command is then
+        // refused and retried until the node has switched, so no payment is missed.
         let is_counted = |amount: &Amount| {
             let id = &amount.promotion_id;
             let promotion = self.shard_of(id).promotion(id);

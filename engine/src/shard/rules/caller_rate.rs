@@ -1,7 +1,7 @@
 //! The rate limit for each pin and IP address.
 //!
-//! Invariant: a caller's attempts are counted exactly when they count for the promotion's shared
-//! rate limit. So if either limit refuses a grab, the grab counts towards neither.
+//! Invariant: an attempt counts towards the caller's limit if and only if it counts towards the
+//! promotion's shared limit. A grab that either limit refuses counts towards neither.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +11,7 @@ use crate::promotion::CallerRate;
 use crate::shard::state::caller_windows::{CallerWindows, LimitedCaller};
 use crate::shard::{Shard, ip_bytes};
 
-/// A shard's rate limit windows: one table for pins and one for IP addresses. So a flood of pins
+/// A shard's rate limit windows. Pins and IP addresses have separate tables, so a flood of pins
 /// from one address cannot evict that address's window. Clones of the shard share the tables.
 ///
 /// Only the shard's actor takes the lock. The lock allows counting attempts through `&Shard`.
@@ -25,8 +25,8 @@ impl CallerAttempts {
 }
 
 impl Shard {
-    /// If the grab's pin or IP address has reached its limit, the milliseconds until both may try
-    /// again.
+    /// If the grab's pin or IP address has reached its rate limit, returns the milliseconds until
+    /// neither is limited.
     #[inline(never)]
     pub(crate) fn caller_used_up(
         &self,

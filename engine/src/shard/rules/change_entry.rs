@@ -1,6 +1,7 @@
-//! Decides a change of a waiting order: it shrinks, or is moved to the front of its list.
+//! Decides a change of a waiting order: a lower quantity, or a move to the front of its list.
 //!
-//! Invariant: an entry that shrinks keeps its position, and still recognises a retry of its grab.
+//! Invariant: an order whose quantity is reduced keeps its position in the list. A retry of its
+//! original grab is still recognised.
 
 use super::change_order::reduce_items;
 use super::checks::reject;

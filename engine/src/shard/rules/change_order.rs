@@ -2,8 +2,8 @@
 //! or transfer it to another pin. All changes in one command are atomic, and an immediate retry
 //! changes nothing.
 //!
-//! Invariant: a returned order lists the quantities that it last had. The exception is units that
-//! were not restocked, for which it lists 0.
+//! Invariant: a returned order lists the quantities that it had just before the return. If the
+//! units were not put back in stock, it lists 0 instead.
 
 use super::checks::{check_memory, reject};
 use super::close_order::Closing;
@@ -140,7 +140,7 @@ impl ShardSet<'_> {
                 }
             }
         }
-        // As in a grab, each item counts, and so does each of its pools.
+        // As in a grab, `ITEMS_MAX` limits the number of items plus the number of their pools.
         let is_pool = |item: &Item| pools.iter().any(|link| link.pool == item.promotion_id);
         let items = kept
             .iter()
@@ -152,9 +152,9 @@ impl ShardSet<'_> {
         Ok(grown)
     }
 
-    /// The records that change all sub-orders of an order, starting with the first shard's. The
-    /// sub-orders of a legacy order may have been paid at different times, so each record uses its
-    /// own sub-order's state.
+    /// The records that change all sub-orders of an order, starting with the first sub-order. The
+    /// sub-orders of a legacy order may have been paid at different times, so each record uses the
+    /// state of its own sub-order.
     fn change_sub_orders(&self, first: SubOrderRef, whole: &OrderChanged) -> Records {
         let sub_orders = self.sub_orders_of(first);
         let is_cart = self.shard(first.shard_index).cart(first.slot).is_some();
@@ -244,7 +244,7 @@ pub(super) fn reduce_items(items: &mut Items, remaining: &[Item]) -> Result<Item
     Ok(back)
 }
 
-/// Checks that the deadline is in the future and within the longest payment timeout from the grant.
+/// Checks that the deadline is in the future, and at most `PAYMENT_TIMEOUT_MS_MAX` after the grant.
 fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), Rejection> {
     if pay_by > now && pay_by.ms_since(granted_at) <= PAYMENT_TIMEOUT_MS_MAX {
         Ok(())
@@ -254,8 +254,8 @@ fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), R
 }
 
 impl Shard {
-    /// Whether a returned order already satisfies `change`, so that the change is a retry. That is
-    /// only possible for a change that keeps no units.
+    /// Whether `change` is a retry, because this returned order already reflects it. Only a change
+    /// that removes all of the order's units can be such a retry.
     fn is_retry(&self, slot: u32, change: &OrderChange) -> bool {
         let items = self.requested_items(slot);
         let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
@@ -264,7 +264,7 @@ impl Shard {
             let mut named = targets.clone();
             named.any(|named| named.promotion_id == item.promotion_id)
         };
-        // If the change keeps no units, its new pin, deadline and position had no effect.
+        // A change that removes all units ignores any new pin, deadline or list position.
         let mut had_units = items.iter().filter(|item| item.quantity > 0);
         let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
         let wants_more =

@@ -1,4 +1,4 @@
-//! The checks and responses on one shard, for promotion commands and for each item of a grab.
+//! Checks and responses that need only one shard. They serve promotion commands and grab items.
 //! Nothing here changes replicated state.
 
 use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
@@ -27,20 +27,20 @@ pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Resul
     Err(Rejection::new(code, promotion_id.cloned()))
 }
 
-/// Rejects a request that would store more, if some node has no memory left.
+/// Rejects the request if any node's memory is full. Call it for requests that store more data.
 pub(crate) fn check_memory(context: &DecisionContext) -> Result<(), Rejection> {
     if !context.is_memory_full {
         Ok(())
     } else if context.protocol_version >= protocol::MEMORY_FULL {
         reject(Code::MemoryFull, None)
     } else {
-        // The rejection may be forwarded to an older node.
+        // The rejection may be forwarded to an older node, which cannot decode `MemoryFull`.
         reject(Code::ShardFull, None)
     }
 }
 
 /// How many items of a grab count as attempts. An item counts if it passed the rate limit check,
-/// whatever was decided afterwards. `granted` is `Ok(true)` for a new grant and `Ok(false)` for a
+/// even if a later check failed. `granted` is `Ok(true)` for a new grant and `Ok(false)` for a
 /// replay. A grab with a known order id never reaches the rate limit check.
 pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
     let rejection = match granted {
@@ -51,7 +51,7 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     let mut items = grab.items.iter();
     let failing =
         items.position(|item| Some(&item.promotion_id) == rejection.promotion_id.as_ref());
-    // Pools are checked after all items.
+    // The rejection names a pool. Pools are checked after all items, so every item counts.
     if failing.is_none() && rejection.promotion_id.is_some() {
         return grab.items.len();
     }
@@ -272,9 +272,9 @@ impl Shard {
         Ok(number)
     }
 
-    /// Whether `grab` is a retry of the order whose first sub-order is at `slot`: the same pin and
-    /// the same items, in any order. The IP address and the channel may differ, because a buyer may
-    /// retry from another network or device.
+    /// Whether `grab` is a retry of the order whose first sub-order is at `slot`. A retry has the
+    /// same pin and the same items, in any sequence. The IP address and the channel may differ,
+    /// because a buyer may retry from another network or device.
     pub(crate) fn is_same_grab(&self, slot: u32, grab: &Grab) -> bool {
         let pin = match self.as_granted.get(slot) {
             Some(granted) => granted.pin.as_bytes(),
@@ -286,7 +286,7 @@ impl Shard {
             && items.iter().all(|item| grab.items.contains(item))
     }
 
-    /// The items that the grab of the order at `slot` requested, before any later change.
+    /// The items originally requested for the order at `slot`, ignoring later changes.
     fn items_as_granted(&self, slot: u32) -> GrantedItems {
         let granted = self.as_granted.get(slot);
         let lines =
@@ -335,8 +335,8 @@ impl Shard {
         }
     }
 
-    /// The response to a grab: the whole order as it was granted, or its position on a waiting
-    /// list. The caller adds the prices, which are spread over the order's shards.
+    /// The response to a grab: either the whole order as it was granted, or the order's position on
+    /// a waiting list. The caller must add the prices, because they may be on other shards.
     pub(crate) fn granted_answer(&self, slot: u32, replayed: bool) -> Answer {
         if matches!(self.orders.get(slot).state(), OrderState::Waiting { .. }) {
             return Answer::Waiting(Waiting {
@@ -346,7 +346,7 @@ impl Shard {
             });
         }
         let (order, mut items) = (self.orders.get(slot), self.items_as_granted(slot));
-        // An entry that shrank while it waited was never granted all that it requested.
+        // If the order was reduced while it waited, report the reduced quantity as granted.
         if order.listing().is_some_and(|listing| listing.is_shrunk) && order.line.quantity > 0 {
             items[0].quantity = items[0].quantity.min(order.line.quantity);
         }

@@ -65,7 +65,8 @@ impl Shard {
 impl ShardSet<'_> {
     /// The records that expire an order because the deadline of one sub-order has passed. All
     /// sub-orders expire together. After a forced recovery, the first sub-order may be closed
-    /// already. Then only this sub-order is closed, to match it.
+    /// already. In that case only the given sub-order is closed: as paid if the first is paid, and
+    /// otherwise as expired.
     pub fn expiry_records(&self, shard_index: ShardIndex, slot: u32, now: UnixMs) -> Records {
         let sub_order = SubOrderRef { shard_index, slot };
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
@@ -116,7 +117,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let shard = self.shard(sub_order.shard_index);
         let order = shard.orders.get(sub_order.slot);
-        // A cancel returns the whole order, so reject one that names only some of its promotions.
+        // A cancel returns the whole order, so it must not name only some of the promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
@@ -137,8 +138,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Cancels an order whose grab has not arrived, by leaving a tombstone. The command must name
-    /// the order's promotions.
+    /// Cancels an order whose grab has not arrived. It stores a tombstone, which makes the late
+    /// grab fail. The command must name the order's promotions.
     pub(crate) fn decide_cancel_in_advance(
         &self,
         order_id: &OrderId,
@@ -149,7 +150,7 @@ impl ShardSet<'_> {
         let Some(first) = promotion_ids.first() else {
             return reject(Code::OrderNotFound, None);
         };
-        // Order ids are unique. This id belongs to an order with other promotions.
+        // Order ids are unique, so reject the cancel if an order of other promotions has this id.
         if let Some(sub_order) = self.orders(order_id).next() {
             return Err(self.mismatch(sub_order));
         }

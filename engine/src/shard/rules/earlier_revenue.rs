@@ -1,12 +1,12 @@
 //! Counts the revenue of promotions that were created before the cluster wrote bookings. The count
 //! runs once, and reads their orders.
 //!
-//! Those orders do not show whether returned units had been paid, and some may be purged. The
-//! leader knows the refunds of a promotion only if it has applied all returns of that promotion
-//! (see `legacy`).
+//! Those orders do not show whether returned units had been paid, and some orders may already be
+//! purged. The leader knows a promotion's refunds only if it has applied all of that promotion's
+//! return records (see `legacy`).
 //!
-//! The count takes many batches, and orders change in the meantime. So it keeps a subtotal for each
-//! small chunk of order slots, and counts a chunk again when one of its orders has changed.
+//! The count takes many batches, and orders change in the meantime. So a subtotal is kept for each
+//! small chunk of order slots. A chunk is counted again when one of its orders changes.
 //!
 //! Invariant: a revenue is marked complete only if the count covers every paid or returned unit.
 
@@ -49,9 +49,9 @@ struct OrderCount {
     confirmed: u64,
     /// The returned units that were certainly not paid for.
     returned_unpaid: u64,
-    /// The lots that have a price.
+    /// The number of lots that have a price. A lot is a group of units bought at one price.
     priced: u64,
-    /// The held or paid lots that have no price.
+    /// The number of held or paid lots that have no price.
     unpriced: u64,
 }
 
@@ -83,7 +83,8 @@ impl ShardSet<'_> {
         let shard = self.shard(shard_index);
         let shards = self.shard_indexes().map(|index| self.shard(index));
         let pools = shards.flat_map(|shard| shard.promotions.pools());
-        // A new pool had no members so far, so the subtotals of unchanged orders stay right.
+        // A promotion that has just become a pool is not used as one by any order counted so far.
+        // So the existing subtotals stay correct.
         count.pools = pools.filter_map(|id| shard.promotion_number(id)).collect();
         while let Some(chunk) = count.changed.pop_first() {
             self.count_chunk(shard_index, chunk, count);
@@ -159,8 +160,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Visits the prices and quantities of the buyer's own units in a line. It reads the whole
-    /// order only if the line's price may not apply to all its units.
+    /// Visits each price and quantity that the buyer purchased in a line. Units that the line holds
+    /// only as a pool are left out. The whole order is read only if the line's price may not apply
+    /// to all units of the line.
     fn for_each_lot(
         &self,
         sub_order: SubOrderRef,

@@ -1,8 +1,8 @@
-//! Decides one step of erasing a buyer. A step keeps no cursor: it erases some of the orders that
-//! still refer to the account. So any leader can continue an erasure.
+//! Decides one step of erasing a buyer. Each step erases the account from some of the orders that
+//! still refer to it. No cursor is kept between steps, so any leader can continue an erasure.
 //!
-//! Invariant: an account is added to the erased accounts only by a step that finds no order,
-//! after the previous step has found none either.
+//! Invariant: an account is added to the erased accounts only after two consecutive steps have
+//! found no order that refers to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{once_with, successors};
@@ -24,13 +24,13 @@ use crate::shard::state::orders::NONE;
 use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
-    /// Decides a step. Only the first step checks all of the account's orders. If `is_resumed`, it
-    /// is enough that the orders of this step are closed.
+    /// Decides a step. The first step checks that all of the account's orders are closed. A later
+    /// step (`is_resumed`) checks only the orders that it erases.
     ///
-    /// An account is redacted only up to [`DecisionContext::log_index`]. A later, uncommitted entry
-    /// may have removed the account's last order, and would not be redacted. So the first step that
-    /// finds no order does not complete the erasure. Its reply waits until the pending entries are
-    /// applied, so the next step has a log index that includes them.
+    /// Log entries are redacted only up to [`DecisionContext::log_index`]. A later, uncommitted
+    /// entry may have removed the account's last order, and that entry would not be redacted. So
+    /// the first step that finds no order does not complete the erasure. Its reply waits until the
+    /// pending entries are applied. The log index of the next step then covers those entries.
     pub(crate) fn decide_erasure(
         &self,
         pin: &Pin,
@@ -51,7 +51,7 @@ impl ShardSet<'_> {
                 Decision::Answer(Answer::Erased(ErasureStep::Orders(0)))
             });
         };
-        // The placeholders need space before the erased strings are freed.
+        // Erasing stores placeholder strings before it frees the old strings, so it needs space.
         let has_capacity = |index: &ShardIndex| self.shard(*index).texts.has_capacity();
         if !step.keys().all(has_capacity) {
             return reject(Code::ShardFull, None);
@@ -71,7 +71,8 @@ impl ShardSet<'_> {
         Ok(Decision::Records(records.collect()))
     }
 
-    /// The orders of the next step: the first sub-order of each, and all their sub-orders by shard.
+    /// The orders to erase in the next step. Returns the first sub-order of each order, and all of
+    /// their sub-orders grouped by shard.
     fn next_to_erase(
         &self,
         pin: &Pin,
@@ -105,7 +106,7 @@ impl ShardSet<'_> {
         (orders, step)
     }
 
-    /// Rejects the erasure if the account owns an open order among these.
+    /// Rejects the erasure if any of these sub-orders is open and belongs to the account.
     fn check_closed(
         &self,
         pin: &Pin,
@@ -156,7 +157,8 @@ impl ShardSet<'_> {
 }
 
 impl Shard {
-    /// The account's current orders, then the changed orders that were first granted to it.
+    /// The slots of the account's current orders. They are followed by the orders that were
+    /// originally granted to the account and changed later.
     ///
     /// The account's chains (see `holders`) normally list all its orders. A purge can truncate a
     /// long chain. Only then are all slots of the shard scanned.
@@ -181,7 +183,7 @@ impl Shard {
             .chain(granted.map(|(slot, _)| slot))
     }
 
-    /// The account's usage slot in each promotion that has one, with the promotion's number.
+    /// For each promotion that the account has ordered, its usage slot and the promotion's number.
     fn usages_of_pin(&self, pin: &Pin) -> impl Iterator<Item = (u32, u32)> {
         let promotions = self.may_have_pin(pin).then(|| self.promotions.iter());
         promotions.into_iter().flatten().filter_map(|(number, _)| {

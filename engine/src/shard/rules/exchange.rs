@@ -1,9 +1,9 @@
-//! Decides an exchange: a change of an order that adds units, or releases units that an earlier
-//! exchange added. Each sub-order is replaced, and the order may spread to further shards.
+//! Decides an exchange. An exchange is an order change that adds units, or that releases units
+//! added by an earlier exchange. Each sub-order is replaced, and the order may gain new shards.
 //!
-//! Invariant: an order never loses a sub-order. An emptied line is kept, so that a retry of the
-//! change is recognised. It is dropped only if the order has too many lines. A swap that keeps the
-//! prices leaves the order with as many units at each price as before.
+//! Invariant: an order never loses a sub-order. A line with no units left is kept, so that a retry
+//! of the change is recognised. Such a line is dropped only if the order has too many lines. A swap
+//! with `keep_price` does not change the order's number of units at each price.
 
 use super::checks::reject;
 use super::purchase_limits::Purchase;
@@ -21,7 +21,7 @@ use crate::record::{FlowRecord, OrderReplaced};
 
 /// The lines that an order will have, including those of pools.
 pub(crate) struct TargetLines<'a> {
-    /// The order's lines in their present order, then the new ones.
+    /// The order's existing lines, in the same sequence, followed by the new lines.
     pub(crate) lines: &'a [Item],
     pub(crate) pools: Vec<PoolLink>,
     /// The released units that will not be sold again.
@@ -31,8 +31,8 @@ pub(crate) struct TargetLines<'a> {
 }
 
 impl ShardSet<'_> {
-    /// Checks the new units, and returns the records that replace the order. It needs the shards of
-    /// all lines, and all shards if a line grows.
+    /// Checks the added units, and returns the records that replace the order. The set must contain
+    /// the shards of all lines. If any line gains units, it must contain every shard.
     pub(crate) fn exchange_records(
         &self,
         first: SubOrderRef,
@@ -69,7 +69,7 @@ impl ShardSet<'_> {
         self.sub_orders_of(first).iter().map(stored).collect()
     }
 
-    /// The records that replace each sub-order of an order with its part of `order`.
+    /// The records that replace a stored order with `order`, one for each sub-order.
     pub(super) fn replacement_records(
         &self,
         first: SubOrderRef,
@@ -189,8 +189,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Whether an order may drop its emptied line of a promotion. The line must stay if this change
-    /// releases its units, if a limit may still count it as unpaid, or if it has a refund.
+    /// Whether an order may drop a promotion's line that has no units left. The line must stay if
+    /// this change releases its units, if a limit may still count it as unpaid, or if it has a
+    /// refund.
     fn may_drop_line(&self, before: &Order, id: &PromotionId) -> bool {
         let may_count = |promotion: &Promotion| {
             before.state.has_deadline() && promotion.terms.limits.unpaid_counts_cancels
@@ -203,8 +204,8 @@ impl ShardSet<'_> {
             && !self.shard_of(id).promotion(id).is_none_or(may_count)
     }
 
-    /// Checks that an exchange may take units of a promotion, and returns its number. A swap that
-    /// keeps the prices may also do so after the end time.
+    /// Checks that an exchange may take units of a promotion, and returns the promotion's number. A
+    /// swap with `keep_price` may take units even after the promotion's end time.
     fn check_may_take(
         &self,
         order: &Order,
@@ -225,9 +226,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Applies the terms of an item that gains units. The item's pools must be on sale, even if a
-    /// swap leaves their units unchanged. Unless the change sets a deadline, the order's deadline
-    /// is shortened to at most the promotion's payment timeout.
+    /// Applies a promotion's terms to an order that gains units of it. The promotion's pools must
+    /// be on sale, even if a swap does not change the units taken from them. The order's deadline
+    /// is capped at the promotion's payment timeout from now, unless the change sets a deadline.
     fn apply_terms(
         &self,
         order: &mut Order,
@@ -276,7 +277,8 @@ impl ShardSet<'_> {
     }
 }
 
-/// A copy of the order with the change's buyer and deadline, or in state `Returned` if it is empty.
+/// A copy of the order with the change's buyer and deadline. If `lines` has no units, the copy is
+/// marked as `Returned` instead.
 fn with_new_terms(order: &Order, change: &OrderChange, lines: &[Item], now: UnixMs) -> Order {
     let mut order = order.clone();
     if lines.iter().all(|line| line.quantity == 0) {

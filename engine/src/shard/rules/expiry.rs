@@ -10,8 +10,8 @@ use crate::shard::Shard;
 use crate::shard::state::promotions::PromotionStage;
 
 impl Shard {
-    /// The slot of an order whose payment deadline has passed. After that order is closed, the next
-    /// call returns another.
+    /// The slot of an order whose payment deadline has passed. Close that order before calling this
+    /// again, or the same slot is returned.
     pub fn first_due(&self, now: UnixMs) -> Option<u32> {
         self.deadlines.first_due(now)
     }
@@ -30,8 +30,8 @@ impl Shard {
             .collect()
     }
 
-    /// The record that performs a draw that is due. After the record is applied, the next call
-    /// returns another.
+    /// The record that performs one draw whose time has come. After the record is applied, the next
+    /// call finds the next such draw.
     pub fn due_draw(&self, now: UnixMs) -> Option<FlowRecord> {
         let promotion = self.promotions.due_draw(now)?;
         let mut terms = Terms::clone(&promotion.terms);
@@ -47,10 +47,10 @@ impl Shard {
         })))
     }
 
-    /// The record that reopens a promotion that was ended too early because a clock was ahead. Such
-    /// a promotion has an end time after `latest`, the latest possible current time. A margin for
-    /// clock skew prevents a leader from reopening what another leader ended correctly. After the
-    /// record is applied, the next call returns another.
+    /// The record that reopens a promotion that a fast clock ended too early. Such a promotion's
+    /// end time is after `latest`, the latest possible current time. A margin for clock skew is
+    /// added, so that a leader never reopens a promotion that another leader ended correctly. After
+    /// the record is applied, the next call returns the next such promotion's record.
     pub fn ended_early(&self, now: UnixMs, latest: UnixMs) -> Option<FlowRecord> {
         let by_any_clock = latest.plus_ms(2 * CLOCK_TOLERANCE_MS);
         let promotion = self.promotions.timed_out_after(by_any_clock).next()?;

@@ -30,7 +30,7 @@ struct Placement {
     lacks_capacity: bool,
     /// The number of the promotion whose waiting list the grab may join.
     list: Option<u32>,
-    /// Whether it cannot be granted now, and joins that list.
+    /// Whether the grab cannot be granted now, and so must join the waiting list.
     must_wait: bool,
     pools: Vec<PoolLink>,
     keys: Vec<OrderKey>,
@@ -91,7 +91,7 @@ impl ShardSet<'_> {
         })
     }
 
-    /// Runs all checks of a grab in their fixed order, item by item in the order given.
+    /// Runs all checks of a grab in their fixed sequence. Items are checked in request order.
     pub(crate) fn decide_grab(
         &self,
         first_shard: ShardIndex,
@@ -164,7 +164,8 @@ impl ShardSet<'_> {
         Ok(())
     }
 
-    /// Finishes a grab that has pools or keys, or that waits. Its items have passed their checks.
+    /// Finishes deciding a grab that has pools or keys, or that joins a waiting list. Its items
+    /// have already passed their checks.
     #[inline(never)]
     fn place(
         &self,

@@ -1,7 +1,8 @@
-//! The rules for pools: which promotions may be pools, and which shards a pool ties together.
+//! The rules for pools. A pool is a promotion whose stock is shared by other promotions, its
+//! *members*. This module checks which promotions may be pools, and finds the shards involved.
 //!
 //! Invariants:
-//! - A pool has no pools.
+//! - A pool cannot itself be a member of a pool.
 //! - A promotion's pools do not change while it has orders.
 
 use super::checks::reject;
@@ -111,8 +112,8 @@ impl<'a> ShardSet<'a> {
         self.shards_of(self.shard(shard).pools_of(id))
     }
 
-    /// The other shards that a grab of this promotion reads. These hold its pools, and the waiting
-    /// lists that compete with it for units.
+    /// The other shards that a grab of this promotion reads. They hold the promotion's pools, and
+    /// the waiting lists that compete for the same units.
     pub(crate) fn related_shards(&self, shard: ShardIndex, id: &PromotionId) -> ShardMask {
         let shard = self.shard(shard);
         let pools = shard.pools_of(id);

@@ -158,7 +158,7 @@ impl Shard {
         }))
     }
 
-    /// Closes a promotion, unless it is already closed for the same reason or is deleted.
+    /// Closes a promotion. Does nothing if it is deleted, or already closed for the same reason.
     pub(crate) fn decide_close(
         &self,
         promotion_id: &PromotionId,
@@ -181,8 +181,8 @@ impl Shard {
         }))
     }
 
-    /// Ends a promotion for a call-off. If it is closed already, the call-off is still recorded,
-    /// unless there are no units to release.
+    /// Records a call-off, and ends the promotion if it is open. Nothing is recorded if the
+    /// promotion is already closed and has no units to release.
     pub(crate) fn decide_call_off(
         &self,
         promotion_id: &PromotionId,

@@ -10,7 +10,7 @@ use crate::shard::Shard;
 use crate::shard::state::holders::UsageKind;
 use crate::shard::state::limit_usage::PeriodUsage;
 
-/// The units that a grab or an exchange wants of one promotion, and their buyer.
+/// A request for units of one promotion, from a grab or an exchange. It also identifies the buyer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Purchase<'a> {
     pub(crate) pin: &'a Pin,
@@ -25,8 +25,9 @@ pub(crate) struct Purchase<'a> {
 }
 
 impl Shard {
-    /// Checks that no limited key is missing. Then checks the limits per order, pin, IP address and
-    /// key, in that order. `keys` holds the order's hashed keys, and new ones are added to it.
+    /// Checks that the purchase has every key that the promotion limits. Then checks the limits per
+    /// order, pin, IP address and key, in that sequence. `keys` holds the order's hashed keys. This
+    /// function appends any new keys.
     #[expect(
         clippy::inline_always,
         reason = "the calls cost a plain grab 2 % of its instructions"
@@ -45,7 +46,8 @@ impl Shard {
         self.check_usage(number, purchase, keys, known_keys)
     }
 
-    /// Whether serving a waiting sub-order would exceed a limit that ignores waiting orders.
+    /// Whether serving a waiting sub-order would exceed a limit. Only limits that ignore waiting
+    /// orders are checked, because the other limits already count this order.
     pub(crate) fn is_entry_over_limit(&self, slot: u32, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.extras_at(slot).map_or(&[][..], |extras| &extras.keys);
@@ -105,7 +107,8 @@ impl Shard {
         self.check_keys(number, purchase, keys, known_keys)
     }
 
-    /// If the purchase would exceed the IP address's `limit`, returns the orders that use it up.
+    /// If the purchase would exceed the IP address's `limit`, returns the orders that count towards
+    /// that limit.
     #[inline]
     fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
         let (ip, new_units) = (purchase.ip, purchase.new_units);
@@ -118,8 +121,8 @@ impl Shard {
             .then(|| self.holders(number, self.entries_from(number, ip), UsageKind::Ip))
     }
 
-    /// If adding `new_units` would exceed the pin's `limit`, returns the orders that use it up.
-    /// `pin` is the slot of the pin's usage.
+    /// If adding `new_units` would exceed the pin's `limit`, returns the orders that count towards
+    /// that limit. `pin` is the slot of the pin's usage.
     #[inline]
     fn pin_over_limit(
         &self,
@@ -139,7 +142,8 @@ impl Shard {
             .then(|| self.holders_at(period.pins.slots_since(pin, start)))
     }
 
-    /// The grants of a promotion and the start of its period, if it has one.
+    /// A promotion's usage by time, and the start of its current limit period. `None` unless the
+    /// promotion has `period_ms`.
     #[inline]
     fn period_of(&self, number: u32, now: UnixMs) -> Option<(&PeriodUsage, UnixMs)> {
         let limits = &self.promotion_at(number).terms.limits;
@@ -149,8 +153,8 @@ impl Shard {
         Some((period, limits.period_start(now)))
     }
 
-    /// Checks the limits per key. The order already had `keys[..known_keys]`; the rest are new. A
-    /// key that is new to a line counts for all of the line's units.
+    /// Checks the limits per key. The order already had `keys[..known_keys]`, so only the added
+    /// units count for those keys. For a new key, all of the line's units count.
     #[inline(never)]
     fn check_keys(
         &self,
@@ -181,7 +185,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Adds the hashes of the keys that a promotion limits, unless the order has them already.
+    /// Appends the hash of each key that the promotion limits, unless `keys` already has that key.
     fn add_keys(
         &self,
         number: u32,
@@ -205,8 +209,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Checks the pin's limits for new units: the promotion's and the caller's limit on units, then
-    /// the limit on unpaid orders.
+    /// Checks whether a pin may take `new_units`. First checks the lower of the promotion's and the
+    /// caller's unit limit. Then checks the limit on unpaid orders.
     pub(crate) fn check_pin(
         &self,
         number: u32,

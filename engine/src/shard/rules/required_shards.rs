@@ -1,11 +1,11 @@
 //! Finds the shards that a command requires, before it is decided.
 //!
-//! A command requires the shards that it names, the shards that pools tie to those, and the shards
-//! that hold its order.
+//! A command requires the shards of the promotions that it names, the shards that are connected to
+//! those promotions through pools, and the shards that hold its order.
 //!
 //! Invariant: deciding a command over its required shards gives the same result as deciding it over
-//! all shards. A rule that reads any other shard panics. The lookup of an order id does not panic,
-//! but searches only the shards found here. `tests/engine/required_shards.rs` checks that lookup.
+//! all shards. A rule that reads any other shard panics. The lookup of an order id is an exception:
+//! it silently skips the other shards. `tests/engine/required_shards.rs` tests that lookup instead.
 
 use super::pools::new_pools;
 use super::shard_set::ShardSet;
@@ -15,8 +15,9 @@ use crate::order::CartRole;
 use crate::shard::{Prefetcher, ShardMask};
 
 impl<'a> ShardSet<'a> {
-    /// The shard that a command was sent to, and the other shards that it names. A grab that was
-    /// sent to no particular shard belongs to the shard of its first item.
+    /// Returns the shard that a command was sent to, and the shards required for the promotions
+    /// that it names. If a grab was not sent to a specific shard, the shard of its first item is
+    /// used.
     pub(crate) fn named_shards(
         &self,
         sent_to: Option<ShardIndex>,
@@ -37,7 +38,8 @@ impl<'a> ShardSet<'a> {
                 }
                 return (first_shard.unwrap_or_default(), named);
             }
-            // Exchanges and moves are rare, and what they read depends on the order's lines.
+            // Exchanges and moves to the front of a list require all shards. They are rare, and the
+            // shards that they read depend on the order's lines.
             Command::ChangeOrder(change) if change.exchange.0.is_some() => all(),
             Command::ChangeOrder(change) if change.options().to_front => all(),
             Command::Cancel {
@@ -77,8 +79,9 @@ impl<'a> ShardSet<'a> {
         (sent_to.unwrap_or_default(), named)
     }
 
-    /// Whether a command may tie its shards together for later commands, by giving a promotion
-    /// pools or by joining the waiting list of a pool's member.
+    /// Whether a command may create a dependency between its shards, so that later commands need
+    /// all of them. Setting a promotion's pools does that, and so does joining the waiting list of
+    /// a pool's member.
     pub(crate) fn may_tie_shards(command: &Command) -> bool {
         match command {
             Command::Grab(grab) => grab.waits(),
@@ -87,7 +90,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The shards that hold a command's order, and the shards that the order's sub-orders refer to.
-    /// `promotion_hint` is one of the order's promotions, according to the command.
+    /// `promotion_hint` comes from the command, and should name one of the order's promotions.
     pub(crate) fn shards_of_order(
         &self,
         order_id: &OrderId,

@@ -1,6 +1,7 @@
-//! Decides what to purge after its retention: closed orders first, then their closed promotions.
+//! Decides what to purge once its retention period has passed. Closed orders are purged first, and
+//! then their closed promotions.
 //!
-//! Invariant: a promotion is kept as long as any order has an item of it.
+//! Invariant: a promotion is kept as long as any order refers to it.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -20,13 +21,13 @@ pub struct Retention {
     /// The retention after an order or promotion is closed. A paid order is also kept this long
     /// after its promotions are closed.
     pub closed_ms: u64,
-    /// The minimum retention of an order while one of its promotions can still sell. That includes
-    /// an ended promotion, which can be reopened.
+    /// The minimum retention of an order while one of its promotions can still sell. An ended
+    /// promotion counts as able to sell, because it can be reopened.
     pub while_open_ms: u64,
 }
 
 impl Retention {
-    /// The same retention for both cases.
+    /// Uses `closed_ms` for `while_open_ms` too.
     pub fn of(closed_ms: u64) -> Self {
         Retention {
             closed_ms,
@@ -36,8 +37,8 @@ impl Retention {
 }
 
 impl Shard {
-    /// The record that purges one promotion that has no orders and is past its retention. After the
-    /// record is applied, the next call returns another.
+    /// The record that purges one promotion. That promotion has no orders and is past its
+    /// retention. After the record is applied, the next call finds the next such promotion.
     pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<FlowRecord> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
@@ -50,10 +51,10 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// One step of the purge: scans a limited number of a shard's order slots, starting at
-    /// `cursor`. Returns the records that purge the orders past their retention, and the next
-    /// cursor. The scan stops early once the records hold `orders_max` sub-orders, counted over all
-    /// shards. It skips the chunks of slots in which nothing is due.
+    /// One step of the purge. Scans a limited number of a shard's order slots, starting at
+    /// `cursor`, and skips chunks in which nothing is due. Returns the records that purge the
+    /// orders whose retention has passed, and the next cursor. The scan stops early once the
+    /// records of all shards together hold `orders_max` sub-orders.
     pub fn purge_records(
         &self,
         shard_index: ShardIndex,
@@ -104,8 +105,8 @@ impl ShardSet<'_> {
     }
 
     /// Whether an order is past its retention. An order is kept while its grab may be retried. A
-    /// paid order counts towards its buyer's limits, so it is kept until its promotions have also
-    /// been closed for the retention period.
+    /// paid order also counts towards its buyer's limits. It is therefore kept until all its
+    /// promotions have been closed for at least `closed_ms`.
     fn is_past_retention(&self, sub_order: SubOrderRef, now: UnixMs, retention: Retention) -> bool {
         let shard = self.shard(sub_order.shard_index);
         let state = shard.orders.get(sub_order.slot).state();

@@ -1,15 +1,15 @@
-//! Decides a command over the shards that it requires. An order is decided atomically on all of
-//! them.
+//! Decides a command over the shards that it requires. A change to an order is atomic across all of
+//! those shards.
 //!
-//! An order has a sub-order on the shard of each of its promotions. The shard of its first item is
-//! its *first shard*, which keeps the list of all items. Each of the other shards refers to a
-//! promotion on the first shard. All sub-orders are granted, paid, returned and purged in one log
-//! entry.
+//! An order has a sub-order on the shard of each of its promotions. The shard of the first item is
+//! the order's *first shard*, and stores the list of all items. Every other sub-order stores the id
+//! of a promotion on the first shard, so that the first shard can be found. All sub-orders change
+//! together: each grant, payment, return or purge is one log entry.
 //!
 //! Invariants:
 //! - Between two log entries, all sub-orders of an order are in the same state.
-//! - An order id is unique across all promotions. Only legacy orders, from when each shard had its
-//!   own log, may share an id. A promotion id tells those apart.
+//! - An order id is unique across all promotions. Only legacy orders may share an id, because each
+//!   shard once had its own log. Such orders are distinguished by a promotion id.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -27,8 +27,8 @@ use crate::shard::ShardMask;
 use crate::shard::state::prefetch::Prefetcher;
 use crate::shard::{DecisionContext, Shard};
 
-/// The records of one decision, usually just one. For an order, they start with the record of its
-/// first shard.
+/// The records of one decision, usually just one. If the decision changes an order, the record of
+/// the order's first shard comes first.
 pub type Records = SmallVec<[(ShardIndex, FlowRecord); 1]>;
 
 /// The decision on a command that was not rejected.
@@ -174,7 +174,7 @@ impl<'a> ShardSet<'a> {
         ShardIndex(u8::try_from(shard).expect("there are few shards"))
     }
 
-    /// The rejection of a command that does not match the order with this first sub-order.
+    /// The `OrderMismatch` rejection. It includes the order whose first sub-order is `sub_order`.
     pub(crate) fn mismatch(&self, sub_order: SubOrderRef) -> Rejection {
         Rejection {
             code: Code::OrderMismatch,

@@ -22,7 +22,7 @@ pub(crate) struct SubOrderRef {
 type SubOrders = SmallVec<[SubOrderRef; 1]>;
 
 impl Shard {
-    /// The slot of an order, if the order was granted under this attempt id.
+    /// The slot of a sub-order, if its link has the attempt id `try_id`.
     fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
         let slot = self.order_slot(order_id);
         slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
@@ -40,8 +40,8 @@ impl Shard {
 }
 
 impl ShardSet<'_> {
-    /// Finds the order with this id that has the given promotion. If no promotion is given, the id
-    /// must be unambiguous.
+    /// Finds the order that has this id and includes the promotion `promotion_hint`. Without a
+    /// hint, the id must match only one order.
     pub(crate) fn find(
         &self,
         order_id: &OrderId,
@@ -68,9 +68,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Finds the order with this id that includes the given promotion. If there is none, finds a
-    /// tombstone with this id (left by a cancel that arrived before its grab), whichever promotion
-    /// it names.
+    /// Finds the order that has this id and includes the given promotion. If there is none, finds a
+    /// tombstone with this id, for any promotion. A cancel that arrives before its grab leaves such
+    /// a tombstone.
     fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<SubOrderRef> {
         let cancelled = || {
             self.orders(order_id)
@@ -110,7 +110,8 @@ impl ShardSet<'_> {
         sub_orders.filter(move |sub_order| self.first_sub_order(*sub_order).is_none())
     }
 
-    /// The first sub-order of the same order. `None` if it is the given one, or no longer exists.
+    /// The first sub-order of the order that `sub_order` belongs to. `None` if `sub_order` is
+    /// itself the first, or if the first no longer exists.
     pub(crate) fn first_sub_order(&self, sub_order: SubOrderRef) -> Option<SubOrderRef> {
         let shard = self.shard(sub_order.shard_index);
         let SubOrderLink { try_id, role, .. } = shard.cart(sub_order.slot)?;

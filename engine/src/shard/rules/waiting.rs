@@ -1,13 +1,13 @@
 //! The rules for waiting lists: which entry is next, and the records that serve or dismiss it.
 //!
-//! Entries are served at the end of a batch, and a large release takes several batches. Until then
-//! the entries *claim* the free units, so that no grab can take them. The entries of a strict list
-//! claim them even while its first entry does not fit.
+//! Entries are served at the end of a batch. If many units are released at once, serving takes
+//! several batches. Meanwhile the entries *claim* the free units, so that no grab can take them. A
+//! strict list claims the free units even if they are too few for its first entry.
 //!
 //! Invariants:
 //! - A list claims at least as many units as it would get if it were served now.
-//! - When a list is removed or closed, all its entries are returned. That takes several batches
-//!   too, and the list cannot be restored or reopened until it is empty.
+//! - When a list is removed or closed, all its entries are dismissed. That can also take several
+//!   batches. The list cannot be restored or reopened until it is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +37,11 @@ pub(crate) struct ListRef {
 /// By promotion: the free units that are kept for the first entries of strict lists.
 pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 
-/// The entry whose turn it is on its list. Older entries compare as less.
+/// The next entry to serve on a waiting list. Older entries sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NextEntry {
-    /// Its ticket. All entries of a draw count as having joined at the time of the draw, and moved
-    /// entries as older than all others.
+    /// The entry's ticket, adjusted for comparison across lists. Entries of a draw count as having
+    /// joined at the time of the draw. Entries moved to the front count as older than all others.
     joined: Ticket,
     rank: [u64; 2],
     pub(crate) list: ListRef,
@@ -62,7 +62,7 @@ fn is_strict(promotion: &Promotion) -> bool {
     promotion.terms.waiting_list.is_some_and(|list| list.strict)
 }
 
-/// Whether a promotion would grant units now, if it had them.
+/// Whether a promotion would grant units now, assuming that it had stock.
 fn is_selling(promotion: &Promotion, now: UnixMs) -> bool {
     let state = promotion.state(now);
     matches!(state, PromotionState::Active | PromotionState::SoldOut)
@@ -70,7 +70,7 @@ fn is_selling(promotion: &Promotion, now: UnixMs) -> bool {
 }
 
 impl<'a> ShardSet<'a> {
-    /// Checks that a promotion has these units, besides those that waiting entries claim.
+    /// Checks that a promotion has `units` in stock, not counting units claimed by waiting entries.
     #[inline]
     pub(crate) fn check_stock(
         &self,
@@ -115,7 +115,7 @@ impl<'a> ShardSet<'a> {
         members.chain([(shard, number)]).filter_map(list)
     }
 
-    /// The lists that compete for the units of a promotion and of its pools. Some may repeat.
+    /// The lists that compete for the units of a promotion or its pools. There may be duplicates.
     pub(super) fn competing_lists(
         &self,
         promotion: &'a Promotion,
@@ -134,8 +134,8 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The units that a list can be given now. `None` if no entry can be served, or if none fits
-    /// and the list is not strict.
+    /// The units that are available to a list now. `None` if the list is not on sale. Also `None`
+    /// if the list is not strict and every entry needs more units than are available.
     fn free_for(
         &self,
         promotion: &Promotion,
@@ -155,9 +155,10 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The ticket of a grab's new entry. Rejects the entry if the list is full. If any limits
-    /// ignore waiting orders, each pin may have only one entry. While units remain, a strict list
-    /// rejects an entry that wants more than the total stock of the promotion or of a pool.
+    /// The ticket for a grab that joins a waiting list. Rejects the grab if the list is full. If
+    /// the limits of the promotion or of a pool ignore waiting orders, each pin may have only one
+    /// entry. A strict list also rejects a grab that wants more than the total stock of the
+    /// promotion or of a pool, unless that promotion or pool is sold out.
     pub(crate) fn next_ticket(
         &self,
         shard: &'a Shard,
@@ -210,8 +211,8 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The lists that this batch must visit. These are the given lists, the lists of the promotions
-    /// that the batch changed, and all lists that pools tie to them.
+    /// The lists that this batch must visit. These are the lists in `open`, the lists of the
+    /// promotions that the batch changed, and all lists connected to either through pools.
     pub(crate) fn changed_lists(&self, mut open: Vec<ListRef>) -> Vec<ListRef> {
         let shards = || self.shard_indexes().map(|index| (index, self.shard(index)));
         if shards().all(|(_, shard)| shard.waiting.is_empty()) {
@@ -243,14 +244,15 @@ impl<'a> ShardSet<'a> {
         seen.into_iter().filter(has_entries).collect()
     }
 
-    /// Whether a list waits for a start time. That happens only after a clock was set back.
+    /// Whether a list's promotion or one of its pools has not started yet. A list can have entries
+    /// in that state only after a clock was set back.
     pub(crate) fn awaits_start(&self, list: ListRef, now: UnixMs) -> bool {
         let sources = self.sources_of(list);
         let mut sources = sources.filter_map(|id| self.shard_of(id).promotion(id));
         sources.any(|source| source.state(now) == PromotionState::Scheduled)
     }
 
-    /// The promotions from which a list takes units: its own and its pools.
+    /// The promotions from which a list takes units: the list's promotion and all its pools.
     pub(crate) fn sources_of(
         &self,
         list: ListRef,
@@ -259,7 +261,8 @@ impl<'a> ShardSet<'a> {
         promotion.terms.pools.iter().chain([&promotion.id])
     }
 
-    /// A list's first entry that fits. For a strict list, the first entry even if it does not fit.
+    /// A list's first entry for which enough units are free. For a strict list, this is the first
+    /// entry, even if too few units are free.
     pub(crate) fn next_entry(
         &self,
         list: ListRef,
@@ -367,8 +370,8 @@ impl<'a> ShardSet<'a> {
         sub_orders.iter().map(record).collect()
     }
 
-    /// The records that dismiss a list's first entry, if the list can never be served. That is so
-    /// if the list was removed, or if its promotion or a pool is closed. Otherwise `None`.
+    /// If a list can never be served, returns the records that dismiss its first entry. A list can
+    /// never be served if it was removed, or if its promotion or one of the pools is closed.
     pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
         let (shard_index, shard) = (list.shard_index, self.shard(list.shard_index));
         let promotion = shard.promotion_at(list.number);
@@ -387,9 +390,10 @@ impl<'a> ShardSet<'a> {
 }
 
 impl Shard {
-    /// Whether a record would stop the dismissal of a list half-way, by restoring the list or by
-    /// reopening its promotion or a pool. Later entries would then get the units that were due to
-    /// the dismissed ones. Such a record must wait until the list is empty.
+    /// Whether a record would interrupt the dismissal of a list's entries. Restoring the list does
+    /// that, and so does reopening its promotion or a pool. The remaining entries would then get
+    /// units that should have gone to the dismissed entries. Such a record must wait until the list
+    /// is empty.
     #[inline]
     pub(crate) fn interrupts_dismissal(&self, record: &FlowRecord) -> bool {
         match record {

@@ -1,7 +1,8 @@
-//! Abandoned orders, for `unpaid_counts_cancels`: held orders that their buyer cancelled.
+//! Counts abandoned orders for the option `unpaid_counts_cancels`. An order is abandoned if its
+//! buyer cancelled it before paying. A line with no units also counts if its order expires.
 //!
-//! A returned order does not show whether it was paid before. So the order is marked when it is
-//! returned. It gets one mark for each promotion that has the option at that time.
+//! A returned order does not show whether it had been paid. So an abandoned order is marked when it
+//! is returned. It gets one mark for each of its promotions that has the option set at that time.
 //!
 //! Invariant: a line counts as expired or as abandoned, never as both.
 
@@ -47,7 +48,7 @@ impl Shard {
         }
     }
 
-    /// Adds the marks of a returned order to the counts of its pin, or removes them.
+    /// Adds a returned order to its pin's counts of abandoned orders, or subtracts it.
     pub(super) fn count_abandoned(&mut self, slot: u32, add: bool) {
         let Some(extras) = self.extras_at(slot) else {
             return;

@@ -14,14 +14,15 @@ use crate::record::FlowRecord;
 pub struct DecisionContext {
     /// The time, read once for a whole batch.
     pub now: UnixMs,
-    /// The rate limit for promotions without their own, from the cluster's configuration.
+    /// The rate limit from the cluster configuration. It applies to promotions that set none.
     pub default_rate: Option<Rate>,
     /// The percentage of each rate limit that applies. It is below 100 in degraded mode.
     pub rate_percent: u32,
     /// The protocol version that all nodes support. Records of a later version are not written.
     pub protocol_version: u16,
-    /// The log index of the last entry decided before this batch. It may be lower if Raft has added
-    /// its own entries in the meantime. It is always below the index of this batch's entry.
+    /// The log index of the last entry decided before this batch. This value may be too low if Raft
+    /// has added its own entries in the meantime. It is always below the index of this batch's
+    /// entry.
     pub log_index: u64,
     /// Whether some node has no memory for more orders.
     pub is_memory_full: bool,
@@ -128,7 +129,7 @@ impl Attempts {
         self.window_started_at.store(0, Ordering::Release);
     }
 
-    /// Counts one attempt that was refused early, in a window that has not passed.
+    /// Counts the attempt of a grab that was refused early. The window must still be open.
     pub fn count_early(&self) {
         self.count.fetch_add(1, Ordering::AcqRel);
     }

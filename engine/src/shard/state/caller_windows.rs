@@ -1,12 +1,13 @@
-//! The rate limit windows of single callers, in a table of bounded size. Like the shared windows,
-//! they exist only in the leader's memory.
+//! The rate limit windows of individual callers (pins and IP addresses), in a table of bounded
+//! size. Like the windows of promotions, they exist only in the leader's memory.
 //!
-//! A hash selects a bucket of a few windows. If the bucket is full, a new caller replaces the one
-//! with the fewest attempts. So a flood of new callers mostly evicts other new callers.
+//! A caller's hash selects a bucket of a few windows. If the bucket is full, a new caller evicts
+//! the caller with the fewest attempts. So a flood of new callers mostly evicts other new callers.
 //!
 //! Invariants:
 //! - A caller that has reached its limit is kept until its window ends.
-//! - A caller is refused only for its own attempts. If it finds no space, it is not counted.
+//! - A caller is refused only because of its own attempts. If its bucket has no space, those
+//!   attempts are not counted.
 
 use crate::ids::UnixMs;
 
@@ -34,7 +35,7 @@ struct Window {
     attempts: u32,
 }
 
-/// The caller reached the limit that applied at its last attempt.
+/// A flag: at its last attempt, the caller reached the limit that was in effect then.
 const USED_UP: u32 = 1 << 31;
 
 impl Window {
@@ -88,8 +89,8 @@ fn bucket_of(caller: LimitedCaller) -> usize {
     usize::try_from(caller.hash % BUCKETS as u64).expect("there are few buckets")
 }
 
-/// The window that a new caller may take: one that has ended, or else the oldest of those with the
-/// fewest attempts.
+/// The window that a new caller may replace. An ended window is preferred, and then the one with
+/// the fewest attempts. Ties go to the oldest. `None` if every caller has reached its limit.
 fn replaceable(bucket: &[Window; BUCKET_WINDOWS], now: UnixMs) -> Option<usize> {
     let worth = |window: &Window| {
         let is_open = window.left_ms(now).is_some();

@@ -1,14 +1,14 @@
 //! The memory of a table, in chunks that are freed when they become empty. So the memory of a large
 //! sale is eventually released.
 //!
-//! The chunk that became empty last stays allocated. Otherwise a table that alternates between no
-//! entry and one entry would allocate and clear a whole chunk for each request.
+//! The most recently emptied chunk stays allocated. Otherwise a table that alternates between zero
+//! entries and one entry would allocate and clear a whole chunk for each request.
 
 /// The chunks of one table, numbered from 0.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunks<T> {
     chunks: Vec<Chunk<T>>,
-    /// The chunk that became empty last. It may be in use again.
+    /// The most recently emptied chunk, which stays allocated. It may be in use again.
     spare: Option<usize>,
 }
 
@@ -26,7 +26,7 @@ impl<T: Copy + Default> Chunks<T> {
         self.chunks.len()
     }
 
-    /// Appends a chunk. It gets its memory with its first slot.
+    /// Appends a chunk. Its memory is allocated when its first slot is taken.
     pub(crate) fn grow(&mut self) {
         self.chunks.push(Chunk::default());
     }
@@ -49,8 +49,8 @@ impl<T: Copy + Default> Chunks<T> {
         chunk.taken += 1;
     }
 
-    /// Marks one slot of a chunk as free. If it was the last one, the chunk becomes the spare, and
-    /// the previous spare is freed.
+    /// Marks one slot of a chunk as free. If the chunk is now empty, it becomes the spare. The
+    /// previous spare is then freed, unless it is in use again.
     pub(crate) fn free_slot(&mut self, number: usize) {
         self.chunks[number].taken -= 1;
         if self.chunks[number].taken == 0
@@ -65,7 +65,7 @@ impl<T: Copy + Default> Chunks<T> {
 
 const FREE_CHUNK_SLOTS: usize = 4096;
 
-/// A stack of free slots. Purging a large sale frees millions, so it grows in chunks too.
+/// A stack of free slots. It also grows in chunks, because purging a large sale frees millions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FreeSlots {
     /// No chunk is empty, and all except the last are full.

@@ -1,8 +1,8 @@
 //! The earliest closing time in each chunk of order slots. The purge skips the chunks in which no
 //! order can be past its retention.
 //!
-//! Invariant: a chunk's time is at most the closing time of each of its orders. The time may be too
-//! early, because removing an order does not update it.
+//! Invariant: no order in a chunk was closed before the time stored for that chunk. The stored time
+//! may be too early, because removing an order does not update it.
 
 use crate::ids::UnixMs;
 use crate::shard::Shard;
@@ -34,8 +34,8 @@ impl ClosingTimes {
 }
 
 impl Shard {
-    /// Recomputes the times of the chunks that the purge has just scanned between two cursors, so
-    /// that the purge skips those chunks until they are due.
+    /// Recomputes the earliest closing time of the chunks that the purge has just scanned, from
+    /// slot `from` to slot `to`. The purge can then skip those chunks until they are due.
     pub(crate) fn update_closing_times(&mut self, from: u32, to: u32, closed_ms: u64, now: UnixMs) {
         let end = self.orders.end();
         let from = if from < end { from } else { 0 };

@@ -1,10 +1,11 @@
 //! The entries of one waiting list, in a B-tree. Each node stores its entry count and its smallest
-//! quantity. So finding an entry's position, or the first entry that fits, takes logarithmic time.
+//! quantity. So it takes logarithmic time to find an entry's position, or the first entry that
+//! wants at most a given number of units.
 //!
 //! Nodes are removed when they become empty, and never merged. Entries mostly leave from the front.
 //!
-//! Invariant: a node's `from` is at most its first key, and above all keys of the nodes before it.
-//! The first child of a node is exempt, because it also takes all lower keys.
+//! Invariant: a node's `from` is at most its first key, and greater than all keys in earlier nodes.
+//! This does not hold for the first child of a node, because that child also receives lower keys.
 
 /// The most entries of a leaf, and the most children of any other node.
 const FANOUT: usize = 32;
@@ -111,7 +112,7 @@ impl EntryTree {
 
     /// The position of the entry with this key, from 1.
     pub(crate) fn position(&self, key: EntryKey) -> u32 {
-        // Count from the end. That is cheapest for a new entry, which is usually last.
+        // Count from the end, which is cheapest for a new entry because it is usually last.
         self.len - self.count_after(key)
     }
 

@@ -2,11 +2,12 @@
 //! list them.
 //!
 //! The orders of each pin and address form a singly linked list (a *chain*), newest first. A new
-//! order is added at the front without reading any other order, so grabs are not slowed down. To
-//! remove a purged order, only the newest entries are searched. If the order is not among them, the
-//! chain is truncated after those entries.
+//! order is added at the front without reading any other order, so grabs are not slowed down. When
+//! an order is purged, only the newest `CHAIN_SCAN_MAX` entries are searched for it. If the order
+//! is not among them, the chain is truncated after those entries.
 //!
-//! Invariant: a chain holds only orders of its promotion and its pin or address, each once.
+//! Invariant: all orders in a chain have the same promotion and the same pin or address. No order
+//! appears twice.
 
 use super::orders::{Line, NONE};
 use super::usage::Usages;

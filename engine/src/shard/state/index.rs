@@ -6,9 +6,9 @@
 //! the size of the partition. The entry is at its home or to the right of it. So a search scans
 //! right from the home until it meets a gap or a greater tag.
 //!
-//! An entry contains its tag, so a partition is resized by copying it in order, without reading any
-//! key. It grows by half each time. An entry is therefore copied two to three times on average, and
-//! no request waits for more than the resize of one small partition.
+//! An entry contains its tag, so a partition can be resized without reading any key: its entries
+//! are copied in order. A partition grows by 50 % each time, so an entry is copied two to three
+//! times on average. A request waits at most for the resize of one small partition.
 //!
 //! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
@@ -26,12 +26,11 @@ const SPILL: usize = 16;
 /// seven eighths full, and shrinks when it is less than one eighth full.
 const HOMES_MIN: usize = 16;
 
-/// How many cache lines a typical search or insertion reads, from the position that the hash points
-/// to.
+/// How many cache lines a typical search or insertion reads, starting at the key's home position.
 const LINES_AHEAD: usize = 2;
 
-/// Marks an empty position. It sorts after every entry. No entry equals it, because slots are below
-/// `u32::MAX`.
+/// Marks an empty position. This value sorts after every entry. No entry can equal it, because
+/// slots are below `u32::MAX`.
 const GAP: u64 = u64::MAX;
 
 /// An index of slots by the hash of their keys.
@@ -74,8 +73,8 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
 }
 
 /// Selects a partition by the lower bits of the hash. Keys are spread unevenly on purpose: the last
-/// partition gets twice as many as the first. So partitions grow at different times, and each can
-/// reuse the memory that the previous one freed.
+/// partition gets twice as many as the first. So the partitions grow at different times, and a
+/// growing partition can reuse the memory that the last resize freed.
 fn partition_of(hash: u64, partitions: usize) -> usize {
     let share = hash & 0xffff;
     let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
@@ -151,8 +150,7 @@ impl Index {
     /// Inserts a slot at the position where the search for its key ended.
     ///
     /// # Panics
-    /// If the index has changed since the search, so that the key would not be found at that
-    /// position.
+    /// If the index has changed since the search, and the position is no longer right for the key.
     pub(crate) fn fill(&mut self, Vacancy { hash, mut position }: Vacancy, slot: u32) {
         let partition = self.partition_mut(hash);
         let entry = entry_of(hash, slot);
@@ -189,7 +187,7 @@ impl Partition {
     /// Finds the position of the entry that has this tag (the upper half of the hash) and whose
     /// slot satisfies `is`. If there is none, returns the position at which to insert one.
     fn find(&self, tag: u32, mut is: impl FnMut(u32) -> bool) -> Result<usize, usize> {
-        // Entries with a smaller tag are less than this value. A gap never is.
+        // Every entry with a smaller tag is less than `least`. A gap is never less than it.
         let least = u64::from(tag) << 32;
         let mut position = self.home(tag);
         while self
@@ -238,8 +236,8 @@ impl Partition {
         self.entries = [&*self.entries, &[entry], &[GAP; SPILL]].concat().into();
     }
 
-    /// Removes an entry and shifts the following entries left, up to the next gap or the next entry
-    /// that is at its home.
+    /// Removes an entry and shifts the following entries left. Shifting stops at the next gap, or
+    /// at the next entry that is already at its home position.
     fn remove(&mut self, position: usize) {
         let at_home = |(position, entry): (usize, &u64)| {
             *entry == GAP || self.home(tag_of(*entry)) == position

@@ -1,8 +1,8 @@
 //! Inserts a shard's orders and buyers into the [Bloom filters](crate::key_filter).
 //!
 //! Invariant: the current filters contain every order of the shard. A rebuild fills the *next*
-//! filters, which will replace the current ones. They contain every order added since the rebuild
-//! began, and the orders in the slots scanned so far.
+//! filters, which will replace the current ones. The next filters contain every order added since
+//! the rebuild began, and the orders in the slots scanned so far.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! The usage that only some promotions need: grants by time for `period_ms`, units per key, and
-//! abandoned orders per pin.
+//! Usage that only some promotions need: the time of each grant (for `period_ms`), the units per
+//! key, and the abandoned orders per pin.
 //!
 //! Invariant: this usage is derived from the shard's orders and the current terms. An order is
 //! subtracted from the usage before the order changes, and added again afterwards.
@@ -21,13 +21,13 @@ use crate::shard::Shard;
 /// The grant time used for a waiting order, so that the order counts in every period.
 const WHILE_WAITING: UnixMs = UnixMs(u64::MAX);
 
-/// The usage of a shard for limits by period, by key and on abandoned orders.
+/// A shard's usage for three kinds of limit: per period, per key, and on abandoned orders.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LimitUsage {
     /// By promotion number, for exactly those promotions that have a period.
     pub(crate) periods: FxHashMap<u32, PeriodUsage>,
     periods_bytes: usize,
-    /// The keys of all promotions. The salt of a hash tells the promotions apart.
+    /// The usage per key, for all promotions. Each promotion salts its key hashes differently.
     pub(crate) keys: TimedUsage<KeyHash>,
     /// The number of abandoned orders, by the slot of a pin's usage. See `abandoned`.
     pub(crate) abandoned: BTreeMap<u32, u32>,
@@ -64,13 +64,13 @@ impl PeriodUsage {
 }
 
 impl Limits {
-    /// The time of the oldest grant that still counts at `now`.
+    /// The start of the limit period that ends at `now`. Earlier grants no longer count.
     pub(crate) fn period_start(&self, now: UnixMs) -> UnixMs {
         let period_ms = self.period_ms.unwrap_or(u64::MAX);
         UnixMs(now.0.saturating_add(1).saturating_sub(period_ms))
     }
 
-    /// Whether a change from `before` to these limits must index the promotion's orders again.
+    /// Whether changing the limits from `before` to `self` requires rebuilding the period index.
     pub(crate) fn reindexes_period(&self, before: &Limits) -> bool {
         self.period_ms.is_some()
             && (before.period_ms.is_none() || before.ipv6_prefix != self.ipv6_prefix)
@@ -123,7 +123,7 @@ impl Shard {
         count(self, true);
     }
 
-    /// Adds an order to the usage by period, key and abandonment, or subtracts it.
+    /// Adds an order to the usage per period, per key and of abandoned orders, or subtracts it.
     #[inline]
     pub(crate) fn count_for_limits(&mut self, slot: u32, add: bool) {
         if !(self.extras.is_empty() && self.limit_usage.periods.is_empty()) {
@@ -169,7 +169,8 @@ impl Shard {
         }
     }
 
-    /// The units of a live order's line by time: each addition, and the rest of the first grant.
+    /// Splits a live order line's units by when they were granted. Later additions come first,
+    /// newest first. Any remaining units belong to the original grant.
     fn grants_of(&self, slot: u32, line: Line) -> impl Iterator<Item = TimedUnits> {
         let order = self.orders.get(slot);
         let granted_at = match order.state() {
@@ -190,9 +191,9 @@ impl Shard {
         })
     }
 
-    /// Updates a promotion's period index after it was inserted or its limits changed from
-    /// `before`. Starting a period scans every order on the shard, which is acceptable for a rare
-    /// operator action.
+    /// Updates a promotion's period index after the promotion was inserted or its limits changed.
+    /// `before` holds the previous limits. Building the index scans every order on the shard, which
+    /// is acceptable for a rare operator action.
     pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
         let limits = &self.promotion_at(number).terms.limits;
         if limits.period_ms.is_none() {

@@ -1,7 +1,7 @@
-//! Usage per IPv6 network, for promotions that count all addresses with the same prefix as one.
+//! Usage per IPv6 network. A promotion with `ipv6_prefix` counts all addresses of a network as one.
 //!
-//! Invariant: only such promotions have networks. A network's units are the sum over the live
-//! orders of its addresses.
+//! Invariant: only such promotions have entries. A network's units are the sum over all orders from
+//! its addresses that count towards limits.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -70,7 +70,8 @@ impl Shard {
         }
     }
 
-    /// The units in a promotion's live orders from this address, or from its network if it has one.
+    /// The units that count towards a promotion's limit for this address. If the promotion groups
+    /// the address into a network, the units of the whole network are returned.
     pub(crate) fn units_from(&self, promotion: u32, ip: IpAddr) -> u32 {
         match self.network_from(promotion, ip) {
             Some(network) => {
@@ -81,7 +82,8 @@ impl Shard {
         }
     }
 
-    /// The usage slot of this address, or the slots of all addresses in its network if it has one.
+    /// The usage slot of this address. If the promotion groups the address into a network, the
+    /// slots of all addresses in that network are returned.
     pub(crate) fn entries_from(&self, promotion: u32, ip: IpAddr) -> impl Iterator<Item = u32> {
         let network = self.network_from(promotion, ip);
         let alone = match network {

@@ -1,7 +1,8 @@
 //! Order slots of 56 bytes each, and the intrusive linked lists that group them by deadline.
 //!
-//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise. A
-//! waiting order reuses the two link words for its ticket, and a closed order for its closing time.
+//! An order is in exactly one deadline list while it is tentative or held, and in none otherwise.
+//! Other orders reuse the two link words: a waiting order stores its ticket there, and a closed
+//! order stores its closing time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -48,8 +49,8 @@ pub(crate) fn stored_remaining(remaining: u64) -> u32 {
 pub(crate) struct OrderSlot {
     /// Time of the grant (upper 48 bits), then flags: see the accessors.
     stamp: u64,
-    /// While the order has a deadline, its links in the deadline list. Otherwise the low and high
-    /// halves of its ticket or its closing time.
+    /// While the order has a deadline, these are its links in the deadline list. Otherwise they
+    /// hold the low and high halves of its ticket or of its closing time.
     links: [u32; 2],
     pub(crate) id: TextAddress,
     /// From the grant to the payment deadline, in milliseconds.
@@ -68,7 +69,8 @@ const CART: u64 = 1 << 9;
 const MORE_LINES: u64 = 1 << 10;
 const EXTRAS: u64 = 1 << 11;
 const IN_DRAW: u64 = 1 << 12;
-/// A three-bit field: 0 if the order has no `Listing`, or else the listing's encoded stage plus 1.
+/// The offset of a three-bit field. The field is 0 if the order has no `Listing`. Otherwise it is
+/// the listing's encoded stage plus 1.
 const LISTING_SHIFT: u32 = 13;
 
 const REASONS: [ReturnReason; 5] = [
@@ -110,7 +112,7 @@ impl OrderSlot {
         self.granted_at().plus_ms(u64::from(self.pay_within_ms))
     }
 
-    /// The channel, unless it is a declared one. Those are in `Shard::declared_channels`.
+    /// The order's channel, or `None` for a declared channel. See `Shard::declared_channels`.
     pub(crate) fn built_in_channel(&self) -> Option<Channel> {
         let index = (self.stamp >> CHANNEL_SHIFT & FIELD) as usize;
         Channel::ALL.get(index).copied()
@@ -216,7 +218,7 @@ struct DeadlineBucket {
 pub(crate) struct Deadlines {
     by_number: BTreeMap<u64, u32>,
     buckets: Slab<DeadlineBucket>,
-    /// Caches the last bucket used, because grabs that arrive together usually share it.
+    /// Caches the last bucket used, because grabs that arrive together usually share a bucket.
     latest: Option<(u64, u32)>,
 }
 
@@ -234,7 +236,7 @@ impl Deadlines {
         }
     }
 
-    /// Puts an order into the list of `at`.
+    /// Adds an order to the list of the bucket for the deadline `at`.
     pub(crate) fn link(&mut self, orders: &mut Slab<OrderSlot>, slot: u32, at: UnixMs) {
         let number = bucket_number(at);
         let bucket = match self.latest {

@@ -88,8 +88,8 @@ impl<'a> Prefetcher<'a> {
         self.grab(shard, &order.order_id, &buyer.pin, buyer.ip, promotions);
     }
 
-    /// Loads all collected locations. Index partitions and promotions come first, because they
-    /// point to the entries and the terms.
+    /// Loads all collected locations. Index partitions and promotions are loaded first, because
+    /// they hold the pointers to the index entries and to the terms.
     pub fn fetch(&self) {
         let searches = || self.searches.iter().copied();
         let filters = self.filters.iter();
@@ -123,7 +123,7 @@ impl<'a> Prefetcher<'a> {
         self.order(shard, order_id);
         let (ip, bytes) = ip_bytes(ip);
         let ip = &ip[..bytes];
-        // The ids are not compared, because that would be a cache miss. A wrong match is harmless.
+        // Comparing the promotion ids would cost a cache miss. A wrong match is harmless.
         let hashes = promotions.map(|id| shard.hasher.hash(id.as_bytes()));
         for number in hashes.filter_map(|hash| shard.promotion_index.find(hash, |_| true)) {
             let pin = shard.pins.search(&shard.hasher, number, pin.as_bytes());

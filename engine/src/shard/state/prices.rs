@@ -9,13 +9,13 @@ use crate::order::{GrantedItem, UnitPrice};
 use crate::promotion::Terms;
 use crate::shard::Shard;
 
-/// No price; others are numbered from 1.
+/// The price number that means "no price". Real prices are numbered from 1.
 const NO_PRICE: u32 = 0;
 
 /// Every distinct price that a promotion of this shard has had.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PriceTable {
-    /// Indexed by price number. The numbers start at 1.
+    /// The prices. Price number `n` is at index `n - 1`.
     all: Vec<UnitPrice>,
     numbers: BTreeMap<UnitPrice, u32>,
     /// The number of the current price, by promotion number.

@@ -2,8 +2,8 @@
 //! many promotions of one kind do not slow down work on the other.
 //!
 //! Invariants:
-//! - The most recently freed number is reused first, so a revert gives every promotion its old
-//!   number.
+//! - The most recently freed number is reused first. So reverting a removal gives the promotion its
+//!   old number again.
 //! - A promotion is in the lists of its stage, and in no others.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,15 +43,16 @@ impl PromotionStage {
     }
 }
 
-/// All promotions of a shard. To change a promotion's terms, close or reopen it, or count its
-/// revenue, call [`Promotions::unlist`] before and [`Promotions::list`] afterwards.
+/// All promotions of a shard. Some changes affect the indexes: changing a promotion's terms,
+/// closing or reopening it, and counting its revenue. Call [`Promotions::unlist`] before such a
+/// change and [`Promotions::list`] after it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
     slots: Vec<Slot>,
     free: Vec<u32>,
     /// Indexed by [`PromotionStage`].
     lists: [Lists; 3],
-    /// Promotions that were closed because they reached their end time, sorted by that time.
+    /// Promotions that were closed because they reached their end time, sorted by end time.
     timed_out: BTreeSet<(UnixMs, u32)>,
     /// Open promotions with a pending draw, sorted by its time.
     draws: BTreeSet<(UnixMs, u32)>,
@@ -74,8 +75,8 @@ struct Slot {
 #[derive(Debug, Clone, Default)]
 struct Lists {
     by_id: BTreeMap<PromotionId, u32>,
-    /// Open promotions that have an end, by end time. Closed promotions without orders, by closing
-    /// time.
+    /// In the open stage: the promotions that have an end time, sorted by that time. In a closed
+    /// stage: the promotions that have no orders, sorted by closing time.
     by_time: BTreeSet<(UnixMs, u32)>,
 }
 
@@ -123,8 +124,7 @@ impl Promotions {
         due.map(|(_, number)| &self[*number as usize])
     }
 
-    /// Promotions that were closed because they reached their end time, and whose end time is after
-    /// `time`.
+    /// The promotions whose end time is after `time`, but that were already closed for reaching it.
     pub(crate) fn timed_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
         let after = self.timed_out.range((time.plus_ms(1), 0)..);
         after.map(|(_, number)| &self[*number as usize])
@@ -251,7 +251,7 @@ impl Promotions {
         (reason == CloseReason::Ended && at >= ends_at).then_some((ends_at, number))
     }
 
-    /// The lists that a promotion belongs to, and under which id and time.
+    /// The lists that a promotion belongs in, and its keys in them: its id and its time.
     fn listing(&mut self, number: u32) -> (&mut Lists, PromotionId, Option<UnixMs>) {
         let promotion = &self[number as usize];
         let is_empty = !self.has_orders(number);

@@ -1,7 +1,7 @@
 //! Estimates the memory of a shard from the lengths of its tables.
 //!
-//! Invariant: the estimate visits no order and no promotion, and ignores free slots. So it is the
-//! size of a fresh copy, and it falls as soon as orders are purged.
+//! Invariant: the estimate visits no order and no promotion, and ignores free slots. So it gives
+//! the size of a fresh copy of the shard, and falls as soon as orders are purged.
 
 use super::entry_tree::EntryKey;
 use super::index::INDEX_BYTES_PER_ENTRY;
@@ -12,13 +12,14 @@ use crate::order::{AsGranted, GrantedItem, OrderExtras, SubOrderLink};
 use crate::promotion::Promotion;
 use crate::shard::Shard;
 
-/// An entry of `Shard::networks`: its share of a tree node, and the smallest set of addresses.
+/// The bytes for one entry of `Shard::networks`. They cover the entry's share of a tree node, and
+/// an address set of the minimum size.
 const NETWORK_BYTES: usize = 160;
 
 /// A promotion is stored in its shard, in the read view and in several lists.
 const PROMOTION_BYTES: usize = 3 * size_of::<Promotion>();
 
-/// The bytes of a hash map or a tree. Either is about half full after it has grown.
+/// The estimated bytes of a hash map or a tree. Both are about half full after they have grown.
 pub(super) fn entries_bytes<T>(entries: usize) -> usize {
     2 * entries * size_of::<T>()
 }

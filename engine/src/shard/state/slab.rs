@@ -1,5 +1,5 @@
-//! Slots addressed by 32-bit numbers, in chunks that never move: growing copies nothing, so no
-//! request waits for a large table to be copied.
+//! Slots addressed by 32-bit numbers. They are stored in chunks that never move, so no request
+//! waits for a large table to be copied when it grows.
 
 use super::chunk::{Chunks, FreeSlots};
 

@@ -7,8 +7,8 @@ use std::ops::Index;
 
 use fxhash::FxHashMap;
 
-/// The slots that one hash table covers. It is the capacity of a table with 512 buckets, so the
-/// table wastes no memory when every order has a value.
+/// The number of slots that one hash table covers. This equals the capacity of a table with 512
+/// buckets, so the table wastes no memory when every order has a value.
 const CHUNK_SLOTS: usize = 448;
 
 #[derive(Debug, Clone)]

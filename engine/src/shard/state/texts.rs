@@ -9,8 +9,8 @@ const STEP: usize = 4;
 /// The number of size classes for short strings: up to 4, 8, … 60 bytes.
 const SHORT_CLASSES: usize = 15;
 
-/// The maximum lengths of the long classes. Long ids are rare, so these classes are further apart,
-/// and each string is preceded by its length.
+/// The maximum string length of each long size class. Long ids are rare, so these classes are
+/// further apart. Each long string is stored with a length prefix.
 const LONG_TEXTS: [usize; 4] = [64, 80, 104, 128];
 
 const CHUNK_TEXTS: usize = 1024;
@@ -103,9 +103,9 @@ impl Texts {
         }
     }
 
-    /// Whether the strings of one more record fit, whatever their lengths. Order ids, pins and
-    /// addresses of the same length share a class, so a class can fill up before the shard reaches
-    /// its order limit.
+    /// Whether there is space for the strings of one more record, whatever their lengths. Order
+    /// ids, pins and addresses of the same length share a size class. So a class can fill up before
+    /// the shard reaches its order limit.
     pub(crate) fn has_capacity(&self) -> bool {
         let room = |class: &Class| {
             self.class_texts_max - class.used as usize + class.free.len() >= RECORD_TEXTS_MAX

@@ -1,8 +1,8 @@
 //! Usage with the time of each grant, so that the units of any recent period can be summed.
 //!
-//! Invariant: the content depends only on the current set of grants. Nothing is dropped as time
-//! passes. So no grant is missing after a revert, a change to a longer period, or a clock step
-//! back.
+//! Invariant: the content depends only on the current set of grants. Old grants are not dropped as
+//! time passes. So none is missing after a revert, after the period is made longer, or after the
+//! clock is set back.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,8 @@ pub(crate) struct TimedUsage<B> {
 #[derive(Debug, Default)]
 struct Total {
     units: u64,
-    /// Caches the last query, so that the next one reads only the grants that have left the period
-    /// since. It is atomic only so that several threads can read a shard.
+    /// Caches the last query. The next query then reads only the grants between the old and the new
+    /// start of the period. It is atomic only so that several threads can read a shard.
     earlier: AtomicCell<Earlier>,
 }
 

@@ -1,9 +1,9 @@
 //! Usage per promotion and pin or IP address: the units in live orders, and the number of orders
 //! that expired unpaid.
 //!
-//! Invariant: an entry's `units` is the sum over the live orders of its promotion and key. `unpaid`
-//! is the number of its expired orders that are not purged yet. The entry exists while any order
-//! refers to it, live or not, because orders store their pin and address here.
+//! Invariant: an entry's `units` is the sum over its orders that count towards limits. `unpaid` is
+//! the number of its expired orders that are not purged yet. An entry exists while any order refers
+//! to it, even a returned order, because the entry stores that order's pin or address.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -171,8 +171,8 @@ impl Usages {
         self.len() * (size_of::<Usage>() + super::index::INDEX_BYTES_PER_ENTRY)
     }
 
-    /// Adds units to an entry. Stock does not bound the units of waiting orders, so the sum may
-    /// wrap. While a limit is in effect, the limit prevents that.
+    /// Adds units to an entry. Waiting orders are not bounded by the stock, so the sum may wrap
+    /// around. That cannot happen while a purchase limit is in effect.
     pub(crate) fn add(&mut self, slot: u32, units: u32) {
         let usage = self.slots.get_mut(slot);
         usage.units = usage.units.wrapping_add(units);

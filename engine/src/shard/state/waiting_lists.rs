@@ -1,9 +1,9 @@
 //! The waiting orders of a shard, indexed by promotion.
 //!
-//! The entries of a draw are sorted by their rank from the start. So the draw itself only reveals
-//! the order, and takes constant time.
+//! The entries of a draw are sorted by their random rank as they are inserted. So the draw itself
+//! only reveals the ranking, and takes constant time.
 //!
-//! Invariant: the index is a function of the waiting orders. A list exists while it has an entry.
+//! Invariant: the index depends only on the waiting orders. A list exists while it has an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +23,10 @@ const MOVED: u64 = 0;
 pub(crate) struct WaitingLists {
     /// By promotion number.
     lists: BTreeMap<u32, WaitingEntries>,
-    /// By the number of a pool on this shard: each member that has entries, with its entry count.
+    /// By the number of a pool on this shard: the pool's members that have waiting entries, and how
+    /// many entries each has.
     members: BTreeMap<u32, BTreeMap<PromotionId, u32>>,
-    /// Every entry: the slot of its pin's usage, and its own slot.
+    /// One pair for each waiting entry: the slot of its pin's usage, and its order slot.
     by_pin: BTreeSet<(u32, u32)>,
 }
 
@@ -105,7 +106,7 @@ impl EntryKey {
 
 impl Shard {
     /// Adds a waiting sub-order to the index, or removes it. The first line of the first sub-order
-    /// is the item. All other lines are its pools.
+    /// is the requested item. All other lines belong to that item's pools.
     pub(crate) fn index_waiting(&mut self, slot: u32, ticket: Ticket, add: bool) {
         let order = *self.orders.get(slot);
         let item = order.line;
@@ -141,8 +142,8 @@ impl Shard {
         }
     }
 
-    /// The position of a first sub-order on its waiting list. `None` if it does not wait, or if
-    /// the draw is pending.
+    /// The position of an order on its waiting list. `slot` is its first sub-order. `None` if the
+    /// order is not waiting, or if the draw is pending.
     pub(crate) fn position_at(&self, slot: u32) -> Option<u32> {
         let order = self.orders.get(slot);
         let OrderState::Waiting { ticket } = order.state() else {
@@ -164,7 +165,7 @@ impl Shard {
             return EntryKey { rank, slot };
         }
         let order = self.orders.get(slot);
-        // Only a state that was rebuilt from edited tables can lack the draw.
+        // The draw can be missing only if the state was rebuilt from SQL tables that were edited.
         let draw = self.promotion_at(order.line.promotion).terms.draw;
         let draw = draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
         let hash = draw.rank(self.texts.get(order.id));
