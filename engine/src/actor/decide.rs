@@ -1,12 +1,13 @@
 //! The job in which the actors decide the commands in their queues.
 //!
-//! A command that requires several shards, such as a cart, is in the queue of each. It acts as a
-//! barrier: an actor that reaches it parks there. The thread that brings the last actor decides the
-//! command over all of them and makes the others ready again. No thread blocks.
+//! A command that requires several shards, such as a cart, is in the queue of each shard. The
+//! command acts as a barrier: an actor that reaches it is parked. The thread that runs the last
+//! actor to arrive decides the command. It then makes the other actors ready again. No thread
+//! blocks.
 //!
 //! Invariant: all queues are in the order of the batch. The earliest undecided command is therefore
-//! at the front of all its queues, so the job cannot deadlock, and its results are those of
-//! deciding the commands one after the other.
+//! at the front of all its queues, so the job cannot deadlock. The results are the same as if the
+//! commands were decided one after the other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -164,7 +165,7 @@ impl DecideJob {
             Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
-        // Both obstacles are temporary, and the router retries the command.
+        // Both conditions are temporary, so reply `unavailable`. The router then retries.
         let (first_shard, first) = &records[0];
         if !context.allows(records) || shards.shard(*first_shard).interrupts_dismissal(first) {
             return Ok(Err(Refusal::Unavailable));

@@ -1,7 +1,8 @@
 //! Holds the actors of a job while no thread is running them.
 //!
 //! Invariant: an actor is either in its slot or owned by exactly one thread. A thread may take an
-//! actor only after it has cleared the actor's `ready` bit, or if it reached a barrier last.
+//! actor in two cases: the thread has cleared the actor's `ready` bit, or the thread was the last
+//! to reach the barrier at which the actor is parked.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -48,8 +49,8 @@ impl RunQueue {
         actors.extend(self.present.iter().map(|index| self.take(index)));
     }
 
-    /// Takes the first ready actor at or after `preferred` and passes it to `run`, which must
-    /// [park](RunQueue::park) or [finish](RunQueue::finish) it.
+    /// Takes the first ready actor at or after `preferred` and passes it to `run`. `run` must
+    /// [park](RunQueue::park) or [finish](RunQueue::finish) the actor.
     pub(super) fn step(&self, preferred: ShardIndex, run: impl FnOnce(Box<ShardActor>)) -> Step {
         loop {
             let ready = self.ready.load(Ordering::Relaxed);

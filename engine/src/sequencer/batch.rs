@@ -14,18 +14,18 @@ use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {
-    /// Whether a batch may start: this node is in a write session, and few enough change sets are
-    /// pending. Otherwise requests queue up in the mailbox, so batches grow with the load.
+    /// Whether a batch may start. This node must be in a write session, with only a few change sets
+    /// pending. Until then, requests queue up in the mailbox, so batches grow with the load.
     pub fn ready(&self) -> bool {
         self.write_session.is_some() && self.pending.len() < ENTRIES_IN_FLIGHT_MAX
     }
 
-    /// Whether `queued` commands are worth a log entry of their own now.
+    /// Whether to propose a log entry for `queued` commands now, instead of waiting for more.
     ///
     /// Each log entry has a fixed cost on every replica, so commands are batched. While more than
-    /// [`UNCOMMITTED_CHANGES_FEW`] changes are uncommitted, the sequencer waits until half as many
-    /// commands are queued. Each commit lowers that threshold, so the wait ends at the latest when
-    /// the entries now in flight are resolved.
+    /// [`UNCOMMITTED_CHANGES_FEW`] changes are uncommitted, the sequencer waits until `queued` is
+    /// at least half the number of uncommitted changes. Each commit lowers that threshold, so the
+    /// wait ends at the latest when the entries now in flight are resolved.
     pub fn should_propose(&self, queued: usize) -> bool {
         let uncommitted: usize = self.pending.iter().map(|pending| pending.changes).sum();
         uncommitted <= UNCOMMITTED_CHANGES_FEW || 2 * queued >= uncommitted
@@ -33,9 +33,9 @@ impl<R> Sequencer<R> {
 
     /// Starts a batch.
     ///
-    /// If the clock was set back a little, time pauses until the clock has caught up. If it was set
-    /// back a lot, the earlier time is assumed to have been wrong, and the new time is used at
-    /// once.
+    /// If the clock was set back a little, the batch time stays the same until the clock has caught
+    /// up. If the clock was set back a lot, the last batch's time is assumed to have been wrong,
+    /// and the new time is used at once.
     pub fn begin_batch(&mut self, context: DecisionContext) {
         let last = self.batch.context.now;
         let was_corrected = context.now.plus_ms(CLOCK_PAUSE_MS_MAX) < last;
@@ -58,8 +58,8 @@ impl<R> Sequencer<R> {
         &self.batch.context
     }
 
-    /// Whether the batch may have reached the size limit of a change set. Undecided commands count
-    /// with their maximum size, so there may be space again after [`Sequencer::decide`].
+    /// Whether the batch may have reached the size limit of a change set. Undecided commands are
+    /// counted at their maximum size, so there may be space again after [`Sequencer::decide`].
     pub fn batch_full(&self) -> bool {
         let mut size = self.batch.size;
         size += self.submitted.size_max;
@@ -68,9 +68,9 @@ impl<R> Sequencer<R> {
 
     /// Ends the batch. Its accepted changes become one change set, which is pending from now on.
     ///
-    /// `has_lease` is whether this node holds the leader lease, checked after all commands were
-    /// decided. Without the lease, a reply becomes `unavailable` unless this batch has a record. In
-    /// that case, the commit proves that this node was still the leader.
+    /// `has_lease` is whether this node held the leader lease after all commands were decided. If
+    /// this batch has a record, its commit proves that this node was still the leader. With neither
+    /// a lease nor a record, the replies become `unavailable`.
     pub fn end_batch(&mut self, has_lease: bool) {
         self.release_awaiting_lease(has_lease);
         let Some(write_session) = self.write_session.filter(|_| !self.batch.is_empty()) else {
@@ -122,7 +122,7 @@ impl<R> Sequencer<R> {
     }
 
     /// Accepts a change that the leader makes without a command, such as an expiry. If some node
-    /// could not read its records, the change is postponed until all nodes can.
+    /// could not read the records, the change is postponed until all nodes can read them.
     pub(super) fn accept(&mut self, records: &Records) -> Result<(), Fatal> {
         if records.is_empty() || !self.batch.context.allows(records) {
             return Ok(());
@@ -137,14 +137,15 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Like [`Sequencer::accept`], and returns the number of items that it added to the change set.
+    /// Like [`Sequencer::accept`], but also returns the number of items added to the change set.
     pub(super) fn accept_items(&mut self, records: &Records) -> Result<usize, Fatal> {
         let before = self.batch.size.items;
         self.accept(records)?;
         Ok(self.batch.size.items - before)
     }
 
-    /// Adds the order details of a change that was just accepted, if it closes an order.
+    /// If the change that was just accepted closes an order, adds the order's details to the log
+    /// entry.
     fn describe(&mut self, records: &Records) {
         let (context, (shard, first)) = (&self.batch.context, &records[0]);
         let closes_order = matches!(
@@ -162,9 +163,9 @@ impl<R> Sequencer<R> {
 
     /// Releases the replies that were decided before the batch had a record.
     ///
-    /// Such a reply is valid only if this node was still the leader. Either the lease or the commit
-    /// of this batch's change set proves that. The commit of an earlier change set is no proof: a
-    /// new leader may commit that change set and sell more units.
+    /// Such a reply is valid only if this node was still the leader when it decided the reply. The
+    /// lease proves that, and so does the commit of this batch's change set. The commit of an
+    /// earlier change set is no proof: a new leader may have committed it and sold more units.
     fn release_awaiting_lease(&mut self, has_lease: bool) {
         let replies = self.batch.awaiting_lease.drain(..);
         match self.pending.back_mut() {

@@ -43,7 +43,7 @@ impl<R> Default for Submitted<R> {
     }
 }
 
-/// The result of planning, besides the actors' queues.
+/// The result of the planning step. That step also fills the actors' queues.
 struct Plan {
     /// For each command, the actor that will store its outcome.
     outcome_holders: Vec<ShardIndex>,
@@ -121,8 +121,8 @@ impl<R> Sequencer<R> {
                 ties_shards,
             } in unit
             {
-                // The shards were found before any submitted command was decided. An earlier
-                // command may tie more shards together, by setting pools or joining a waiting list.
+                // `task.required` predates the commands of this call. An earlier command of the
+                // call may tie more shards together, by setting pools or joining a waiting list.
                 if tied.intersects(task.required) {
                     task.required |= tied;
                 }
@@ -130,8 +130,8 @@ impl<R> Sequencer<R> {
                     tied |= task.required;
                 }
                 if let Some(key) = order_key {
-                    // The shards were found before any submitted command was decided. An earlier
-                    // submitted command may still create this order, on any shard that it requires.
+                    // The order was looked up before any command of this call was decided. An
+                    // earlier command may still create the order, on any of that command's shards.
                     let earlier = earlier.shards_mut(key);
                     task.order_shards |= *earlier;
                     task.required |= task.order_shards;
@@ -186,7 +186,7 @@ impl<R> Sequencer<R> {
     }
 }
 
-/// For each order id, the shards that earlier commands required in this call of `decide`.
+/// For each order id, the shards required by earlier commands with that id in this `decide` call.
 ///
 /// It is a hash table with linear probing that stores only a part of each hash. If two ids are
 /// mistaken for each other, a command requires more shards than necessary, which is harmless.
@@ -198,7 +198,8 @@ impl EarlierCommands {
         EarlierCommands(vec![(0, ShardMask::NONE); slots])
     }
 
-    /// The entry of a key. The caller must add at least one shard, which marks the slot as taken.
+    /// The entry of a key. The caller must add at least one shard, because an empty mask means that
+    /// the slot is free.
     fn shards_mut(&mut self, Key(hash): Key) -> &mut ShardMask {
         let (fingerprint, last) = ((hash >> 48) as u16, self.0.len() - 1);
         let mut slot = hash as usize & last;

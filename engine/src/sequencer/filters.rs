@@ -11,35 +11,36 @@ use crate::change_set::ChangeSetId;
 use crate::key_filter::{CHUNK_KEYS, Filters};
 use crate::shard::Shard;
 
-/// The filters are rebuilt when one has more levels than this. Each level adds up to 0.3 % of false
-/// positives and a cache miss. The key count can grow about tenfold between rebuilds.
+/// The filters are rebuilt when one has more levels than this. Each level adds a cache miss, and up
+/// to 0.3 % to the false positive rate. The key count can grow about tenfold between rebuilds.
 const LEVELS_MAX: usize = 3;
 
-/// The filters are rebuilt above this many keys per order. An order has three: id, pin and ip.
+/// The filters are rebuilt if they hold more keys per order than this. An order has three keys: its
+/// id, pin and IP address.
 const KEYS_PER_ORDER_MAX: u64 = 6;
 
-/// A rebuild for purged keys waits until it can remove one key for this many order slots. It scans
-/// every slot, and after a large sale most slots are empty.
+/// A rebuild scans every order slot, and after a large sale most slots are empty. So a rebuild that
+/// removes purged keys waits until there is at least one such key per this many slots.
 const SLOTS_PER_KEY_MAX: u64 = 4;
 
 /// Order slots scanned in one step. That takes about as long as a batch of a few hundred grabs.
 const STEP_SLOTS: u32 = 1024;
 
-/// Chunks of the new filters that are allocated in one step. That takes about as long as a scan.
+/// The chunks of the new filters that one step allocates. It takes about as long as a scan step.
 const STEP_CHUNKS: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Rebuild {
     filters: Filters,
     /// For each shard, the end of the slots to scan. `None` while the filters are being allocated.
-    /// After that, the shards insert their new orders themselves.
+    /// Later orders need no scan, because each shard inserts them into the new filters.
     ends: Option<Vec<u32>>,
     /// The shard and the order slot to continue at.
     shard: usize,
     slot: u32,
-    /// The newest change set that was pending when the rebuild last scanned orders. The switch to
-    /// the new filters waits for it: the scan misses the orders that it purges, and they exist
-    /// until it commits.
+    /// The newest change set that was pending during the last scan step. The new filters are used
+    /// only after it is resolved. The scan misses orders that a pending change set has purged, but
+    /// those orders must stay in the filters until the purge is committed.
     waits_for: Option<ChangeSetId>,
 }
 

@@ -18,11 +18,11 @@ use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 /// How many commands a thread takes at a time: enough for their cache misses to overlap.
 const WORK_UNIT_COMMANDS: usize = 64;
 
-/// A command with the shards that it requires, as found before any submitted command is decided.
+/// A command and its required shards. They are found before any submitted command is decided.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoutedCommand {
     pub(super) task: Task,
-    /// The hash of its order id, if it is about an order.
+    /// The hash of the command's order id, if it has one.
     pub(super) order_key: Option<Key>,
     /// Whether this command may tie its shards together, so that later commands need all of them.
     pub(super) ties_shards: bool,
@@ -31,7 +31,7 @@ pub(super) struct RoutedCommand {
 /// The job that finds the shards for the submitted commands.
 pub(super) struct FindShardsJob {
     chunks: Arc<Vec<CommandChunk>>,
-    /// The threads read all shards. The sequencer takes the actors back when the job is done.
+    /// The threads only read the shards. The sequencer takes the actors back when the job is done.
     actors: RwLock<Actors>,
     order_filter: Arc<KeyFilter>,
     work_units: Vec<WorkUnit>,

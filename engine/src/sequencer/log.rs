@@ -15,8 +15,9 @@ use crate::replica::{Replica, Updates};
 use crate::shard::Shard;
 
 impl<R> Sequencer<R> {
-    /// Handles committed change sets, each with its log index. The actors apply the change sets of
-    /// other nodes in parallel, and readers see only the state after the last one.
+    /// Handles committed change sets, each with its log index. Change sets that other nodes
+    /// proposed are applied by the actors in parallel. Readers see only the state after the last
+    /// one.
     pub fn handle_change_sets(&mut self, mut change_sets: &[(u64, Bytes)]) -> Result<(), Fatal> {
         let Some(&(last_index, _)) = change_sets.last() else {
             return Ok(());
@@ -37,8 +38,9 @@ impl<R> Sequencer<R> {
                 self.abort_pending()?;
                 break;
             } else {
-                // A skipped change set: its predecessor was never committed, or comes later. If
-                // this node proposed the change set, no other event will report the skip.
+                // Every replica skips this change set, because its predecessor was never committed
+                // or is later in the log. If this node proposed the change set, no other event
+                // reports the skip, so handle it as a refusal here.
                 self.replica.skipped_entries.push(index);
                 self.handle_refused(change_set_id)?;
             }
@@ -56,8 +58,8 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a committed no-op entry. The log is in term order, so no pending change set can
-    /// follow it.
+    /// Handles a committed no-op entry. The log is ordered by Raft term, so no pending change set
+    /// can be committed after this entry.
     ///
     /// If this node proposed the entry as leader, `write_session` is a fresh random id, and a write
     /// session starts.
@@ -97,9 +99,8 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Handles a proposal that Raft refused to append, or that is skipped in the log. Each change
-    /// set depends on the one before it, so neither this change set nor any later pending change
-    /// set can take effect.
+    /// Handles a change set that Raft refused to append, or that the replicas skip. Each change set
+    /// depends on the previous one, so no later pending change set can take effect either.
     pub fn handle_refused(&mut self, change_set_id: ChangeSetId) -> Result<(), Fatal> {
         let Some(position) = self
             .pending

@@ -1,6 +1,6 @@
 //! Changes that the leader makes without a command: expiring unpaid orders, ending promotions,
-//! counting earlier revenue and purging what is past its retention. The sequencer's thread decides
-//! them.
+//! counting the revenue of old promotions, and purging data whose retention has passed. The
+//! sequencer's thread decides these changes.
 //!
 //! Invariant: each batch does a bounded amount of this work, because the grabs in the same log
 //! entry wait for it.
@@ -18,7 +18,7 @@ use crate::protocol;
 use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ShardSet};
 
-/// A batch with fewer records than this may expire as many orders as a batch without commands.
+/// A batch with fewer records than this counts as idle, and gets the larger expiry budget.
 const FEW_RECORDS: usize = 64;
 
 /// If a batch purges this many orders and promotions, more are likely to be due.
@@ -47,7 +47,7 @@ impl<R> Sequencer<R> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
-        // Expiry may write as many records as the commands did, so that it keeps up with sales.
+        // The budget grows with the batch's record count, so that expiry keeps up with sales.
         let mut budget = match self.batch.size.records {
             ..FEW_RECORDS => EXPIRY_BUDGET_IDLE,
             records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
@@ -67,8 +67,7 @@ impl<R> Sequencer<R> {
     }
 
     /// Ends promotions and purges old data, up to a budget. Call it within a batch, a few times a
-    /// second. Returns whether there is more to purge, in which case the next call should come
-    /// sooner.
+    /// second. Returns true if there is more to purge. The next call should then come sooner.
     pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(false);
@@ -90,10 +89,10 @@ impl<R> Sequencer<R> {
         Ok(!may_purge || orders + promotions >= MANY_PURGED)
     }
 
-    /// Reopens promotions that a wrong clock has ended, while the batch's change set has space.
+    /// Reopens promotions that a wrong clock ended too early. Stops when the change set is full.
     ///
-    /// `latest` is the batch's time, or a later time that is known to have passed. Without it, a
-    /// clock that is far behind could reopen a finished sale.
+    /// `latest` is the batch's time, or a later time that is known to have passed. It prevents a
+    /// node whose clock is far behind from reopening a finished sale.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
@@ -114,8 +113,9 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Counts the revenue of promotions that were created before the cluster wrote bookings, once
-    /// the protocol allows it. Returns false if the next batch has to continue.
+    /// Counts the revenue of promotions that were created before the cluster wrote bookings. Does
+    /// nothing until the protocol version supports bookings. Returns false if the count is
+    /// unfinished and the next batch must continue it.
     fn count_earlier_revenue(&mut self) -> Result<bool, Fatal> {
         if self.batch.context.protocol_version < protocol::EXACT_MONEY {
             return Ok(true);
@@ -172,8 +172,8 @@ impl<R> Sequencer<R> {
         Ok(orders.sum())
     }
 
-    /// Purges promotions of a shard until the batch's change set reaches its size limit for
-    /// promotion terms. Returns how many it purged.
+    /// Purges promotions of a shard until the batch's change set is full. Each record includes the
+    /// promotion's terms, which count towards the size limit. Returns the number purged.
     fn purge_promotions(
         &mut self,
         shard: ShardIndex,
@@ -197,8 +197,8 @@ impl<R> Sequencer<R> {
         Ok(promotions)
     }
 
-    /// All shards, starting with a different one in each batch. A shard with much to do then cannot
-    /// use up the budget every time.
+    /// All shards, starting with a different one in each batch. This prevents one busy shard from
+    /// using up the budget every time.
     fn shards_round_robin(&self) -> impl Iterator<Item = ShardIndex> + use<R> {
         let (count, first) = (self.replica.actors.len(), self.first_to_expire);
         (first..count).chain(0..first).map(ShardIndex::from_index)

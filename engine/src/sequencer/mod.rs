@@ -1,12 +1,12 @@
 //! The sequencer: puts commands in order, runs the shard actors that decide them, and proposes the
 //! results to the log. It is a pure state machine.
 //!
-//! Its caller is the sequencer's task in the `raft` crate, which feeds it two streams. The log
-//! delivers committed entries and the results of proposals (`log`). Clients send commands in small
-//! chunks, which are decided in batches (`batch`, `dispatch`). Everything that a batch accepts
-//! becomes one *change set*, which is proposed as one log entry.
+//! The caller is the sequencer's task in the `raft` crate. It passes in two kinds of input. The log
+//! delivers committed entries and the results of proposals (see `log`). Clients send commands in
+//! small chunks, which are decided in batches (see `batch` and `dispatch`). All changes that a
+//! batch accepts form one *change set*, which is proposed as one log entry.
 //!
-//! The shards are ahead of the log by the *pending* change sets, so replies wait:
+//! A change set is *pending* until it is committed. The shards apply it at once, so replies wait:
 //!
 //! - The reply to an accepted command waits until its change set is committed.
 //! - A refusal, an idempotent replay or a read waits for the change sets that were pending when it
@@ -37,8 +37,8 @@ use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, Replica, Updates};
 use crate::shard::{DecisionContext, ListRef, ViewUpdate};
 
-/// An action that the caller must perform, in the order in which it was queued. `R` is the caller's
-/// handle for replying to one chunk.
+/// An action that the caller must perform. Actions must be performed in queue order. `R` is the
+/// caller's handle for replying to one chunk.
 #[derive(Debug)]
 pub enum SequencerAction<R> {
     Reply {
@@ -84,7 +84,7 @@ struct Pending<R> {
     bytes: Bytes,
     /// How many changes it holds.
     changes: usize,
-    /// The promotions that it changed, to be published when it is committed.
+    /// Updates for the promotions that it changed. They are published after the commit.
     updates: Updates,
     replies: Vec<DeferredReply<R>>,
 }
@@ -94,7 +94,8 @@ struct Pending<R> {
 struct CurrentBatch<R> {
     context: DecisionContext,
     size: ChangeSetSize,
-    /// How many changes it has accepted. A change over several shards has a record on each.
+    /// The number of accepted changes. A change over several shards counts once, although it has a
+    /// record on each shard.
     changes: usize,
     /// Replies that wait for the lease check, because they were decided before the batch had a
     /// record.
@@ -128,18 +129,18 @@ pub struct Sequencer<R> {
     known_keys: KnownKeys,
     /// New filters that are being built to replace those in `known_keys`.
     rebuild: Option<filters::Rebuild>,
-    /// The former two-phase commit left some orders in doubt. Resolving them continues at this
-    /// shard and order slot. `None` once all are resolved.
+    /// The former two-phase commit left some orders in doubt. This is the shard and order slot at
+    /// which the search for them continues. `None` once all are resolved.
     legacy_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next batch.
     first_to_expire: usize,
-    /// The waiting lists that the next batch must visit, in addition to those that it changes.
+    /// The waiting lists that the next batch must visit, even if that batch does not change them.
     lists_to_visit: Vec<ListRef>,
 }
 
 impl<R> Sequencer<R> {
-    /// A sequencer for `replica`, which has applied the log up to and including `applied_index`. It
-    /// follows the log until an entry starts a write session.
+    /// Creates a sequencer for `replica`, which has applied the log up to and including
+    /// `applied_index`. The sequencer only applies the log until an entry starts a write session.
     ///
     /// Every order is added to `known_keys` before any reply about it is sent.
     pub fn new(

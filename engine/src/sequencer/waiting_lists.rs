@@ -1,10 +1,11 @@
 //! Serves the waiting lists at the end of a batch, so that freed units go to waiting orders in the
-//! same log entry. It runs on the sequencer's thread, because pools can tie any shards together.
+//! same log entry. This runs on the sequencer's thread, because pools can connect any shards.
 //!
 //! Invariants:
-//! - Among the lists that share a promotion, the oldest entry that fits is served first. No younger
-//!   entry gets the units that are kept for the first entry of a strict list.
-//! - A list that a batch does not visit has nothing to serve or to dismiss.
+//! - An entry *fits* if enough units are free for it. Among the lists that share a promotion, the
+//!   oldest entry that fits is served first. Units kept for the first entry of a strict list never
+//!   go to a newer entry.
+//! - A batch skips a list only if the list has no entry to serve or to dismiss.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,8 +18,9 @@ use crate::limits::WAITING_BUDGET;
 use crate::shard::{KeptUnits, ListRef, Records};
 
 impl<R> Sequencer<R> {
-    /// Performs the draws that are due, serves the entries that fit, and dismisses the entries of
-    /// closed lists. Call it last in every batch. Work beyond its budget is left to the next batch.
+    /// Performs the draws that are due, serves the entries for which enough units are free, and
+    /// dismisses the entries of closed lists. Call it last in every batch. Work that exceeds the
+    /// budget is left to the next batch.
     pub fn serve_waiting_lists(&mut self) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
@@ -32,7 +34,7 @@ impl<R> Sequencer<R> {
             while budget > 0
                 && let Some(records) = self.shard_set().dismissal_records(list, now)
             {
-                // Count the items twice, so that the budget also bounds the number of records.
+                // Charge each item twice, so that the budget also bounds the number of records.
                 budget = budget.saturating_sub(2 * self.accept_items(&records)?.max(1));
             }
         }
@@ -74,13 +76,14 @@ impl<R> Sequencer<R> {
         let mut oldest: BinaryHeap<_> = next.map(Reverse).collect();
         let mut budget = WAITING_BUDGET;
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
-        // The promotions whose next entry must wait for the next batch. No entry may overtake it.
+        // Promotions whose next entry is postponed to the next batch. No other entry may take their
+        // units before then.
         let mut postponed: BTreeSet<PromotionId> = BTreeSet::new();
         while budget > 0
             && let Some(Reverse(expected)) = oldest.pop()
         {
             let (shards, list) = (self.shard_set(), expected.list);
-            // Another list may have taken units of a pool, so that this entry no longer fits.
+            // Look the entry up again: another list may have taken units from a shared pool.
             let Some(entry) = shards.next_entry(list, &kept, now) else {
                 continue;
             };
@@ -102,7 +105,7 @@ impl<R> Sequencer<R> {
                 continue;
             }
             let records = shards.serving_records(entry, now);
-            // Count at least two items per record, so that the budget also bounds their number.
+            // Charge at least two items per record, so that the budget also bounds the records.
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;
             budget = budget.saturating_sub(items);
