@@ -1,9 +1,9 @@
 //! The memory budget: decides when a node has no room for more orders.
 //!
-//! A snapshot or a backup needs a second copy of the state. So the node counts the memory that it
-//! *needs*: what it uses, plus that copy, plus how much the store's caches may still grow. A
-//! follower cannot refuse log entries, so nodes report a full memory in their heartbeats, and the
-//! leader refuses new grabs while any node is full.
+//! A snapshot or a backup needs a second copy of the state. So a node's memory *need* is the sum of
+//! three parts: the memory in use, that copy, and the possible growth of the store's caches. A
+//! follower cannot refuse log entries. Instead, each node reports in its heartbeats whether its
+//! memory is full, and the leader refuses new grabs while any node is full.
 //!
 //! Invariants:
 //! - A copy is not counted again while it exists, so building a snapshot does not stop a sale.
@@ -24,16 +24,16 @@ use crate::node::Node;
 /// about 10 MB in this time.
 pub const MEMORY_READING_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The memory is full once the need reaches this share of the budget. The rest covers grabs in
-/// flight, errors of the estimate, and the pages of the binary.
+/// The memory is full once the need reaches this share of the budget. The remaining budget covers
+/// grabs in flight, estimation errors, and the memory pages of the executable.
 const FULL_PERCENT: u64 = 90;
 
-/// A full memory counts as full until the need falls below this share of the budget. Otherwise a
-/// sale could stop and resume with every reading.
+/// Once the memory is full, it stays full until the need falls below this share of the budget.
+/// Without this hysteresis, a sale could stop and resume with every reading.
 const RESUME_PERCENT: u64 = 85;
 
-/// The overhead (memory used besides the shards) is the minimum over this many readings, because
-/// the allocator takes seconds to return freed memory to the system.
+/// The overhead is the memory used besides the shards. It is taken as the minimum of this many
+/// readings, because the allocator takes seconds to return freed memory to the system.
 const OVERHEAD_READINGS: usize = 50;
 
 /// The maximum buffer space for saving or loading the state, in addition to the state itself.
@@ -42,7 +42,7 @@ const ENCODING_BYTES_MAX: u64 = 256 << 20;
 /// The store's caches count for at most this share of the budget.
 const CACHES_PERCENT_MAX: u64 = 25;
 
-/// The poll interval of a copy that waits for free memory.
+/// How often a task checks for free memory while it waits to copy the shards.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A measurement of the process.
@@ -79,7 +79,8 @@ struct BudgetState {
     shards_bytes: u64,
     /// The number of copies of the shards that exist besides the live one.
     copies: u64,
-    /// The memory used besides the shards, at each recent reading during which no copy existed.
+    /// The memory used besides the shards, at each recent reading. Readings are left out if a copy
+    /// existed at the time.
     overheads: VecDeque<u64>,
     /// `None` until the first reading.
     status: Option<MemoryStatus>,
@@ -206,8 +207,8 @@ impl Node {
         self.memory_status().is_some_and(|status| status.is_full)
     }
 
-    /// Whether each node's memory is full, by node number. A node is missing if it has sent no
-    /// recent heartbeat, or if the protocol does not let it report its memory yet.
+    /// Whether each node's memory is full, by node number. Another node is omitted if it has sent
+    /// no recent heartbeat, or if the active protocol is too old for memory reports.
     pub fn memory_full_by_node(&self) -> BTreeMap<u64, bool> {
         let mut reports = self.groups().liveness.memory_reports();
         if self.protocol_version() < protocol::MEMORY_FULL {

@@ -30,7 +30,8 @@ pub struct NodeOptions {
     pub discovery: DiscoveryOptions,
     /// The number of log entries after which a group's next snapshot is built.
     pub snapshot_entries: u64,
-    /// The number of entries that Raft keeps before a snapshot, for followers that lag slightly.
+    /// How many entries Raft keeps although a snapshot covers them. Followers that lag slightly can
+    /// then catch up without the snapshot.
     pub entries_kept: u64,
     /// How many threads may run the shard actors, from 1 to 16.
     pub shard_threads: usize,
@@ -62,11 +63,12 @@ pub enum StartMode {
 /// How a node finds its peers.
 #[derive(Clone, Default)]
 pub struct DiscoveryOptions {
-    /// The addresses at which to look. A name may stand for several nodes, or for none yet.
+    /// The peer addresses to search. A host name may resolve to several nodes, or to none yet.
     pub peers: Vec<String>,
     /// How many empty nodes must find each other to create a cluster. 0 disables creation.
     pub expect: usize,
-    /// The shared secrets. The first signs discovery messages, and any of them is accepted.
+    /// The shared secrets. Outgoing discovery messages are signed with the first one. Incoming
+    /// messages may be signed with any of them.
     pub secrets: Vec<String>,
     /// Whether this node adds empty nodes to the cluster when they ask to join.
     pub may_admit: bool,
@@ -97,14 +99,15 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The longest election timeout, in milliseconds; followers trust a leader for as long.
+    /// The longest election timeout, in milliseconds. For this long after a leader's last message,
+    /// its followers assume that it still leads.
     pub fn election_ms_max(self) -> u64 {
         self.election_ms_min * 3 / 2
     }
 
     /// The Raft heartbeat interval in milliseconds. Three intervals fit in the shortest election
-    /// timeout. It is slightly below a multiple of the timer tick, because a timer that is due just
-    /// after a tick waits for the next one.
+    /// timeout. Timers fire only on ticks, so a timer that is due just after a tick would be almost
+    /// a tick late. The interval is therefore slightly below a multiple of the tick.
     pub fn heartbeat_ms(self) -> u64 {
         let tick_ms = u64::try_from(TICK.as_millis()).expect("a tick fits in 64 bits");
         let ticks = (self.election_ms_min * 3 / 8 / tick_ms).max(1);
@@ -128,8 +131,8 @@ impl Timing {
         2 * self.liveness_timeout()
     }
 
-    /// How long a quorum's acknowledgement confirms the leader. It is shorter than the time for
-    /// which followers trust the leader.
+    /// The lease duration: how long a leader may rely on a quorum's acknowledgement. It is shorter
+    /// than the time that followers wait before they vote for another node.
     pub fn lease(self) -> Duration {
         Duration::from_millis(self.election_ms_min)
     }
@@ -181,9 +184,9 @@ pub struct Policy {
     pub default_rate: Option<Rate>,
     /// The percentage of each rate limit that applies.
     pub rate_percent: u32,
-    /// The retention of closed orders, in milliseconds. For a paid order, the period starts when
-    /// the order's promotions are closed. A returned order is kept for at least a day while one of
-    /// its promotions can still sell.
+    /// How long closed orders are kept, in milliseconds. For a paid order, the period starts when
+    /// the order's promotions are closed. A returned order is kept for at least a day if one of its
+    /// promotions can still sell.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
@@ -236,8 +239,8 @@ pub enum StartError {
         /// The duplicate number.
         node_id: u64,
     },
-    /// The directory is empty, and an earlier version created it for a node that was about to join
-    /// or had lost its disk.
+    /// An earlier version created the directory, and it holds no data. Its node was either about to
+    /// join, or had lost its disk.
     #[error(
         "{} was created by an earlier version for node {node_id} and holds no data: delete it, then start the node with --join and the peer address of a node of its cluster",
         .dir.display()
@@ -255,7 +258,7 @@ pub enum StartError {
         /// The file that keeps the node from starting.
         marker: PathBuf,
     },
-    /// The node was restored or rebuilt, and a cluster that may have the same stock is running.
+    /// The node was restored or rebuilt. It has found a running cluster that may have its stock.
     #[error(
         "this node was restored, and could sell the same stock as a cluster that is still running: {evidence}. To keep that cluster, which may have newer orders, move {} away and start this node with --join or --peers. To keep the restored data, stop all nodes of that cluster for good, and delete {}. A staging copy needs its own peer address and --peers",
         .dir.display(), .marker.display()

@@ -1,8 +1,8 @@
 //! Dispatches peer requests to their handlers, with one match arm per message kind.
 //!
-//! Invariant: a message is decoded, and an append is passed to its group, in the first poll of its
-//! response future. So the appends of one connection reach their groups in the order in which they
-//! were sent.
+//! Invariant: the first poll of a response future decodes the message. For an append, that poll
+//! also passes the append to its group. So the appends of one connection reach their groups in the
+//! order in which they were sent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -39,8 +39,8 @@ pub const INCOMING: &str = "incoming";
 /// Snapshots that are being received, by sender and group.
 type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
 
-/// A snapshot file that is being received. Its name is unique, so a restarted transfer does not
-/// disturb an installation that is still running.
+/// A snapshot file that is being received. Each transfer has a unique file name, so a restarted
+/// transfer cannot overwrite a file that is being installed.
 struct IncomingSnapshot {
     path: PathBuf,
     index: u64,
@@ -153,7 +153,7 @@ async fn append(node: &Node, payload: &[u8]) -> Result<AppendEntriesResponse<Typ
     let request = what.into_request().map_err(error_text)?;
     let (groups, id) = (node.groups(), GroupId(group));
     let is_first_contact = groups.raft(id).is_none();
-    // Start the group first: checking the leader requires its membership.
+    // Start the group first, because the check of the leader needs the group's membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
     let appended = raft.append_entries(request).await.map_err(error_text)?;
@@ -176,7 +176,7 @@ async fn vote(
         .groups()
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
-    // A leadership transfer need not wait for the lease, because the leader has revoked it.
+    // In a leadership transfer, the old leader has revoked its lease, so the vote need not wait.
     if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
         return Err(
             "the group has just started here, and a leader may still hold a lease from this node"
@@ -353,9 +353,9 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
     }
 }
 
-/// Accepts forwarded commands from known members only. This node may run on an old copy of its
-/// data, from when it was the only node. It would then commit the commands alone, and no other node
-/// would have them.
+/// Accepts forwarded commands from known members only. If the sender is unknown, this node may be
+/// running on an old copy of its data, made when it was the only node. It would then commit the
+/// commands alone, and no other node would have them.
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
         Ok(_) if !node.has_member(from) => {

@@ -1,7 +1,7 @@
 //! Tracks which replicas have caught up. Every node tracks its own replica, for readiness. A leader
 //! also tracks its followers, for membership changes and leadership transfers.
 //!
-//! It uses only what Raft's own messages carry, so the other nodes may run any version.
+//! The tracking uses only data from Raft's own messages, so the other nodes may run any version.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,9 +27,9 @@ pub struct ReplicationLags(Mutex<BTreeMap<GroupId, GroupLags>>);
 
 #[derive(Default)]
 struct GroupLags {
-    /// Measured by the applied entries, because a node cannot read or lead without them.
+    /// This node's lag. It is measured in applied entries, which a node needs to read or to lead.
     own: ReplicationLag,
-    /// Measured by the acknowledged entries, because only those count for a quorum.
+    /// The followers' lags. They are measured in acknowledged entries, which a quorum counts.
     followers: BTreeMap<u64, ReplicationLag>,
 }
 
@@ -59,7 +59,8 @@ impl Groups {
         self.with_lags(group, is_current) == Some(true)
     }
 
-    /// Takes a sample, then calls `inspect` with its time. `None` if the group does not run here.
+    /// Takes a sample, then calls `inspect` with the lags and the time of the sample. Returns
+    /// `None` if the group does not run here.
     fn with_lags<T>(
         &self,
         group: GroupId,

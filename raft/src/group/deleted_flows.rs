@@ -1,11 +1,12 @@
-//! Remembers where each shard's last flow was, among the log entries that retention has deleted.
+//! Summarizes the log entries that retention has deleted. For each shard, the summary records the
+//! last deleted entry that had flows of that shard.
 //!
 //! All shards share one log. So the reader of an idle shard keeps an old cursor while the log
 //! grows, and the entries after that cursor are eventually deleted. This summary shows whether the
 //! reader has missed any flow of its shard.
 //!
-//! Invariant: an entry with unknown contents is assumed to hold flows of every shard. So a lost,
-//! damaged or outdated file can cause a reader to be rejected, but never lets it miss a flow.
+//! Invariant: an entry with unknown contents is assumed to hold flows of every shard. So if the
+//! summary's file is lost, damaged or outdated, a reader may be rejected, but never misses a flow.
 
 use std::fs;
 use std::io;
@@ -73,8 +74,8 @@ impl DeletedFlows {
 
     /// Adds the entries before `end`, which are about to be deleted. Blocks on the disk.
     pub fn scan(&mut self, log: &GroupLog, end: u64, is_skipped: impl Fn(u64) -> bool) {
-        // Do not read entries from before the legacy logs were merged into one, because they number
-        // their shards differently.
+        // The shards once used several logs, which were then merged. Do not read entries from
+        // before the merge, because those entries number their shards differently.
         let joined = log.joined_up_to().map_or(0, |joined| joined + 1);
         self.skip_unread(log.first_index().unwrap_or(end).max(joined).min(end));
         while self.end < end {

@@ -1,9 +1,9 @@
 //! Rejects Raft messages from a node whose log contradicts the entries committed on this node.
 //!
-//! A node that has lost its log, or runs on an old copy, may elect itself in a higher term than the
-//! real leader's. Raft would treat it as the newer leader and truncate committed entries here. Two
-//! rules expose such a node: a real leader has every earlier commit, and terms never decrease
-//! within one log.
+//! A node may lose its log, or run on an old copy of its data. It may then elect itself in a higher
+//! term than the real leader's. Raft would accept it as the newer leader, and would truncate
+//! committed entries here. Two rules expose such a node: a real leader has all earlier commits, and
+//! terms never decrease within one log.
 //!
 //! Invariant: a message that breaks these rules never reaches Raft, so committed entries are never
 //! truncated.
@@ -23,9 +23,9 @@ use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 
 impl Groups {
-    /// Rejects an append unless the leader's log continues the locally committed entries. An append
-    /// with uncommitted entries of a deposed leader passes, so that Raft can answer with the higher
-    /// vote.
+    /// Rejects an append if the leader's log contradicts the entries committed on this node. A
+    /// deposed leader's uncommitted entries are not checked, so that Raft can respond with the
+    /// higher vote.
     pub fn check_append(
         &self,
         group: GroupId,
@@ -46,7 +46,7 @@ impl Groups {
         self.check_leader(group, leader, last, std::iter::empty())
     }
 
-    /// Rejects a candidate that cannot have all locally committed entries.
+    /// Rejects a candidate if its last log id shows that it lacks entries committed on this node.
     pub fn check_vote(
         &self,
         group: GroupId,
@@ -58,9 +58,9 @@ impl Groups {
                 log.last().map_err(error_text)?,
                 log.vote().map_err(error_text)?,
             );
-            // A candidate with a longer log does not always prove that this node has lost data.
-            // Before a crash, this node may have sent entries that it had not synced. The longer
-            // log is proof only if this node has become leader again since then.
+            // A candidate's longer log does not always prove that this node has lost data. This
+            // node may have sent entries and crashed before it synced them. The longer log is proof
+            // only if this node has been elected again since that crash.
             let leads = last.map(|last| last.leader_id) == vote.map(|vote| vote.leader_id);
             return Err(if leads && request.last_log_id > last {
                 self.stop_permanently(&name(group), request.vote.leader_id.node_id)
@@ -74,13 +74,13 @@ impl Groups {
         let candidate = request.vote.leader_id.node_id;
         let has_all =
             |last: LogId| last.index >= committed.index && can_share_log(&last, &committed);
-        // The last entry of a diverged log may look newer. Its node must not be elected again.
+        // A rejected leader must not be elected again, even if its last entry looks newer.
         let rejected = self.divergence(group).rejected_leader();
         let is_rejected = rejected.is_some_and(|leader| leader.node_id == candidate);
         if request.last_log_id.is_some_and(has_all) && !is_rejected {
             return Ok(());
         }
-        // A candidate that merely lags has no entries of later terms.
+        // Log only a contradiction. A candidate that merely lags has no entries of later terms.
         let is_later = |last: LogId| last.leader_id.term > committed.leader_id.term;
         if request.last_log_id.is_some_and(is_later) {
             self.log_rejection(group, candidate);
@@ -110,9 +110,9 @@ impl Groups {
         let is_deposed = vote.is_some_and(|vote| *leader < vote);
         let state = self.divergence(group);
         if commit.is_none_or(agrees) && (is_deposed || theirs.all(agrees)) {
-            // This message shows no contradiction, which is possible for a heartbeat. If the leader
-            // is already rejected, reject the message anyway. Otherwise this node would count
-            // towards that leader's quorum, and would look like its follower.
+            // This message shows no contradiction, but a diverged leader's heartbeat may show none
+            // either. So if the leader is already rejected, reject this message too. Otherwise this
+            // node would count towards that leader's quorum, and would look like its follower.
             if state.rejected_leader() != Some(leader.leader_id) {
                 return Ok(());
             }
@@ -136,9 +136,9 @@ impl Groups {
         self.log_rejection(group, sender)
     }
 
-    /// Returns the error for a rejected leader or candidate, and logs its first rejection. The log
-    /// line does not say which node to repair, because one message does not show which of the two
-    /// logs has a quorum.
+    /// Returns the error for a rejected leader or candidate, and logs the first rejection of that
+    /// node. The log line does not say which node to repair, because one message cannot show which
+    /// node the quorum agrees with.
     fn log_rejection(&self, group: GroupId, node: u64) -> String {
         let (name, number) = (name(group), node_number(node));
         if self.divergence(group).should_log(node) {
@@ -161,7 +161,7 @@ impl Groups {
         } else {
             log.id_at(index_max).ok()??
         };
-        // In the range of the legacy logs, one index may name a different entry in each log.
+        // Before the legacy logs were merged, the same index named a different entry in each log.
         let merged_at = self.store.log(group).ok()?.joined_up_to();
         (Some(last.index) > merged_at).then_some(last)
     }
@@ -215,10 +215,10 @@ impl Groups {
 impl LogStore {
     /// Whether a leader's message proves that this node, the group's only voter, has lost entries.
     ///
-    /// No node can be elected, and no entry committed, without the only voter. So a leader newer
-    /// than the last local entry is proof, and so is a committed entry that is missing here. An
-    /// unknown uncommitted entry is not proof, because a deposed leader may send entries that no
-    /// other node ever had.
+    /// Every election and every commit needs the only voter. So there are two proofs: the leader is
+    /// newer than the last local entry, or the leader has committed an entry that is missing here.
+    /// A missing uncommitted entry proves nothing, because a deposed leader may send entries that
+    /// no other node ever had.
     fn is_missing_entries(
         &self,
         leader: &VoteOf<TypeConfig>,
@@ -231,9 +231,9 @@ impl LogStore {
         Ok(leader.leader_id > last.leader_id || !commit.is_none_or(has))
     }
 
-    /// Whether the entry `it` can be in the same log as the entry `committed`. An unreadable local
-    /// entry does not count as a conflict. Otherwise a new leader that probes that index would be
-    /// rejected and would retry for ever.
+    /// Whether the entries `it` and `committed` can be in the same log. If the local entry at the
+    /// index of `it` is unreadable, that is not a conflict. Otherwise this node would reject a new
+    /// leader that probes that index, and the leader would retry for ever.
     fn is_compatible(&self, it: &LogId, committed: &LogId) -> bool {
         let is_below = it.index < committed.index;
         let own = is_below.then(|| self.id_at(it.index).ok().flatten());

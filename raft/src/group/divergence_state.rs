@@ -1,9 +1,9 @@
-//! One group's record of leaders whose logs contradict the entries committed on this node.
+//! Records, for one group, which leader contradicts the entries committed on this node.
 //! `divergence` records each contradiction. `control::divergence_monitor` decides whether this
 //! replica has diverged.
 //!
-//! Invariant: a single contradiction rejects only its own message. The leader's other messages are
-//! rejected only while the contradictions continue.
+//! Invariant: after a single contradiction, only the contradicting message is rejected. The
+//! leader's other messages are rejected only while the contradictions continue.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,8 +19,8 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(1);
 /// How long a contradiction counts as current. A leader retries a snapshot every second.
 const CURRENT_FOR: Duration = Duration::from_secs(3);
 
-/// The start of a diverged group's `stopped` reason. That field exists in every protocol, so nodes
-/// of older versions pass the reason on.
+/// The prefix that marks a divergence in the `stopped` field of a group's status. That field exists
+/// in every protocol, so even nodes of older versions forward the reason.
 const PREFIX: &str = "diverged: ";
 
 /// The description of a divergence, if that is the reason why a replica has stopped.
@@ -97,7 +97,7 @@ impl DivergenceState {
         self.is_diverged.store(true, Ordering::Release);
     }
 
-    /// Clears the contradiction and the diverged mark, because a quorum has this replica's log.
+    /// Clears the contradiction and the diverged mark. Call it when a quorum agrees with this log.
     pub fn clear(&self) {
         let mut findings = self.lock();
         (findings.contradiction, findings.description) = (None, None);

@@ -1,6 +1,6 @@
 //! Notifies waiting readers when their shard has new flows. All shards share one log, so a reader
-//! would otherwise wake up for every entry. With this module, it sleeps through other shards'
-//! entries and skips them afterwards.
+//! would otherwise wake up for every entry. With this module, the reader stays asleep while other
+//! shards' entries are applied, and skips those entries afterwards.
 //!
 //! Invariant: each entry goes through three steps in order. It is recorded here, it is published as
 //! applied, and then readers are notified.
@@ -25,7 +25,7 @@ pub struct FlowNotifier([ShardState; SHARDS as usize]);
 struct ShardState {
     /// A log index. No applied entry after it has flows of this shard.
     last: AtomicU64,
-    /// The first recorded entry that readers have not been notified about.
+    /// The index of the first recorded entry for which no notification has been sent yet.
     first_unnotified: AtomicU64,
     /// The channel of the waiting readers. Each channel is used for one notification only.
     /// Otherwise a second notification could overwrite the first before a slow reader has seen it.
@@ -68,7 +68,7 @@ impl FlowNotifier {
         }
     }
 
-    /// An index after which no applied entry has flows of the shard.
+    /// A log index. No applied entry after it has flows of the shard.
     pub fn last(&self, shard: ShardId) -> u64 {
         self.0[usize::from(shard.0)].last.load(Ordering::Acquire)
     }

@@ -65,8 +65,8 @@ pub struct Groups {
 
 /// When a group last had contact with a leader.
 struct ContactTimes {
-    /// The latest time at which a previous Raft instance may have acknowledged a leader. Initially
-    /// the start of this process.
+    /// The latest time at which an earlier Raft instance on this node may have acknowledged a
+    /// leader. The initial value is the start time of this process.
     last_ack: Instant,
     /// When the last message from a leader arrived.
     leader_contact: Option<Instant>,
@@ -91,9 +91,9 @@ struct Lifecycle {
     ends: BTreeMap<GroupId, oneshot::Receiver<Infallible>>,
 }
 
-/// A state machine owns this guard, so dropping the state machine closes a channel. The signal is
-/// needed because Raft's shutdown does not wait for the state machine, which may still be
-/// delivering entries.
+/// Signals that a state machine has ended. The state machine owns this guard, and dropping the
+/// guard closes a channel. Raft's shutdown is not enough of a signal: it can return while the state
+/// machine is still delivering entries.
 #[derive(Debug)]
 pub struct AliveGuard {
     _end: oneshot::Sender<Infallible>,
@@ -153,7 +153,7 @@ impl Groups {
         (group == SALES_GROUP).then_some(&self.shards)
     }
 
-    /// What this node knows about leaders whose logs contradict its log of `group`.
+    /// This node's record of leaders that contradict its log of `group`.
     pub fn divergence(&self, group: GroupId) -> &DivergenceState {
         match group {
             META_GROUP => &self.meta_divergence,
@@ -168,8 +168,8 @@ impl Groups {
         }
     }
 
-    /// Whether a leader may still hold a lease that this node acknowledged before its Raft instance
-    /// restarted. The new instance has no record of that acknowledgement, so it must not vote until
+    /// Whether a leader may still hold a lease from this node's previous Raft instance. The new
+    /// instance does not know which leader the previous one acknowledged. So it must not vote until
     /// any such lease has expired.
     pub fn lease_may_be_active(&self, group: GroupId) -> bool {
         self.times(group)
@@ -212,8 +212,8 @@ impl Groups {
             .store
             .groups()
             .map_err(|error| group_error("of this node", &error))?;
-        // Skip the legacy logs, which date from when the shards had several logs. They are kept
-        // only for flow readers and are not Raft groups.
+        // Skip the legacy logs, from versions that spread the shards over several logs. They are
+        // not Raft groups, and are kept only for flow readers.
         Ok(groups
             .into_iter()
             .filter(|id| GROUPS.contains(id))
@@ -221,8 +221,8 @@ impl Groups {
     }
 
     /// Fails if the data directory has lost its groups. The node that bootstrapped the cluster must
-    /// have the meta group. A node that joined must have at least the vote of one group, even if it
-    /// has left all groups.
+    /// have the meta group. A node that joined must have some state of either group. Even if it has
+    /// left both groups, its stored vote remains.
     pub fn check_data_present(&self) -> Result<(), StartError> {
         let identity = self.store.identity();
         if !identity.has_history {
@@ -335,8 +335,9 @@ impl Groups {
         Ok(())
     }
 
-    /// Deletes the snapshots of a group that has no local log. A crash while the node was joining
-    /// the group can leave them behind. Raft would resume from them with an outdated membership.
+    /// Deletes a group's snapshots if the group has no local log. Such snapshots remain if the node
+    /// crashed while it was joining the group. Raft would resume from them with an outdated
+    /// membership.
     async fn clear_orphans(&self, group: GroupId) -> io::Result<()> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         if LogStore::new(log).last()?.is_some() {
@@ -396,8 +397,8 @@ impl Groups {
         let config = self.config.clone();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
         let raft = GroupRaft::from(raft.map_err(|error| to_error(&error))?);
-        // Wait until Raft has published its membership. A failure to read the log shows in its
-        // metrics.
+        // Wait until Raft has published its membership. The result can be ignored: if Raft cannot
+        // read the log, its metrics report the error.
         let _ = raft.is_initialized().await;
         self.set_raft(group, Some(raft.clone()));
         Ok(raft)
@@ -423,8 +424,8 @@ impl Groups {
         let Some(raft) = self.raft(group) else {
             return;
         };
-        // Remove the shared handle before stopping the instance. Callers that find a stopped
-        // instance treat it as a fault.
+        // Remove the shared handle before stopping the instance. Otherwise a caller could find the
+        // stopped instance, and would treat that as a fault.
         self.set_raft(group, None);
         // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
@@ -439,11 +440,12 @@ impl Groups {
         }
     }
 
-    /// Whether this node once had a longer log than an election candidate, whose last entry is
-    /// `candidate`. If so, this node must not vote for it.
+    /// Whether this node once had a longer log than an election candidate. If so, this node must
+    /// not vote for the candidate. `candidate` is the id of the candidate's last entry.
     ///
     /// Older versions deleted a group's log when the node left the group, and kept only the last
-    /// log id (the tombstone). The node had acknowledged the deleted entries, so they still count.
+    /// log id (the tombstone). The node had acknowledged the deleted entries, so a candidate must
+    /// still have them.
     pub fn had_longer_log(&self, group: GroupId, candidate: Option<LogId>) -> io::Result<bool> {
         let log = self.store.log(group).map_err(io::Error::other)?;
         Ok(LogStore::new(log).tombstone()? > candidate)

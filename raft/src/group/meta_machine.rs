@@ -13,8 +13,8 @@ use crate::runtime::watch;
 /// Applies the meta group's entries to the meta state.
 pub struct MetaMachine {
     state: MetaState,
-    /// The state that readers see. After the group restarts, nothing is published until the
-    /// replayed `state` is at least as new as this one.
+    /// The state that readers see. After the group restarts, `state` is rebuilt by replay. It is
+    /// published again only when it is at least as new as the published state.
     published: watch::Sender<MetaState>,
 }
 

@@ -31,7 +31,7 @@ impl From<Raft<TypeConfig, StateMachine>> for GroupRaft {
 }
 
 impl GroupRaft {
-    /// Calls `inspect` with the current metrics. They are locked meanwhile, so it must be quick.
+    /// Calls `inspect` with the current metrics. The call holds their lock, so keep it short.
     pub fn with_metrics<T>(&self, inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
         inspect(&self.metrics.borrow())
     }

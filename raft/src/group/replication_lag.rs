@@ -1,8 +1,8 @@
 //! Measures how far a replica is behind its leader, as a duration. A count of entries would say
 //! little, because one entry may hold one grab or thousands.
 //!
-//! The observer samples the leader's commit index. The lag is the age of the newest sample that the
-//! replica has reached.
+//! The leader's commit index is sampled periodically. A replica has reached a sample once it has
+//! all entries up to that index. The lag is the age of the newest sample that it has reached.
 //!
 //! Invariant: a replica counts as caught up only after it has reached a sample. So it has every
 //! entry that was committed before the sampling began, even the most recent ones.
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A replica has caught up if its lag is at most this. If a quorum then needs the replica, commits
-/// wait at most about this long. The value is well above a round trip between data centres and a
-/// slow fsync.
+/// The maximum lag at which a replica counts as caught up. If a quorum comes to depend on that
+/// replica, commits are delayed by at most about this time. The value is well above a round trip
+/// between data centres plus a slow fsync.
 const CAUGHT_UP_LAG: Duration = Duration::from_millis(500);
 
 /// A replica that had caught up counts as behind again once its lag exceeds this. The value is
@@ -24,7 +24,8 @@ const BEHIND_LAG: Duration = Duration::from_secs(2);
 /// The lag of one replica of one group.
 #[derive(Debug, Default)]
 pub struct ReplicationLag {
-    /// The recent commit indexes that the replica has not reached, with their times. Oldest first.
+    /// Recent samples that the replica has not reached, oldest first. Each is a time and the commit
+    /// index at that time.
     samples: VecDeque<(Instant, u64)>,
     /// The replica has all entries that were committed at this time.
     complete_at: Option<Instant>,

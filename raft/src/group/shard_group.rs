@@ -57,18 +57,19 @@ pub struct ShardGroup {
     /// The log index up to which the read view is complete. It can briefly be below `applied`.
     pub read_view_index: AtomicU64,
     /// The highest committed log index that this node has passed to its own sequencer or sent to a
-    /// follower. No client can have seen the effect of this leader's later entries.
+    /// follower. If this node is the leader, no client can have seen the effect of a later entry.
     pub revealed_index: Arc<AtomicU64>,
     /// Tracks which shards have flows in the applied entries.
     pub notifier: FlowNotifier,
     /// Tracks which shards had flows in the entries that retention deleted.
     deleted: Mutex<DeletedFlows>,
-    /// The log indexes of skipped change sets, ascending. A change set is skipped if it was decided
-    /// on top of a change set that was never applied.
+    /// The log indexes of skipped change sets, ascending. Each change set depends on the one
+    /// decided before it, and is skipped if that predecessor was never applied.
     pub skipped_entries: RwLock<Vec<u64>>,
-    /// The accounts that readers of the log redact. On the leader, it includes pending erasures.
+    /// The erased accounts, which readers of the log must redact. On the leader, the list includes
+    /// uncommitted erasures.
     erased_pins: RwLock<ErasedPins>,
-    /// The last entry that was known to be committed when the group started on this node.
+    /// The commit index that this node had stored when it started the group.
     pub replay_end: AtomicU64,
     /// The audit trail up to the applied index.
     audit_trail: RwLock<Arc<AuditTrail>>,
@@ -95,8 +96,8 @@ struct ShardStats {
     orders: AtomicU64,
     /// Commands that the shard has decided since the process started.
     decisions: AtomicU64,
-    /// The log index at the last moment when no change set was pending, and the digest (hash) of
-    /// the shard's counters at that index.
+    /// A log index, and the digest (hash) of the shard's counters at that index. They are updated
+    /// only while no change set is pending.
     digest: Mutex<Option<(u64, u64)>>,
 }
 
@@ -173,15 +174,17 @@ impl ShardGroup {
         self.raft.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the read view has every committed entry that a client may have seen, for example in
-    /// the change feed of a follower. The result is also false while an entry is partly published.
+    /// Whether the read view has every committed entry that a client may have seen. For example, a
+    /// client may have read an entry from a follower's change feed. The result is also false while
+    /// an entry is only partly published to the read view.
     pub fn is_read_view_current(&self) -> bool {
         let revealed = self.revealed_index.load(Ordering::Acquire);
         revealed <= self.read_view_index.load(Ordering::Acquire)
     }
 
-    /// The term in which this node accepts writes, if it does. The lease is not checked. If a term
-    /// is returned, the read view has all commits from before this node began to accept writes.
+    /// The term in which this node accepts writes, or `None` if it accepts none. The lease is not
+    /// checked. If a term is returned, the read view has all entries that were committed before
+    /// this node began to accept writes.
     pub fn leader_term(&self) -> Option<u64> {
         let term = self.leader_term.load(Ordering::Acquire);
         (term != 0).then_some(term)
@@ -200,8 +203,8 @@ impl ShardGroup {
             .fetch_max(protocol_version, Ordering::Relaxed);
     }
 
-    /// Revokes this node's lease for `term`, because it has started a leadership transfer. The new
-    /// leader may take over at any time from now on, without waiting for the lease to expire.
+    /// Revokes this node's lease for `term`. Call it when a leadership transfer starts, because the
+    /// new leader may then take over without waiting for the lease to expire.
     pub fn revoke_lease(&self, term: u64) {
         self.revoked_term.fetch_max(term, Ordering::AcqRel);
     }
@@ -230,8 +233,8 @@ impl ShardGroup {
         stopped.clone()
     }
 
-    /// Records why the group was stopped, keeping only the first reason. A restart passes `None`,
-    /// which clears the reason.
+    /// Records why the group was stopped. Only the first reason is kept. `None` clears the reason,
+    /// and is passed when the group restarts.
     pub fn set_stopped(&self, why: Option<String>) {
         let mut stopped = self.stopped.write().unwrap_or_else(PoisonError::into_inner);
         *stopped = match why {

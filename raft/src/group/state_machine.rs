@@ -1,8 +1,8 @@
 //! openraft's state machine for both Raft groups. It handles committed entries and snapshots.
 //!
-//! Entries of the shards' group are passed to the sequencer's mailbox in order. So for
-//! that group, "applied" only means delivered to the sequencer. Entries of the meta group (cluster
-//! settings and membership) are applied directly.
+//! Entries of the sales group are passed to the sequencer's mailbox in order. So for that group,
+//! "applied" only means delivered to the sequencer. Entries of the meta group (cluster settings and
+//! membership) are applied directly.
 
 use std::io;
 use std::sync::Arc;

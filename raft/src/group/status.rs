@@ -8,7 +8,7 @@ use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
 /// The status of one shard or of the meta group. All shards share one log and one sequencer, so the
-/// fields that describe those are the same for every shard.
+/// fields about the log and the sequencer are the same for every shard.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -23,8 +23,8 @@ pub struct GroupStatus {
     pub voters: Vec<u64>,
     /// The learners, ascending.
     pub learners: Vec<u64>,
-    /// Whether the voters are changing. Until the change is committed, the old voters are needed
-    /// too.
+    /// Whether the set of voters is changing. Until the change is committed, a quorum also needs a
+    /// majority of the old voters.
     pub changing: bool,
     /// The leader, if one is known.
     pub leader: Option<u64>,
@@ -41,7 +41,7 @@ pub struct GroupStatus {
     /// Whether this node is the leader and currently accepts writes.
     pub deciding: bool,
     /// The number of older log entries that this node has yet to fetch from other nodes (backfill).
-    /// They are missing because the node received a snapshot instead of them.
+    /// The node lacks these entries because it caught up from a snapshot.
     pub lacking_entries: u64,
     /// Change sets that are proposed but not yet committed, for all shards together.
     pub pending_entries: usize,

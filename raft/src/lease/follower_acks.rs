@@ -1,10 +1,11 @@
-//! Records when each follower last acknowledged this node as leader. The recorded time is when the
-//! acknowledged request was sent.
+//! Records each follower's last acknowledgement of this node as leader. The recorded time is the
+//! send time of the acknowledged request, not the arrival time of the response.
 //!
-//! openraft tracks such times too, but its times can be too late. It treats one response as the
-//! acknowledgement of all requests that end at the same entry, even of requests that the follower
-//! has not received yet. A delayed response could then extend the lease beyond what the follower
-//! promised. So a lease is valid only if both openraft's times and these times allow it.
+//! openraft records such times too, but they can be later than the true ones. Several requests may
+//! end at the same entry. openraft counts a response to one of them as acknowledging all, even
+//! those that the follower has not received yet. A delayed response could then extend the lease
+//! beyond what the follower promised. So a lease must be valid by both openraft's times and these
+//! times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,8 +25,8 @@ impl FollowerAcks {
         *last = sent.max(*last);
     }
 
-    /// Whether a majority of each voter set, counting `own`, acknowledged a request sent less than
-    /// `lease` before `now`.
+    /// Whether a majority of each voter set has acknowledged a recent request. A request is recent
+    /// if it was sent less than `lease` before `now`. The node `own` always counts.
     pub fn has_quorum_since(
         &self,
         own: u64,

@@ -30,9 +30,9 @@ impl Leadership<'_> {
         self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
-    /// Whether a quorum acknowledged a request that was sent within `lease`. If so, no other leader
-    /// can have been elected since `term` began. Use it for client responses that do not wait for a
-    /// commit.
+    /// Whether a quorum has acknowledged a request that was sent less than `lease` ago. If so, no
+    /// other leader can have been elected since `term` began. Use this check before responding to a
+    /// client without waiting for a commit.
     pub fn is_confirmed_leader(
         self,
         term: u64,
@@ -48,8 +48,8 @@ impl Leadership<'_> {
             && (self.is_alone() || others_vouch())
     }
 
-    /// When this leader sent the last request that a quorum has acknowledged, according to
-    /// openraft. A sole voter always has its quorum.
+    /// The send time of the last request that a quorum has acknowledged, according to openraft. A
+    /// sole voter is its own quorum, so it gets the current time.
     pub fn quorum_acked_at(self) -> Option<tokio::time::Instant> {
         let now = tokio::time::Instant::now();
         if self.is_alone() {

@@ -1,7 +1,7 @@
-//! Node liveness. Each pair of nodes exchanges heartbeats a few times a second, once for all their
-//! groups. A heartbeat also carries the sender's lease duration, and its reasons to stop sales.
+//! Node liveness. Each pair of nodes exchanges heartbeats a few times a second. One heartbeat
+//! covers all groups. It also carries the sender's lease duration, and any reasons to stop sales.
 //!
-//! Invariant: the sender of a heartbeat was alive at or after the time that is recorded for it.
+//! Invariant: if a time is recorded for a node, the node was alive at that time or later.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use crate::options::Timing;
 use crate::peer::PeerIdentity;
 
-/// A heartbeat may report a reason to stop sales. If its sender then goes silent, the report stays
-/// in effect for this long. This is longer than a network stall. Because the report expires, an
-/// operator can resume the sale by stopping that node.
+/// A heartbeat may report a reason to stop sales. The report stays in effect for this long after
+/// the last heartbeat, so it outlasts a network stall. Because reports expire, an operator can
+/// resume the sale by stopping the reporting node.
 const REPORT_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// A heartbeat between two nodes.
@@ -28,12 +28,12 @@ pub struct NodeHeartbeat {
     pub lease_ms: u64,
     /// Whether the sender has no memory for more orders.
     pub is_memory_full: Since<14, bool>,
-    /// Set while the sender is in contact with the cluster that its own was restored from. A
+    /// Set while the sender's cluster, a restored copy, is in contact with the original cluster. A
     /// restored cluster always starts with protocol 15 or later.
     pub source_member: Since<15, SourceMember>,
 }
 
-/// A running member of the cluster from which this one was restored.
+/// A running member of the source cluster. This cluster is a restored copy of that one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceMember {
     pub identity: PeerIdentity,
@@ -41,9 +41,9 @@ pub struct SourceMember {
     pub address: String,
 }
 
-/// The lease duration: the minimum of this node's setting and those of all nodes that have sent a
-/// heartbeat. Settings differ during a rolling change. A lease longer than a follower's timeout
-/// would let a leader respond after another one was elected.
+/// The lease duration. It is the shortest setting among this node and all nodes that have sent a
+/// heartbeat. The settings can differ during a rolling change. If the lease were longer than a
+/// follower's election timeout, the old leader could still respond after a new one was elected.
 #[derive(Debug, Clone)]
 pub struct Lease {
     timing: Timing,

@@ -35,8 +35,8 @@ const NOT_BEGUN: &str = "the shards of this cluster were spread over several log
     empty on this node: if nothing was sold on this node yet, start it with an empty data directory; \
     otherwise restore a backup";
 
-/// Checks that a directory's logs can be merged, if there are several. It changes nothing, so after
-/// a failure the older binary can still use the directory. Blocks.
+/// If a directory has several logs, checks that they can be merged. The check changes nothing, so
+/// the older binary can still use the directory if the check fails. Blocks on the disk.
 pub fn check(dir: &Path) -> Result<(), StartError> {
     let store = Store::open_offline(dir)?;
     let identity = store.identity();
@@ -104,7 +104,7 @@ fn continue_first_log(
     };
     if let Some(replayed) = replayed {
         write_snapshot(store, replayed, last)?;
-        // Verify the snapshot, because its inputs are deleted next.
+        // Verify the new snapshot, because the older snapshots are deleted next.
         if !has_all_shards(store)? {
             let unread = "the snapshot of all shards cannot be read back from the disk";
             return Err(io::Error::other(unread));
@@ -239,7 +239,7 @@ pub fn log_layout_of(logs: usize) -> io::Result<LogLayout> {
     log_layout.ok_or_else(|| io::Error::other("the number of shard logs is invalid"))
 }
 
-/// A shard's part of the log that it used before the merge.
+/// The log that a shard used before the merge, and the shard's position in it.
 #[derive(Clone)]
 pub struct LegacyShardLog {
     pub log: GroupLog,
@@ -285,8 +285,8 @@ pub fn flow_groups(store: &Store) -> impl Iterator<Item = GroupId> + use<> {
     (0..).take(old).map(GroupId)
 }
 
-/// On a node that joins a cluster with legacy logs: marks their entries as gaps, so that backfill
-/// fetches them.
+/// Marks the entries of the cluster's legacy logs as gaps, so that backfill fetches them. This has
+/// an effect only on a node that has joined after the merge.
 pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     let Some(old) = store.identity().old_logs else {
         return Ok(());
@@ -302,8 +302,8 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// The gaps of a log that other nodes may be able to fill. One range is excluded because no node
-/// has entries in it: from the end of the first legacy log to where the merged log continues.
+/// The gaps of a log that other nodes may be able to fill. The indexes between the end of the first
+/// legacy log and the start of the merged log are left out, because no node has entries there.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
     let old = store

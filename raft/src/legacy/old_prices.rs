@@ -1,9 +1,9 @@
 //! Restores the prices of orders from data format 5, whose snapshots stored none.
 //!
-//! A replay of the log gives every order its price. Without this step, an order would have a price
-//! only on the nodes that had not yet stored it in a snapshot. Later versions copied the unpriced
-//! orders into their own snapshots. So the step runs at every start, until the revenue of those
-//! orders has been counted.
+//! Replaying the log gives every order its price, but loading such a snapshot does not. Without
+//! this step, nodes would disagree on an order's price, depending on when they took their
+//! snapshots. Later versions copied the unpriced orders into their own snapshots. So the step runs
+//! at every start, until the revenue of those orders has been counted.
 //!
 //! Invariant: a snapshot is replaced atomically, and only by one with the same digests.
 
@@ -16,8 +16,8 @@ use qiang_storage::{FIRST_START_FORMAT, GroupId, Store};
 
 use crate::snapshot::{self, ReplayState, replay_start};
 
-/// If a snapshot lacks prices and its log is complete, rebuilds the snapshot from the log. A
-/// failure leaves the snapshot as it was. Blocks.
+/// Rebuilds each snapshot that lacks prices from the log, provided that the log is complete. A
+/// failure leaves the snapshot unchanged. Blocks on the disk.
 pub fn restore(store: &Store) {
     let identity = store.identity();
     if store.format() >= u64::from(protocol::EXACT_MONEY) || identity.old_logs.is_some() {
@@ -40,8 +40,8 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
     let (true, Ok(from)) = (is_whole, replay_start(&log, None)) else {
         return Ok(());
     };
-    // Since format 8, an order without a price usually means that its promotion had no price at the
-    // time.
+    // From format 8 on, an unpriced order is usually correct: its promotion had no price when the
+    // order was granted.
     let is_converted_now = store.format() <= FIRST_START_FORMAT;
     let expects_price = |promotion: &Promotion| {
         promotion.created_terms.price.is_some() || is_converted_now && promotion.is_priced()

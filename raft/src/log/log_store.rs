@@ -1,7 +1,7 @@
 //! openraft's log storage on top of `qiang_storage`. It is a stateless adapter.
 //!
-//! Invariant: nothing here blocks the thread, which also runs the node's other tasks. If the disk
-//! hangs, the writer's queue fills up and only Raft waits.
+//! Invariant: nothing here blocks the thread, because the node's other tasks run on it too. If the
+//! disk hangs, the writer's queue fills up and only Raft waits.
 
 use std::fmt::Debug;
 use std::io;
@@ -168,8 +168,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         while next < to {
             let read = self.read(next, to, READ_BYTES_MAX)?;
             if read.is_empty() {
-                // Fail on a store fault. Raft may apply entries before it learns that their append
-                // was refused, and would mistake a partial list for the complete one.
+                // Fail if the store has a fault. Raft may read entries to apply them before it
+                // learns that the store refused to append them. It would then mistake a partial
+                // list for the complete one.
                 self.log.check_fault().map_err(io::Error::other)?;
                 break;
             }
@@ -195,8 +196,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    /// Raft calls this at startup and assumes that the whole log is durable. The previous instance
-    /// may have stopped before its writes were synced, so wait for them.
+    /// Raft calls this at startup, and then assumes that the whole log is durable. The previous
+    /// Raft instance may have left unsynced writes, so this method waits until they are durable.
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         self.wait_until_durable().await?;
         let (purged, last) = (self.floor()?, self.last()?);

@@ -1,7 +1,7 @@
 //! A list of commands that a caller submits to the sequencer, and their results.
 //!
 //! Invariant: every submitted command gets exactly one result. A dropped [`ReplySender`] sends
-//! `outcome_unknown`, so a caller never waits for ever and never gets a result that may be wrong.
+//! `outcome_unknown`. So a caller never waits for ever, and never gets a guessed result.
 
 use std::future::poll_fn;
 use std::iter::repeat;
@@ -58,7 +58,7 @@ pub struct CommandList {
 struct Results {
     /// Each result is `outcome_unknown` until it is set.
     outcomes: PerCommand<CommandResult>,
-    /// Receives all results, if the caller does not await them.
+    /// The callback for the results. `None` if the caller awaits them instead.
     on_complete: Option<OnComplete>,
 }
 
@@ -106,7 +106,7 @@ impl CommandList {
 
     async fn complete(&self) {
         poll_fn(|context| {
-            // Register the waker before checking, so that a result in between still wakes the task.
+            // Register the waker first, so that a result set just after the check wakes the task.
             self.waiter.register(context.waker());
             match self.remaining.load(Ordering::Acquire) {
                 0 => Poll::Ready(()),

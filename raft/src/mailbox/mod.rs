@@ -23,8 +23,9 @@ use crate::mailbox::undecided::Undecided;
 use crate::runtime::{capacity, spawn, yield_to_others};
 
 /// The maximum number of queued commands. Further commands get `overloaded` at once.
-/// [Urgent](Command::is_urgent) commands may exceed the limit by 100 %. Order lookups may exceed it
-/// by 50 %, because a client reads an order before it confirms or cancels that order.
+/// [Urgent](Command::is_urgent) commands, such as confirms and cancels, may exceed the limit by
+/// 100 %. Order lookups may exceed it by 50 %, because clients read an order before they confirm or
+/// cancel it.
 const MAILBOX_COMMANDS_MAX: usize = 32_768;
 
 /// Maximum queued log events. Beyond it, the state machine's `apply` waits.
@@ -54,7 +55,7 @@ type Chunks = smallvec::IntoIter<[(CommandChunk, ReplySender); 1]>;
 struct MailboxState {
     /// A list is queued as one element, so that no other command gets between its chunks.
     commands: SegQueue<Chunks>,
-    /// The remaining chunks of the list that the sequencer is taking. Only the sequencer uses them.
+    /// The remaining chunks of a partly taken list. Only the sequencer uses this field.
     begun: Mutex<Chunks>,
     /// Order searches, which are taken one at a time.
     searches: SegQueue<(CommandChunk, ReplySender)>,
@@ -72,16 +73,16 @@ struct MailboxState {
 }
 
 thread_local! {
-    /// This thread's bit in [`MailboxState::wake_ups`]. Threads that share a bit merely wait for
-    /// each other's wake-ups.
+    /// This thread's bit in [`MailboxState::wake_ups`]. Two threads may share a bit. That is
+    /// harmless: one thread's commands then wait for the other thread's wake-up.
     static THREAD: u64 = {
         static THREADS: AtomicU64 = AtomicU64::new(0);
         1 << (THREADS.fetch_add(1, Ordering::Relaxed) % u64::from(u64::BITS))
     };
 }
 
-/// A pending wake-up of the sequencer. It fires when it is dropped, so it fires even if the caller
-/// is cancelled.
+/// A pending wake-up of the sequencer. Dropping this value wakes the sequencer, so the wake-up
+/// happens even if the caller is cancelled.
 struct WakeUp {
     mailbox: Mailbox,
     thread: u64,
@@ -158,8 +159,8 @@ impl Mailbox {
             command if command.is_urgent() => 2 * commands_max,
             _ => commands_max,
         };
-        // A chunk is refused as a whole. Near the limit, confirms and cancels therefore get chunks
-        // of their own, so that they are not refused together with grabs.
+        // A chunk is refused as a whole. So near the limit, confirms and cancels go into separate
+        // chunks. Otherwise they would be refused together with grabs.
         let has_room = self.depth() + list.commands().len() <= commands_max / 2;
         let may_share = |a: &Command, b: &Command| has_room || limit_of(a) == limit_of(b);
         let mut admitted = SmallVec::<[(CommandChunk, ReplySender); 1]>::new();
@@ -181,10 +182,10 @@ impl Mailbox {
         }
     }
 
-    /// Starts a deferred wake-up, which fires after all ready tasks on this thread have run. So
-    /// commands that arrive together are decided together, and the sequencer's thread is woken
-    /// once. Returns `None` if this thread already has a pending wake-up, which covers the new
-    /// commands too.
+    /// Starts a deferred wake-up, which fires after all ready tasks on this thread have run.
+    /// Commands that arrive together are then decided together, and the sequencer's thread is woken
+    /// only once. Returns `None` if this thread already has a pending wake-up. That wake-up covers
+    /// the new commands too.
     fn begin_wake_up(&self) -> Option<WakeUp> {
         let thread = THREAD.with(|bit| *bit);
         let in_flight = self.0.wake_ups.fetch_or(thread, Ordering::AcqRel);
@@ -242,8 +243,9 @@ impl Mailbox {
         self.0.undecided.on_decided();
     }
 
-    /// How many undecided commands an early refusal of this order would overtake. `None` if any of
-    /// them must be decided first. Call this before reading the Bloom filters and the read view.
+    /// An early refusal rejects a grab without queueing it, so it overtakes the undecided commands.
+    /// Returns their number, or `None` if one of them must be decided before this order may be
+    /// refused. Call this before reading the Bloom filters and the read view.
     pub(crate) fn overtaken_by(&self, order_id: &OrderId) -> Option<u64> {
         self.0.undecided.overtaken_by(order_id)
     }

@@ -1,6 +1,6 @@
-//! Tracks the commands that are queued or being decided. The Bloom filters and the read view do not
-//! reflect them yet. So an early refusal may overtake a command only if that command cannot change
-//! the refusal.
+//! Tracks the commands that are queued or being decided. An early refusal rejects a grab without
+//! queueing it, so it overtakes these commands. It relies on the Bloom filters and the read view,
+//! which do not reflect them yet. So it is allowed only if none of them can change the outcome.
 //!
 //! Commands are numbered from 1 in queue order, and are decided in that order. So tracking a
 //! command costs one atomic store when it is queued, and nothing when it is decided.
@@ -15,8 +15,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use qiang_engine::routing::murmur_hash_64a;
 use qiang_engine::{Command, OrderId};
 
-/// Log2 of the number of buckets for order ids. With 100 undecided grabs, 0.3 % of all refusals are
-/// held back by another order in their bucket.
+/// Log2 of the number of hash buckets for order ids. A grab is not refused early while another grab
+/// in its bucket is undecided. With 100 undecided grabs, this affects 0.3 % of all refusals.
 const BUCKETS_LOG2: u32 = 15;
 
 pub(super) struct Undecided {
@@ -27,9 +27,9 @@ pub(super) struct Undecided {
     queued: AtomicU64,
     taken: AtomicU64,
     decided: AtomicU64,
-    /// The number of the last command that no refusal may overtake.
+    /// The number of the last command that blocks all early refusals.
     last_change: AtomicU64,
-    /// For each bucket of order ids, the number of its last grab.
+    /// For each bucket of order ids, the command number of the last grab in that bucket.
     last_grabs: Box<[AtomicU64]>,
 }
 
@@ -43,8 +43,8 @@ enum HoldsBack<'a> {
 
 fn holds_back(command: &Command) -> HoldsBack<'_> {
     match command.inner() {
-        // This grab may join a waiting list. It then counts towards the limits of the sold-out
-        // promotion and of its pools.
+        // This grab may join a waiting list. Its units would then count towards the limits of the
+        // sold-out promotion and of that promotion's pools.
         Command::Grab(grab) if grab.waits() => HoldsBack::All,
         Command::Grab(grab) => HoldsBack::Order(&grab.order_id),
         Command::Confirm { .. } => HoldsBack::Nothing,
@@ -65,7 +65,7 @@ impl Undecided {
         }
     }
 
-    /// Numbers commands. The caller must queue them before it drops the returned guard.
+    /// Assigns numbers to commands. The caller must queue them before it drops the returned guard.
     pub(super) fn add<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,

@@ -33,7 +33,7 @@ pub enum MetaRequest {
     Change(ClusterChange),
     /// Assign a number to the node at this peer address. Since protocol 13.
     Number(String),
-    /// Another request, whose change is recorded in the audit trail. Since protocol 14.
+    /// Wraps another request, so that its change is recorded in the audit trail. Since protocol 14.
     Audited(Requester, Box<MetaRequest>),
     /// Switch to the newest protocol now. Sent only once every node supports protocol 15.
     FinalizeUpgrade,
@@ -144,11 +144,11 @@ pub struct NodeReport {
     pub fenced: Option<String>,
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
-    /// Why a quorum cannot rely on this node yet: it is behind, or still has to become a voter.
+    /// Why this node cannot count towards a quorum yet: it is behind, or is not a voter yet.
     pub catching_up: Since<14, String>,
     /// The certificate that expires first, if it uses any.
     pub certificate: Since<15, CertificateExpiry>,
-    /// When each sink that reports to this node last made progress.
+    /// For each sink that reports to this node, the time of its last progress.
     pub sinks: Since<15, BTreeMap<String, UnixMs>>,
 }
 
@@ -160,15 +160,16 @@ impl NodeReport {
         self.fault.is_none() && self.fenced.is_none() && runs
     }
 
-    /// What happened and what to do, if the node has committed entries that the leader lacks.
+    /// A message for operators, if the node has committed entries that the leader lacks. It
+    /// describes the divergence and its remedy.
     pub fn divergence(&self) -> Option<&str> {
         let mut groups = self.groups.iter();
         groups.find_map(|group| divergence_in(group.stopped.as_deref()?))
     }
 }
 
-/// The requests that a survivor receives during a recovery, in this order. The responses are
-/// [`SurvivorState`], [`Fenced`] and `()`.
+/// The requests of a disaster recovery. Each surviving node receives them in this order, and
+/// responds with [`SurvivorState`], [`Fenced`] and `()` respectively.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RecoverRequest {
     /// Report the desired state and the status of each group.
@@ -180,11 +181,12 @@ pub enum RecoverRequest {
         incarnation: u64,
         /// A unique id of this recovery attempt.
         attempt: u64,
-        /// The new history id, if cursors may be reused for different flows.
+        /// The new history id (the id of the change feed). It is set if the recovery may give
+        /// existing cursors to different flows.
         history: Option<String>,
     },
-    /// Restart the groups with new voters. Rejected unless this attempt's `Fence` stopped the
-    /// groups, and they have not run since.
+    /// Restart the groups with new voters. Accepted only if the same attempt's `Fence` stopped the
+    /// groups, and the groups have not run since.
     Resume {
         /// The id of the attempt.
         attempt: u64,
@@ -211,7 +213,7 @@ pub struct SurvivorState {
 }
 
 impl SurvivorState {
-    /// The newest incarnation that it is in or knows of.
+    /// The newest incarnation that the node knows: its own, or the one that has superseded it.
     pub fn newest_incarnation(&self) -> u64 {
         match self.exclusion {
             Some(Exclusion::SupersededBy(by)) => by.max(self.report.incarnation),
@@ -227,8 +229,8 @@ pub struct SplitBrain {
     /// Its peer address. Empty if the node is known only from its incoming connections.
     pub address: String,
     pub incarnation: u64,
-    /// The node's cluster id, if this cluster was restored from that cluster. `None` if the node
-    /// was abandoned by a recovery.
+    /// If this cluster is a restored copy of the node's cluster, the id of that cluster. `None` if
+    /// the node was abandoned by a recovery.
     pub source_cluster_id: Option<String>,
 }
 
@@ -252,9 +254,9 @@ pub struct GroupEnd {
     pub last: Option<LogId>,
     /// The highest term in which the node has voted.
     pub term: u64,
-    /// The voter sets whose majorities may have committed entries. During a membership change these
-    /// are the old and the new set, because the change may already be complete on the leader. Empty
-    /// if the voters are unknown.
+    /// The voter sets whose majorities may have committed entries. During a membership change, both
+    /// the old and the new set are listed, because the leader may already have completed the
+    /// change. Empty if the voters are unknown.
     pub voters: Vec<Vec<u64>>,
 }
 

@@ -68,12 +68,13 @@ pub(crate) struct NodeState {
     pub draining: AtomicBool,
     /// A node that was abandoned by a recovery but is still selling.
     pub split_brain: Mutex<Option<messages::SplitBrain>>,
-    /// A member of the cluster that this cluster was restored from, and when it was last seen.
+    /// A member of the source cluster, and when it was last seen. This cluster is a restored copy
+    /// of the source cluster.
     pub source_seen: Mutex<Option<(SourceMember, Instant)>>,
     /// Set when this node halts because another cluster has the same stock. Holds the evidence.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,
-    /// When this process first became ready, if that was during an upgrade.
+    /// When this process first became ready during an upgrade. The upgrade delay starts then.
     pub ready_since: std::sync::OnceLock<Instant>,
     pub certificates: std::sync::OnceLock<redundancy::CertificateSource>,
     pub sinks: Mutex<sinks::KnownSinks>,
@@ -137,10 +138,10 @@ impl Node {
         self.inner.router.submit(commands, deadline, on_complete);
     }
 
-    /// Refuses a grab or reads a promotion at once, if this node is the leader and the result is
-    /// certain. `unsubmitted` are earlier commands that the caller has yet to
-    /// [submit](Node::submit). A refusal overtakes them only if that is harmless. A read always
-    /// overtakes them.
+    /// Refuses a grab or reads a promotion without involving the sequencer. Returns `None` unless
+    /// this node is the leader and the result is certain. `unsubmitted` holds earlier commands that
+    /// the caller has yet to [submit](Node::submit). A grab is refused only if those commands
+    /// cannot change the refusal. A read ignores them.
     pub fn answer_early(
         &self,
         command: &Command,
@@ -154,7 +155,7 @@ impl Node {
         self.inner.groups.shards.leader()
     }
 
-    /// The HTTP address of the sales leader, if that is known and is another node.
+    /// The HTTP address of the sales leader. `None` if the leader is unknown or is this node.
     pub fn leader_elsewhere(&self) -> Option<String> {
         let groups = &self.inner.groups;
         let leader = self.leader().filter(|id| *id != groups.node_id)?;
@@ -163,7 +164,8 @@ impl Node {
         Some(member.info.http_address.clone())
     }
 
-    /// The agreed time: this node's clock, unless it has just jumped or most other clocks disagree.
+    /// The agreed time. This is the node's own clock, unless that clock has just jumped or
+    /// disagrees with most other clocks.
     pub fn now(&self) -> UnixMs {
         self.inner.clock.now()
     }

@@ -25,20 +25,21 @@ impl Node {
     }
 
     /// Like [`Node::group_statuses`], but tolerates interruptions that only delay requests, such as
-    /// a TCP retransmission. A leader then still counts as serving, even without a lease.
+    /// a TCP retransmission. During such an interruption, a leader counts as serving even without a
+    /// lease.
     pub fn readiness_statuses(&self) -> Vec<GroupStatus> {
         let timeout = self.timing().quorum_timeout();
         let mut statuses = self.statuses_with(timeout);
-        // Allow time for the next write session to start. The quorum must return first, and then an
-        // entry must be committed.
+        // A leader that has just stopped accepting writes still counts as ready. It needs time to
+        // resume: it must first regain its quorum, and then commit an entry.
         let ended = self.groups().shards.since_write_session_ended();
         if ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
             for status in &mut statuses[..usize::from(SHARDS)] {
                 status.deciding |= status.leads;
             }
         }
-        // A leader's heartbeats do not prove that it has a quorum: without one, it still sends them
-        // half of the time. So a follower checks its own contact with the voters.
+        // Heartbeats do not prove that the leader has a quorum. A leader without a quorum still
+        // sends them half of the time. So a follower checks its own contact with the voters.
         for status in statuses.iter_mut().filter(|status| !status.leads) {
             status.has_quorum &= self.reaches_majority_of(&status.voters);
         }
@@ -134,7 +135,8 @@ impl Node {
             return Some(format!("it lacks committed entries of group {group}"));
         }
         let should_vote = groups.meta_state.borrow().cluster.voters().contains(&own);
-        // During a joint consensus, the vote of a new voter does not count for the old voters.
+        // During a joint consensus, a new voter is not in the old set, so it cannot help the old
+        // set reach a majority.
         let votes = |raft: GroupRaft| {
             raft.with_metrics(|metrics| {
                 let sets = metrics.membership_config.membership().get_joint_config();
@@ -146,8 +148,8 @@ impl Node {
         Some(format!("it is not a voter of group {group} yet"))
     }
 
-    /// Whether readers may use this node's sales log. They must not if the node is excluded or has
-    /// diverged, because they would mistake its log for the complete one.
+    /// Whether readers may use this node's sales log. False if the node is excluded or has
+    /// diverged. Its log may then be incomplete, and readers could not detect that.
     pub(crate) fn is_log_readable(&self) -> bool {
         let groups = self.groups();
         let is_excluded = groups.peers.credentials().exclusion().is_some();

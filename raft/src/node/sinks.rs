@@ -1,5 +1,6 @@
-//! The progress that sinks report to a node, so that an operator sees a sink that has stalled or
-//! stopped. A sink may report to any node, so the latest progress on any node counts.
+//! Tracks the progress that sinks report to a node, so that an operator can see whether a sink has
+//! stalled or stopped. A sink may report to any node, so its progress is the latest among all
+//! nodes.
 //!
 //! Invariant: the list is bounded, and only in memory.
 

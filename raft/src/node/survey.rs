@@ -41,7 +41,8 @@ impl Node {
         join_all(response).await.into_iter().collect()
     }
 
-    /// The nodes that can commit. A response is not enough: a node with a full disk responds too.
+    /// The nodes that can take part in commits. Being reachable is not enough: for example, a node
+    /// with a full disk still responds.
     pub(crate) async fn alive(&self) -> BTreeSet<u64> {
         let survey = self.survey().await.into_iter();
         let alive =

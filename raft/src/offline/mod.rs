@@ -1,8 +1,9 @@
 //! Read-only access to a stopped node's data directory, for `qiang flows verify`, `export` and
 //! `rebuild`.
 //!
-//! Invariant: missing data is an error that identifies it. Only a directory opened with
-//! [`open_damaged`] is read past the damage, and the missing ranges are then reported.
+//! Invariant: missing data causes an error, and the error names what is missing. The exception is a
+//! directory opened with [`open_damaged`]: reading continues past the damage, and the missing
+//! ranges are reported.
 
 mod entries;
 mod replay;
@@ -128,7 +129,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     Ok((offline, damage.into_iter().chain(unknown).collect()))
 }
 
-/// How the shards are distributed over logs. There may be several if they were never merged.
+/// How the shards are distributed over logs. An old directory may still have several logs.
 fn log_layout_in(store: &Store) -> Result<LogLayout, OfflineError> {
     let identity = store.identity();
     if identity.old_logs.is_some_and(|old| !old.is_joined) {
@@ -207,8 +208,9 @@ impl Offline {
         })
     }
 
-    /// The accounts to redact in the flows of this directory. An erasure is later in the log than
-    /// the flows that it covers, so retention never deletes the erasure before those flows.
+    /// The accounts to redact in the flows of this directory. An erasure comes later in the log
+    /// than the flows that it applies to. So retention never deletes the erasure before those
+    /// flows.
     pub fn erased_pins(&self) -> Result<ErasedPins, OfflineError> {
         let mut erased_pins = ErasedPins::default();
         self.flows(ShardId(ERASED_PINS_SHARD.0.into()), 0, |flow| {
@@ -266,9 +268,9 @@ impl Offline {
         Ok(self.whole_from(*log, old.as_ref().map(|(_, old)| old))? <= 1)
     }
 
-    /// The index from which a shard's flows are contiguous. This is the first entry of the legacy
-    /// log, if there is one and retention has deleted nothing of the current log after it.
-    /// Otherwise it is the first entry of the current log.
+    /// The index from which a shard's flows are contiguous. Usually this is the first entry of the
+    /// current log. If the shard has a legacy log, and the current log still continues it without a
+    /// gap, the index is the first entry of the legacy log.
     fn whole_from(&self, log: u16, old: Option<&LegacyShardLog>) -> Result<u64, OfflineError> {
         let first_index = self.first_index(log)?;
         match old {
@@ -283,7 +285,7 @@ impl Offline {
         let floor = entries.floor().map(|(floor, _)| floor + 1);
         match entries.first_index().or(floor) {
             Some(first) => Ok(first),
-            // If the whole log is lost, the entries in its snapshot are gone too.
+            // The whole log is lost, including the entries that its snapshot covers.
             None if self.is_end_lost => {
                 Ok(self.snapshot_index(log)?.map_or(0, |reached| reached + 1))
             }
@@ -317,8 +319,8 @@ impl Offline {
         Ok(false)
     }
 
-    /// The entries of a log that are known to be committed. Later entries on this disk may have
-    /// been overwritten on the other nodes. Entries that a snapshot covers are always committed.
+    /// The entries of a log that are known to be committed. Later entries are left out, because the
+    /// other nodes may have overwritten them. Entries that a snapshot covers are always committed.
     /// With a single voter, all entries are committed.
     fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
@@ -354,8 +356,8 @@ struct ChangeSetChain {
     /// The snapshot lists the skipped change sets up to this index.
     known_through: Option<u64>,
     skipped_entries: Vec<u64>,
-    /// The id of the last applied change set. It is unknown after a missing entry, and the next
-    /// change set is then assumed not to be skipped.
+    /// The id of the last applied change set. After a missing entry the id is unknown (`None`), and
+    /// the next change set is assumed to have been applied.
     last_change_set: Option<ChangeSetId>,
     next: u64,
 }

@@ -2,8 +2,9 @@
 //! snapshot.
 //!
 //! The log is read once for all these shards. At the snapshot's index, the replayed state must
-//! equal the snapshot, which implies that the final states are equal too. If a shard differs there,
-//! both versions of it are replayed to the end, so that the final difference can be reported.
+//! equal the snapshot. If it does, the final states are equal too. If a shard differs at that
+//! index, both versions of the shard are replayed to the end, so that the final difference can be
+//! reported.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,8 +29,8 @@ use crate::snapshot::in_file;
 const LARGE_SNAPSHOT_BYTES: u64 = 1 << 30;
 const FEW_SHARDS: usize = 4;
 
-/// Shards track changed promotions for the read view. A replay clears those lists after this many
-/// entries.
+/// Each shard lists its changed promotions for the read view. A replay does not need these lists,
+/// and clears them at this interval of entries.
 const ENTRIES_PER_CLEANUP: u64 = 1024;
 
 /// The input from which a state is computed.
@@ -62,7 +63,8 @@ pub struct Replayed {
     pub last_index: u64,
     /// The number of replayed entries.
     pub entries: u64,
-    /// The index of the snapshot that was compared, or that a partial replay started from.
+    /// The index of the snapshot that was used. A full replay is compared with the snapshot, and a
+    /// partial replay starts from it.
     pub snapshot_index: Option<u64>,
     /// The missing ranges. The replay stopped at the first one.
     pub missing: Vec<Missing>,
@@ -91,8 +93,7 @@ impl Offline {
     /// All shards, divided into sets that are replayed together.
     pub fn parts(&self) -> Result<Vec<ShardRange>, OfflineError> {
         if self.store.identity().old_logs.is_some() {
-            // Replay each shard alone: their first flows are in different legacy logs, or at
-            // different shard indexes of one log.
+            // Replay each shard separately, because each has its own position in a legacy log.
             let alone = |shard_index| (SALES_GROUP.0, shard_index..shard_index + 1);
             return Ok((0..usize::from(SHARDS)).map(alone).collect());
         }
@@ -109,8 +110,8 @@ impl Offline {
         Ok(parts)
     }
 
-    /// The shard in `shard_indexes` and its legacy log, if it has one. With legacy logs, the range
-    /// holds only one shard.
+    /// The first shard in `shard_indexes` and its legacy log, if it has one. In a directory with
+    /// legacy logs, every range holds only one shard.
     pub(super) fn legacy_log_of(
         &self,
         log: u16,
@@ -241,8 +242,8 @@ impl Offline {
     }
 }
 
-/// Replays a shard's legacy log. The returned replay continues in the current log with `next`, a
-/// replica of only that shard.
+/// Replays a shard's legacy log, and moves the resulting state into `next`, a replica of only that
+/// shard. The returned `Replay` is ready to continue in the current log.
 fn replay_legacy(
     old: &LegacyShardLog,
     shard: ShardId,

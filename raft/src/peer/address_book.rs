@@ -1,7 +1,7 @@
 //! The addresses at which a node dials the other members.
 //!
-//! Invariant: a discovered address is only a hint. It is dropped when a connection to it fails, and
-//! the handshake verifies the node's id in any case.
+//! Invariant: a discovered address is only a hint. It is dropped after one failed connection. The
+//! handshake verifies the node's id at every address.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,8 +35,8 @@ impl AddressBook {
         address.clone_into(&mut self.lock().entry(node).or_default().registered);
     }
 
-    /// Records where a node was found. Returns whether that changes its address. Only the address
-    /// of a node whose last connection has failed is changed.
+    /// Records the address at which discovery found a node. Does nothing unless the last connection
+    /// to that node failed. Returns whether the address to dial has changed.
     pub fn record_discovered(&self, node: u64, address: &str) -> bool {
         let mut entries = self.lock();
         let Some(entry) = entries.get_mut(&node).filter(|entry| entry.is_failing) else {

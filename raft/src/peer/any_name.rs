@@ -1,10 +1,10 @@
 //! Verifies a server's certificate against a CA, but not against a host name. Discovery needs this,
-//! because a name in the list of peers may stand for many nodes. The SQL sink needs it for libpq's
-//! weaker TLS modes.
+//! because one name in the list of peers may resolve to many nodes. The SQL sink needs it for
+//! libpq's weaker TLS modes.
 //!
-//! Invariant: between nodes, only the name check is left out. This grants no new access: client
-//! certificates have no name check either, so any holder of a certificate from the CA can already
-//! connect as a node.
+//! Invariant: between nodes, only the name check is skipped. Skipping it grants no new access.
+//! Client certificates have no name check either, so anyone with a certificate from the CA can
+//! already connect as a node.
 
 use std::sync::Arc;
 
@@ -55,8 +55,8 @@ impl ServerCertVerifier for AnyNameVerifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match self.roots {
             Some(_) => verify_tls12_signature(message, certificate, signature, &self.algorithms),
-            // The signature of an unverified certificate proves nothing, and checking it would
-            // reject the X.509 version 1 certificates that libpq accepts.
+            // The certificate is not verified, so its signature proves nothing. The check would
+            // also reject X.509 version 1 certificates, which libpq accepts.
             None => Ok(HandshakeSignatureValid::assertion()),
         }
     }

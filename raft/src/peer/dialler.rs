@@ -1,4 +1,4 @@
-//! The task of a link, which keeps a connection open while there are requests.
+//! The background task of a link. It keeps a connection open while there are requests.
 //!
 //! Invariant: a failed connection is retried with exponential backoff. Meanwhile every request
 //! fails at once with `NotSent`, so no caller spins on a node that is down.
@@ -20,9 +20,9 @@ use super::peers::WeakPeers;
 use super::{Stream, TrafficClass};
 use crate::runtime::{random_below, yield_to_others};
 
-/// The initial and the maximum backoff after a failed connection. The maximum limits how long it
-/// takes to reach a restarted node again.
+/// The initial backoff after a failed connection.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);
+/// The maximum backoff. It limits how long it takes to reach a restarted node again.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Maintains the connection of a link.
@@ -36,7 +36,7 @@ pub struct Dialler {
     last_logged: Option<String>,
 }
 
-/// The link closes with its dialler, however that task ends.
+/// Closes the link whenever the dialler's task ends, even if the task is aborted.
 impl Drop for Dialler {
     fn drop(&mut self) {
         self.link.close();
@@ -145,8 +145,8 @@ async fn send_frames(
         }
         while !frame.is_empty() {
             let mut write = pin!(writer.write(&frame));
-            // An immediate write only fills the kernel's buffer. It does not prove that the peer is
-            // alive, so only a write that had to wait counts as progress.
+            // A write that completes at once has only filled the kernel's buffer, and does not
+            // prove that the peer is alive. So only a write that had to wait counts as progress.
             let taken = if let Some(taken) = write.as_mut().now_or_never() {
                 taken?
             } else {

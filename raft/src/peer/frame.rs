@@ -9,8 +9,8 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Maximum bytes of a frame's body. This is above the largest message, a log entry, and far below
-/// what could exhaust a node's memory.
+/// Maximum bytes of a frame's body. The largest message, a log entry, fits within this limit. The
+/// limit is still far too small to exhaust a node's memory.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Once a frame has reached this size, no more messages are added to it. This limits the delay of

@@ -2,7 +2,7 @@
 //! callers that await responses.
 //!
 //! Invariant: every caller gets exactly one result. `NotSent` means that the request was never
-//! given to a connection. A request on a connection that has ended is `Broken`.
+//! given to a connection. `Broken` means that its connection ended before the response arrived.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,8 +23,8 @@ pub const QUEUE_MAX: u64 = 16_384;
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// How long a connection may be silent while responses are outstanding. This exceeds any round trip
-/// and any sync of a healthy disk. A longer silence probably means a broken path, and a new
-/// connection recovers faster than TCP retransmission.
+/// and any sync of a healthy disk. A longer silence probably means a broken network path.
+/// Reconnecting then recovers faster than waiting for TCP to retransmit.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The slowest supported link, in bytes per millisecond: 2 Mbit/s.
@@ -157,7 +157,7 @@ impl Link {
         }
     }
 
-    /// Whether the connection has been silent with responses outstanding, or idle for long.
+    /// Whether the connection should be closed: a response is overdue, or it has long been idle.
     pub fn should_close(&self) -> bool {
         let state = self.lock();
         let time_limit = if state.callers.is_empty() {

@@ -2,10 +2,10 @@
 //! class.
 //!
 //! A connection starts with a `handshake` and then carries frames (`frame`). A frame holds many
-//! messages under one checksum. The connecting side sends requests (`peers`, with a `link` and a
-//! `dialler` per traffic class), and the accepting side responds (`serve`). Requests are handled in
-//! arrival order, and responses are sent as they become ready. Each traffic class has its own
-//! connection, so that a snapshot or a burst of forwarded grabs never delays a heartbeat.
+//! messages under one checksum. The connecting side (`peers`) sends requests, and has a `link` and
+//! a `dialler` for each traffic class. The accepting side (`serve`) handles requests in arrival
+//! order, and sends responses as they become ready. Each traffic class has its own connection, so
+//! that a snapshot or a burst of forwarded grabs never delays a heartbeat.
 //!
 //! Invariants:
 //! - A request gets at most one response, and its caller always gets a result.
@@ -81,7 +81,7 @@ pub trait Dial: Send + Sync + 'static {
         self.dial(address, TrafficClass::Control)
     }
 
-    /// All addresses that `address` stands for. There is at least one.
+    /// All addresses that `address` resolves to. There is at least one.
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
         Box::pin(std::future::ready(Ok(vec![address.to_owned()])))
     }

@@ -32,7 +32,7 @@ pub enum CallError {
     /// The request was sent, and the connection broke before the response.
     #[error("the connection broke before the response arrived")]
     Broken,
-    /// The request was sent, and the response did not arrive in time.
+    /// The response did not arrive in time. The request may have been sent.
     #[error("timed out waiting for the response")]
     TimedOut,
 }
@@ -104,7 +104,7 @@ impl Peers {
         &self.0.credentials
     }
 
-    /// Separate links of this node that use its newest protocol.
+    /// Creates a separate set of links, which use this node's newest supported protocol.
     #[must_use]
     pub fn with_newest_protocol(&self) -> Self {
         Self::new(
@@ -113,7 +113,7 @@ impl Peers {
         )
     }
 
-    /// Separate links of this node that use its oldest protocol.
+    /// Creates a separate set of links, which use this node's oldest supported protocol.
     #[must_use]
     pub fn with_oldest_protocol(&self) -> Self {
         Self::new(
@@ -144,8 +144,8 @@ impl Peers {
         &self.0.addresses
     }
 
-    /// Sends a request. It is queued before this returns, so requests on one traffic class are sent
-    /// in call order.
+    /// Sends a request. The request is queued before this function returns, so requests on one
+    /// traffic class are sent in call order.
     pub fn call(&self, node: u64, class: TrafficClass, kind: u8, payload: &[u8]) -> Call {
         let (caller, call) = oneshot::channel();
         self.link(node, class).enqueue(kind, payload, caller);

@@ -1,6 +1,6 @@
-//! A connection for one request to an address whose node is not known yet.
+//! A probe: a connection for one request. It is used when the node at an address is unknown.
 //!
-//! Invariant: the handshake names no node, so whichever node has the address may accept it.
+//! Invariant: the handshake names no target node, so any node at the address may accept it.
 
 use std::io;
 use std::time::Duration;

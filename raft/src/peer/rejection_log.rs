@@ -1,5 +1,6 @@
 //! Rate-limits the log lines about rejected handshakes. A rejected peer retries about once a second
-//! on each traffic class, for example while it still calls a node that has lost its data.
+//! on each traffic class. This happens, for example, when a node has lost its data and its former
+//! peers keep calling it.
 //!
 //! Invariant: the first occurrence of a message is always logged, and the memory is bounded.
 

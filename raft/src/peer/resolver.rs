@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a running lookup is awaited before the last good addresses are used. A healthy name
-/// server responds within this time, and most of the connect timeout remains.
+/// How long a caller waits for a running lookup before it uses the last good addresses. The value
+/// is enough for a healthy name server, and leaves most of the connect timeout for connecting.
 const FRESH_WAIT: Duration = Duration::from_millis(100);
 
 /// Maximum number of cached names. This is far more than a cluster has nodes.
@@ -83,7 +83,7 @@ impl Resolver {
         if name.borrow().running_since.is_none() {
             name.send_modify(|state| state.running_since = Some(Instant::now()));
             let (lookup, address, result) = (self.lookup, address.to_owned(), name.clone());
-            // Use a separate thread, because a runtime waits for its blocking tasks at shutdown.
+            // Use a plain thread. A blocking task with a hung lookup would delay tokio's shutdown.
             let thread = std::thread::Builder::new().name("resolver".to_owned());
             if let Err(error) = thread.spawn(move || finish(&result, lookup(&address))) {
                 finish(name, Err(error));

@@ -42,7 +42,7 @@ pub enum MessageKind {
     Clock = 14,
     /// Requests a number for the node at a peer address. Non-members may send it.
     Number = 15,
-    /// A signed `DiscoveryRequest`. Non-members may send it, and members since protocol 14.
+    /// A signed `DiscoveryRequest`. Non-members may send it. Members may send it since protocol 14.
     Discover = 16,
     /// Requests an `UpgradeReadiness`. Sent only on a connection of protocol 15 or later.
     Upgrade = 17,

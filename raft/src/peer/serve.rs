@@ -1,8 +1,8 @@
 //! The server side of the peer transport: one task per accepted connection.
 //!
 //! Invariant: the handler receives a connection's requests one at a time, in the order in which
-//! they were sent. So any work that the handler submits before returning stays in that order, even
-//! if the responses complete in another order.
+//! they were sent. If the handler submits work before it returns, that work keeps the same order.
+//! The responses may still complete in any order.
 
 use std::future::Future;
 use std::io;
@@ -41,7 +41,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The message id of a keepalive. No request has this id.
 const KEEPALIVE_ID: u64 = 0;
 
-/// How long a connection without requests is kept. By then the peer has closed it or is gone.
+/// How long a connection without requests is kept. A live peer closes an idle connection sooner.
 const IDLE_MAX: Duration = Duration::from_mins(5);
 
 /// The sender of a request.
@@ -60,8 +60,8 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, from: Incoming, kind: u8, payload: Bytes, to: Responder);
 }
 
-/// Sends the response to one request. If it is dropped unused, the caller waits until its own
-/// timeout.
+/// Sends the response to one request. If a responder is dropped without responding, the caller
+/// waits until it times out.
 pub struct Responder {
     connection: Arc<InboundState>,
     id: u64,
@@ -155,8 +155,8 @@ impl InboundState {
     }
 }
 
-/// Serves one connection until it ends. An error is logged as one line, whatever the client sends.
-/// The retries of a rejected peer are logged only once a minute.
+/// Serves one connection until it ends. A connection causes at most one log line, whatever the
+/// client sends. The retries of a rejected peer are logged only once a minute.
 pub async fn serve(stream: Box<dyn Stream>, credentials: Credentials, handler: Arc<dyn Handler>) {
     let Err(error) = serve_connection(stream, credentials.clone(), handler).await else {
         return;
@@ -205,7 +205,8 @@ async fn serve_connection(
         is_member: !request.identity.cluster_id.is_empty(),
         class: request.class,
     };
-    // Use the incarnation of the handshake: a recovery may have started a new one since.
+    // Use the incarnation from the handshake, because a recovery may have changed this node's
+    // incarnation since then.
     let incarnation = if incoming.is_member {
         request.identity.incarnation
     } else {

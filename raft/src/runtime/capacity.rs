@@ -9,9 +9,10 @@ use rand::RngExt;
 
 use super::{Random, is_simulated};
 
-/// How often a limit is shrunk, and to what range. The minimum must hold all parts of a simulated
-/// cart, which arrive together.
+/// A limit is shrunk with a probability of one in this number.
 const SMALL_CAPACITY_ONE_IN: u32 = 3;
+/// The range of a shrunk limit. All parts of a simulated cart arrive together, so the minimum must
+/// be large enough for them.
 const SMALL_CAPACITY: RangeInclusive<usize> = 3..=8;
 
 /// The capacity to use for `limit`.

@@ -12,21 +12,22 @@ use tokio::time::{Instant, sleep};
 use super::sim_process::{SimProcess, current};
 use super::{Random, is_simulated, random_below};
 
-/// Delays occur only in slow periods, which cover a fifth of the time. These two constants are the
-/// longest gap between slow periods and the longest slow period, in milliseconds.
+/// The longest gap between slow periods, in milliseconds. Delays occur only in slow periods, which
+/// cover a fifth of the time.
 const PERIOD_GAP_MS_MAX: u64 = 800;
+/// The longest slow period, in milliseconds.
 const PERIOD_MS_MAX: u64 = 200;
 
 /// For this long after a paused process resumes, its threads are in a slow period.
 const RESUME_WINDOW: Duration = Duration::from_millis(100);
 
-/// In a slow period, a thread is delayed with a probability of one in `DELAY_ONE_IN`. The longest
-/// delay is much longer than a commit takes.
+/// In a slow period, a thread is delayed with a probability of one in this number.
 const DELAY_ONE_IN: u32 = 3;
+/// The longest delay. It is much longer than a commit takes.
 const DELAY_MAX: Duration = Duration::from_millis(60);
 
-/// The longest stall of the sequencer while its node leads without a lease. It is long enough for
-/// the lease to be renewed.
+/// The longest stall of the sequencer while its node leads without a lease. The lease can be
+/// renewed within this time.
 const STALL_MAX: Duration = Duration::from_millis(150);
 
 /// The delay schedule of one simulated thread.
@@ -71,10 +72,10 @@ fn period_after(now: Instant) -> (Instant, Instant) {
 
 /// The delays of the sequencer's thread in a simulation.
 ///
-/// In slow periods, the thread is delayed between reading the log and deciding, and between
-/// deciding and performing the actions. While its node leads without a lease, the thread also
-/// stalls before half of its batches. In that state, one proposal may be refused while the next is
-/// decided on top of it.
+/// In slow periods, the thread is delayed at two points: before it decides a batch, and before it
+/// performs the resulting actions. While the node leads without a lease, the thread also stalls
+/// before half of its batches. This provokes a race: Raft refuses one proposal while the sequencer
+/// decides the next one, which depends on the first.
 pub(crate) struct InjectedDelays {
     /// Absent outside a simulation.
     delay: Option<ThreadDelay>,
@@ -91,8 +92,8 @@ impl InjectedDelays {
     }
 
     /// Ends a loop iteration by yielding to other tasks, so that commands that arrive together
-    /// share a batch. If a delay comes next, it does not yield. That simulates a fast thread, which
-    /// reads the log before Raft has received the thread's proposal.
+    /// share a batch. It does not yield if a delay is due before the next decision. This simulates
+    /// a fast thread that reads the log again before Raft has received its last proposal.
     pub async fn end_round(&mut self, in_doubt: impl FnOnce() -> bool) {
         if let Some(delay) = &mut self.delay {
             self.next = if in_doubt() && Random.random_range(0..2) == 0 {

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 pub const TICK: Duration = Duration::from_millis(25);
 
 /// The resolution of tokio's timers. Shorter waits are skipped. openraft waits one microsecond to
-/// batch disk completions, and a real timer would make that a millisecond in every commit.
+/// batch disk completions. A real timer would round that wait up, and add a millisecond to every
+/// commit.
 const SHORTEST: Duration = Duration::from_millis(1);
 
 /// Extends `wait` so that it ends on a tick.
@@ -23,7 +24,7 @@ pub fn align_to_tick(wait: Duration) -> Duration {
     until_tick(passed, wait)
 }
 
-/// Like [`align_to_tick`], at the time `passed` after the first tick.
+/// Like [`align_to_tick`]. `passed` is the time since the first tick.
 fn until_tick(passed: Duration, wait: Duration) -> Duration {
     if wait < SHORTEST {
         return Duration::ZERO;

@@ -1,8 +1,8 @@
 //! A watch channel: it holds the latest value and notifies receivers of changes.
 //!
-//! openraft publishes its state through several of these after every step, usually with no receiver
-//! waiting. tokio's watch channel spreads waiters over several locked lists and wakes them in
-//! random order. This one has a single FIFO list, which is cheaper and keeps simulations
+//! openraft publishes its state through several watch channels after every step, usually with no
+//! receiver waiting. tokio's watch channel spreads waiters over several locked lists and wakes them
+//! in random order. This channel has a single FIFO list, which is cheaper and keeps simulations
 //! deterministic.
 //!
 //! Invariant: a receiver sees the last change before it learns that all senders are gone.
@@ -31,7 +31,7 @@ pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
 struct WatchState<T> {
     value: RwLock<T>,
-    /// Counts changes; it goes up while the value is locked for writing.
+    /// The number of changes. It is incremented only while `value` is locked for writing.
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 #[derive(Debug)]
 pub struct SeededOrder {
     random: Mutex<SmallRng>,
-    /// The thread count that it reports. It determines how many shards of a snapshot are processed
+    /// The value of `Executor::threads`. It determines how many shards of a snapshot are processed
     /// at a time.
     threads: usize,
 }

@@ -3,10 +3,10 @@
 //! The thread that starts a job (its owner) always works on it too. The owner invites workers
 //! through a channel. Each worker runs steps of the job until no actor is ready.
 //!
-//! Invariant: a job never waits for a worker that has not started on it. Workers that are busy
-//! with another job only make it slower.
+//! Invariant: a job never waits for an invited worker to arrive. If the workers are busy with
+//! another job, this job only runs more slowly.
 //!
-//! The engine's `threads` benchmark includes this file, so it uses nothing else of this crate.
+//! The engine's `threads` benchmark includes this file, so it must not import from this crate.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -63,8 +63,8 @@ impl WorkerPool {
         let threads = threads.clamp(1, usize::from(SHARDS));
         let (invitations, receiver) = channel::bounded(threads);
         for number in 1..threads {
-            // Each thread looks for ready actors from its own shard on. These shards are evenly
-            // spaced, and the owner's is 0.
+            // Each thread starts its search for a ready actor at a different shard. The starting
+            // shards are evenly spaced, and the owner starts at shard 0.
             let preferred = ShardIndex::from_index(number * usize::from(SHARDS) / threads);
             let receiver = receiver.clone();
             let worker = thread::Builder::new().name(format!("qiang-shards-{number}"));
@@ -104,7 +104,7 @@ impl Executor for WorkerPool {
                 break;
             }
         }
-        // Every worker unparks the owner when it leaves, so the last one ends this wait.
+        // Each worker unparks the owner when it leaves the job, so the last worker ends this wait.
         while step_until_idle(&*job, ShardIndex(0), &self.busy) != Step::Done {
             thread::park();
         }
@@ -126,9 +126,9 @@ fn run_worker(invitations: &Receiver<Invitation>, preferred: ShardIndex) {
     }
 }
 
-/// Runs steps of a job until it is done, or no actor has been ready for [`POLL_FOR`]. The polling
-/// is needed because a thread that leaves a job does not come back. With many carts, actors often
-/// wait for each other briefly.
+/// Runs steps of a job until the job is done, or until no actor has been ready for [`POLL_FOR`].
+/// With many carts, actors often wait for each other briefly. The thread polls through such waits,
+/// because a worker that leaves a job does not come back.
 fn step_until_idle(job: &dyn Job, preferred: ShardIndex, busy: &BusyTimes) -> Step {
     let backoff = Backoff::new();
     let mut now = Instant::now();

@@ -56,10 +56,10 @@ pub struct SnapshotFile {
 
 /// Moves a snapshot file into the snapshot directory, unless it is already there, and reads it.
 ///
-/// Log entries that may conflict with the snapshot are removed first, so neither a flow reader nor
-/// a restart sees both. When this function returns, it is durable that the log continues after the
-/// snapshot. This is required because the sender may then make this node a voter, and a voter must
-/// not lose the group in a crash.
+/// Log entries that may conflict with the snapshot are removed first. So a flow reader or a
+/// restarted node never sees such entries together with the snapshot. Before this function returns,
+/// it durably records that the log continues after the snapshot. The sender may then make this node
+/// a voter, and a voter must not lose its state in a crash.
 pub fn import<T>(
     log: &GroupLog,
     snapshots: &SnapshotDir,
@@ -100,8 +100,8 @@ impl ReplayState {
 
 /// The first entry to replay after the snapshot with this index, or from an empty state.
 ///
-/// Fails if entries are missing between the snapshot and the log. The remaining change sets would
-/// not follow the last applied change set, so a replay would treat them all as skipped.
+/// Fails if entries are missing between the snapshot and the log. A replay skips every change set
+/// whose predecessor was not applied. So after a gap, it would silently skip all of them.
 pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
     if let Some(joined) = log.joined_up_to()
         && snapshot < Some(joined)
@@ -227,8 +227,8 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The newest intact snapshot. If all are damaged and Raft has purged log entries, a snapshot
-    /// is rebuilt from the retained flows. Without a snapshot, Raft would stop the group.
+    /// The newest intact snapshot. If there is none and Raft has purged log entries, a snapshot is
+    /// rebuilt from the retained flows. Raft would otherwise stop the group.
     pub fn current(&self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
         let found = current(&self.snapshots)?;
         let floor = LogStore::new(self.log.clone()).floor()?;
@@ -371,8 +371,8 @@ impl BaseState {
     }
 }
 
-/// Renames the damaged snapshots that are newer than the newest intact one, so that they do not
-/// count towards `SNAPSHOTS_KEPT`. Each file is verified again first, because it may have just
+/// Renames damaged snapshots, so that they do not count towards `SNAPSHOTS_KEPT`. Only files newer
+/// than `newest_good` are considered. Each is verified again first, because it may have just
 /// arrived, or may have been unreadable only briefly.
 fn quarantine_damaged(snapshots: &SnapshotDir, newest_good: Option<u64>) -> io::Result<()> {
     let known = snapshots.list().map_err(io::Error::other)?;
@@ -395,7 +395,7 @@ impl SnapshotFile {
         let aside = self.path.with_extension("bad");
         tracing::warn!(from = %self.path.display(), to = %aside.display(), "setting a damaged snapshot aside");
         match std::fs::rename(&self.path, &aside) {
-            // It was deleted in the meantime, as old snapshots are.
+            // The file was deleted meanwhile, which is normal for an old snapshot.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             renamed => renamed,
         }
@@ -403,8 +403,8 @@ impl SnapshotFile {
 }
 
 /// Rebuilds a missing snapshot. Raft can replay only the entries above its log's floor (the purge
-/// point). If no intact snapshot reaches the floor, one is built from the flows below the floor.
-/// Retention keeps those flows long after Raft has purged their entries.
+/// point), so a snapshot must cover the rest. If no intact snapshot does, one is built from the
+/// entries below the floor. Those entries stay on disk as flows long after Raft has purged them.
 pub fn repair(
     log: &GroupLog,
     snapshots: &SnapshotDir,

@@ -1,7 +1,7 @@
 //! Joining with `--join`: a node without data requests the cluster's identity and its own number.
 //!
-//! Invariant: the node keeps waiting as long as a member may still appear at one of the join
-//! addresses. It fails once every address has refused it.
+//! Invariant: the node keeps retrying an address that is unreachable or has no cluster yet. It
+//! fails only when every join address has refused it.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -27,13 +27,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// If this many consecutive connections are closed before the handshake, the address counts as
-/// refusing. A proxy closes connections temporarily, while the node behind it is starting. A node
-/// always closes them if only one side has TLS.
+/// refusing the node. A few closed connections are normal: a proxy closes them while the node
+/// behind it is starting. If only one side has TLS, all connections are closed.
 const CLOSED_CONNECTIONS_MAX: u32 = 12;
 
 impl Node {
-    /// The number for a node that has none configured. It comes from the data directory if there is
-    /// one, otherwise from the cluster to join, otherwise from `options`.
+    /// Finds the node's number if the operator has configured none. The sources are tried in this
+    /// order: the data directory, the cluster to join, and `options`.
     pub async fn find_number(
         options: &NodeOptions,
         environment: &Environment,
@@ -141,7 +141,7 @@ impl<'a> Joiner<'a> {
         Err(StartError::Join { address, source })
     }
 
-    /// Sends a request to `address`, as soon as a node with data responds there.
+    /// Sends a request to `address`. Retries until a node that has a cluster responds there.
     async fn call<T: DeserializeOwned>(
         &self,
         address: &str,

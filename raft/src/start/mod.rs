@@ -113,7 +113,8 @@ impl Node {
             lease.clone(),
         ));
         let begun = async {
-            // A directory that was not created by joining was created by bootstrapping.
+            // An existing directory was created by joining or by bootstrapping. So an interrupted
+            // bootstrap may resume even if this start does not ask for one.
             let is_told = options.start_mode == StartMode::Bootstrap || environment.store.is_none();
             start_groups(&groups, is_told, founding.as_ref()).await?;
             let readers = (0..SHARDS).map(|shard| reader(&groups, ShardId(shard)));
@@ -223,9 +224,9 @@ impl Node {
     }
 }
 
-/// Starts the groups that have local data. If this node bootstraps the cluster or is one of its
-/// founders, and is not initialized yet, it creates all groups. The node serves no request until it
-/// is marked as initialized. An interrupted creation therefore resumes at the next start.
+/// Starts the groups that have local data. On the first start of a new cluster, a bootstrapping
+/// node or a founder creates all groups. The node is then marked as initialized, and serves no
+/// request before that. If the creation is interrupted, the next start resumes it.
 async fn start_groups(
     groups: &Arc<Groups>,
     may_bootstrap: bool,
@@ -238,15 +239,16 @@ async fn start_groups(
     let is_new_cluster = bootstraps || founding.is_some();
     let mut present = groups.stored_groups()?;
     if is_new_cluster && present.is_empty() {
-        // A new cluster has no older nodes. Record the newest format now, so that no upgrade is
-        // needed while it serves.
+        // A new cluster has no nodes of older versions. Record the newest format now, so that the
+        // cluster need not upgrade while it serves requests.
         let credentials = groups.peers.credentials();
         let protocol = founding.map_or(credentials.newest_protocol(), |it| it.protocol);
         let active = credentials.upgrade_protocol(protocol).await;
         let doing = "record the format of the data directory";
         active.map_err(|source| StartError::System { doing, source })?;
     }
-    // The shards may decide as soon as their group runs, for example to expire overdue orders.
+    // Set the protocol before the groups start. The shards may write records as soon as their group
+    // runs, for example to expire overdue orders.
     let protocol = groups.peers.credentials().active_protocol();
     groups.shards.upgrade_protocol(protocol);
     if let Some(founding) = founding {
@@ -298,14 +300,14 @@ fn raft_config(options: &NodeOptions) -> Config {
         enable_pre_vote: Some(true),
         // `control::quorum_loss` pauses the heartbeats of a leader without a quorum.
         quorum_loss_probe_interval: None,
-        // Only this crate transfers leadership, with the sequencer paused. An election that
-        // bypasses the lease must not happen while the old leader still decides.
+        // Only this crate may transfer leadership, because it pauses the sequencer first. A
+        // transfer bypasses the lease, so the old leader must have stopped deciding by then.
         removed_leader_step_down: StepDownPolicy::Never,
-        // If enabled, a restarted leader would resume its old term without an election. It could
-        // then overwrite entries that the followers had committed before its own disk had them.
+        // If enabled, a restarted leader would resume its old term without an election. Its disk
+        // may lack entries that the followers have committed, and it could overwrite those.
         enable_leader_restore: Some(false),
-        // A follower restored from an older copy still votes. If the leader did not resend its lost
-        // entries, it would look healthy but never count towards a quorum.
+        // A follower restored from an older copy has lost entries, and the leader must resend them.
+        // Otherwise the follower would vote and look healthy, but never count towards a commit.
         allow_log_reversion: Some(true),
         ..Config::default()
     }

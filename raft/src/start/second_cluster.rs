@@ -27,9 +27,10 @@ const MARKER_FILE: &str = "second-cluster";
 /// Precedes the evidence in that file, if the node was restored.
 pub(super) const RESTORED: &str = "restored: ";
 
-/// For this long after a node has founded its cluster, any call from another cluster halts it,
-/// because it may have been started without its old node number. Later, only a call for its own
-/// number halts it. Members call an unreachable node every second.
+/// For this long after a node has founded its cluster, any call from another cluster halts the
+/// node. The call may name any node number, because the node may have been restarted without its
+/// old number. After this time, only a call for the node's own number halts it. Members call an
+/// unreachable node every second.
 const NEW_FOR: Duration = Duration::from_mins(1);
 
 /// Fails if an earlier process found that this directory holds a second cluster.
@@ -54,8 +55,9 @@ pub(super) fn has_one_node(cluster: &Cluster) -> bool {
     cluster.nodes.len() <= 1 && cluster.removed.is_empty()
 }
 
-/// For a node that has founded its cluster alone: halts it if another cluster calls it as a member
-/// before a second node has joined. `is_new` is true if this process founded the cluster.
+/// Halts the node if another cluster calls it as one of that cluster's members. This applies only
+/// to a node that has founded its cluster alone, and only until a second node joins. `is_new` is
+/// true if this process founded the cluster.
 pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
     let new_since = is_new.then(Instant::now);
     let exposes =
@@ -107,8 +109,8 @@ impl Node {
         });
     }
 
-    /// Completes if the node has stopped its groups because it must not serve. The caller should
-    /// shut the node down and report the error.
+    /// Completes when the node has halted because another cluster may have the same stock. The
+    /// caller should shut the node down and report the error.
     pub async fn halted(&self) -> StartError {
         let mut found = self.inner.second_cluster.subscribe();
         // This cannot fail, because the node owns the sender.

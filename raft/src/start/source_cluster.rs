@@ -1,15 +1,15 @@
-//! Keeps a restored or rebuilt cluster from selling at the same time as its source cluster, which
-//! has the same stock. A node detects the source if a member of the source connects to it, or
-//! responds at a listed peer address. A node contacts no other address, so a staging copy does not
-//! find its source.
+//! A restored or rebuilt cluster has the same stock as its source cluster. This module keeps the
+//! two from selling at the same time. A node detects the source when a member of the source
+//! connects to the node, or responds at one of the node's listed peer addresses. A node contacts no
+//! other address, so a staging copy with its own addresses does not find its source.
 //!
 //! A node that is alone in its cluster [halts](super::second_cluster). A restored cluster with
 //! several nodes may have newer orders than its source. So it only
 //! [suspends](crate::control::suspension) its sales, for as long as the contact lasts.
 //!
 //! Invariant: after each start, a node of a restored cluster is on *probation* and decides nothing.
-//! The probation ends once the node has surveyed its peers and waited for calls, or follows a
-//! leader that has done so.
+//! The probation ends when the node has contacted its listed peers and waited for calls from the
+//! source. It also ends when the node follows a leader, because the leader has made those checks.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use crate::node::Node;
 use crate::peer::PeerIdentity;
 use crate::runtime::spawn;
 
-/// How long the node waits for calls before it sells. Members call an unreachable node at least
-/// once a second.
+/// How long the node waits for calls from the source cluster before it sells. Members call an
+/// unreachable node at least once a second.
 const PROBATION: Duration = Duration::from_secs(2);
 
 /// How often a node on probation checks whether it has a leader.
@@ -43,11 +43,11 @@ pub(super) fn begin_probation(shards: &ShardGroup) {
 }
 
 impl Node {
-    /// Spawns the task that looks for the source cluster, and that ends the probation. `known` is
-    /// the desired state on disk. Call it before the reconciler starts.
+    /// Spawns a task that looks for the source cluster and ends the probation. `known` is the
+    /// desired state on disk. Call this before the reconciler starts.
     pub(super) fn watch_for_source(&self, known: &Cluster) {
         let known_source = known.restored_from.0.clone();
-        // No other node may get a vote or the leadership during the probation.
+        // Block membership changes and leadership transfers during the probation.
         let is_on_probation = known_source.is_some() && self.begin_change(SALES_GROUP);
         let was_alone = is_on_probation && known.nodes.len() <= 1;
         let (node, calls, started_at) = (self.clone(), ForeignCalls::of(self), Instant::now());
@@ -95,8 +95,8 @@ struct SourceWatch {
     node: Node,
     /// Empty if any other cluster may be the source.
     source_id: String,
-    /// Whether the state on disk has no other member. The applied state cannot show this, because
-    /// it may be incomplete after a start.
+    /// Whether the desired state on disk listed no other member at startup. The applied state is
+    /// not used for this, because it may be incomplete just after a start.
     was_alone: bool,
     calls: ForeignCalls,
     started_at: Instant,
@@ -145,9 +145,9 @@ impl SourceWatch {
         self.node.end_change(SALES_GROUP);
     }
 
-    /// Surveys the peers once. Listens for calls during the survey, and for at least `duration`. A
-    /// node that is alone reports every other cluster, not only its source. The other cluster may
-    /// be an earlier restore of the same source.
+    /// Looks for another cluster. Contacts the listed peers once, and listens for calls meanwhile.
+    /// If it finds nothing, it listens for at least `duration`. A node that is alone reports any
+    /// other cluster, because that cluster may be an earlier restore of the same source.
     async fn look_for(&mut self, duration: Duration) -> Option<Sighting> {
         let (node, source_id, started_at) = (&self.node, &self.source_id, self.started_at);
         let is_alone = self.is_alone();

@@ -37,7 +37,8 @@ pub(super) async fn open_store(
     }
     let identity = match (known, &options.start_mode) {
         (Some(known), _) if node_number(known.node_id) == options.node_id => known,
-        // The store rejects this identity, unless the configured number is the node's full id.
+        // The configured number differs from the stored one. Opening the store then fails, unless
+        // the operator has configured the node's full id instead of its number.
         (Some(known), _) => Identity {
             node_id: options.node_id,
             ..known
@@ -70,9 +71,9 @@ pub(super) async fn open_store(
     Ok(store)
 }
 
-/// Rejects the empty directory of a joining node if its id is just the node's number. Older
-/// versions created such ids. The directory may be the replacement for one that a voter has lost,
-/// and the other nodes would then mistake this node for that voter.
+/// Rejects a joining node's empty directory if the node id is a plain number, without a random
+/// part. Older versions created such ids. A voter with the same number may have lost its directory,
+/// and the other nodes would mistake this empty node for that voter.
 fn check_id(store: &Store) -> Result<(), StartError> {
     let identity = store.identity();
     let node_id = identity.node_id;
@@ -90,7 +91,7 @@ fn check_id(store: &Store) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The founding of the node's cluster, if the node was one of its first voters.
+/// The record of how the cluster was founded, if this node was one of the first voters.
 pub(super) async fn known_founding(store: &Store) -> Result<Option<Founding>, StartError> {
     let store = store.clone();
     let founding = blocking(move || take_founding(&store)).await;
@@ -110,8 +111,8 @@ pub(super) async fn migrate_old_logs(store: &Store) -> Result<(), StartError> {
     joined.map_err(|error| StartError::Logs(error.to_string()))
 }
 
-/// Reads the meta state from disk. Fails if it requires a newer binary, or lists this node in
-/// another data centre.
+/// Reads the meta state from disk. Fails if the cluster's protocol requires a newer binary, or if
+/// the state lists this node in another data centre.
 pub(super) async fn known_state(
     store: &Store,
     options: &NodeOptions,

@@ -23,17 +23,16 @@ use crate::log::types::{LogId, TypeConfig};
 use crate::peer::rpc::{GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, TrafficClass, transfer_time};
 
-/// Maximum appends in flight to one follower of one group. openraft's receiver buffers the same
-/// number.
+/// Maximum appends in flight to one follower of one group. openraft's receiver buffers this many.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
 /// The approximate maximum number of bytes in flight. After a failure, a retransmission has to wait
 /// behind all these bytes.
 const APPEND_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 
-/// How long the leader delays sending a new commit index, in the hope of sending it together with
-/// new entries. Under load this halves the number of messages. A follower's state lags by at most
-/// this much more, which affects only stale reads.
+/// How long the leader delays a new commit index, so that it can be sent together with new entries.
+/// Under load this halves the number of messages. The delay adds to each follower's lag, which
+/// affects only stale reads.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 impl RaftConnection {
@@ -77,9 +76,9 @@ impl SentAppend {
         self,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
-        // Ignore a follower that claims to be the leader itself. It may have lost its log and
-        // elected itself, and must not depose this node. If it really is the new leader, this node
-        // learns that from its appends, or from the other followers.
+        // Ignore a follower that claims to be the leader itself. The follower may have lost its log
+        // and elected itself, and then it must not depose this node. A real new leader still
+        // deposes this node, through its own appends or through the other followers' responses.
         if let AppendEntriesResponse::HigherVote(vote) = &response
             && vote.committed
             && vote.leader_id.node_id == self.to
@@ -176,9 +175,9 @@ impl InFlight<'_> {
     }
 }
 
-/// Drops an append request that has no entries, if another request follows within [`COMMIT_WAIT`].
-/// This is safe because the later request carries the same or a higher commit index. Also, openraft
-/// counts the response to the later request as a response to the dropped ones.
+/// Drops an append request without entries if another request follows within [`COMMIT_WAIT`]. This
+/// is safe because the later request carries the same or a higher commit index. openraft does not
+/// miss a response either: it counts the later request's response for the dropped ones too.
 pub(super) fn coalesce_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {

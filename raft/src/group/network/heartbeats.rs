@@ -18,8 +18,8 @@ use super::{RaftConnection, rpc_error};
 use crate::log::types::TypeConfig;
 use crate::peer::{CallError, TrafficClass};
 
-/// How long heartbeats are duplicated after a missed response. On a lossy network, the next miss
-/// comes within this time. On a healthy network, the duplicates stop.
+/// How long heartbeats are duplicated after a missed response. A lossy network misses another
+/// response within this time, so the duplication continues. On a healthy network, it stops.
 const DUPLICATE_FOR: Duration = Duration::from_mins(1);
 
 /// The two connections that carry duplicated heartbeats. A single heartbeat uses the first.

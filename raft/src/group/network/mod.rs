@@ -44,13 +44,13 @@ use crate::snapshot::SnapshotFile;
 /// After an append of this size, the task yields to others on its thread.
 const LARGE_APPEND_BYTES: usize = 256 << 10;
 
-/// How long to wait for the response to an append, counted from the previous response. The time
-/// needed to transfer the request is added. This timeout is longer than a slow fsync, and equals
-/// the time after which a silent connection is closed.
+/// How long to wait for the response to an append. The wait starts at the previous response, and is
+/// extended by the request's transfer time. The value is longer than a slow fsync, and equals the
+/// timeout for a silent connection.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Delay before retrying an unreachable follower. A link that is down fails at once, so this is the
-/// only delay between attempts.
+/// Delay before retrying an unreachable follower. While a link is down, its requests fail at once,
+/// so this is the only delay between attempts.
 const BACKOFF: Duration = Duration::from_millis(50);
 
 /// Delay before retrying a snapshot transfer.
@@ -182,8 +182,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // A heartbeat times out after one interval. Appends may take longer as long as responses
-        // keep arriving.
+        // A heartbeat times out after one heartbeat interval. A stream of appends continues for as
+        // long as responses keep arriving.
         if self.class == TrafficClass::Control {
             let responses = self.stream_heartbeats(input, option.hard_ttl());
             return Box::pin(async move { Ok(Box::pin(responses) as BoxStream<'s, _>) });

@@ -1,8 +1,8 @@
 //! Sends a snapshot to a follower in chunks.
 //!
-//! Invariant: the sender verifies its snapshot file if it cannot read the file to the end, or if
-//! the follower fails to install it. A damaged file is renamed so that it is not used again
-//! (quarantined).
+//! Invariant: the sender verifies its snapshot file after a read error, and after the follower has
+//! failed to install the snapshot. A damaged file is quarantined: it is renamed, so that it is not
+//! used again.
 
 use std::io::Read;
 use std::sync::Arc;

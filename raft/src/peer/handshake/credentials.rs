@@ -41,7 +41,8 @@ struct CredentialsState {
     members: Vec<u64>,
     /// Removed nodes, which are rejected for ever.
     removed: Vec<u64>,
-    /// Nodes that were members, or about to be, when this process started.
+    /// The nodes in the desired state on disk when this process started. This includes uncommitted
+    /// additions, and removed nodes.
     known: Vec<u64>,
     /// Why this node is excluded, if it is, with the message from the peer.
     exclusion: Option<(Exclusion, String)>,
@@ -54,7 +55,7 @@ impl Credentials {
     }
 
     /// Credentials without a cluster id. The node id is random, because a fixed id might belong to
-    /// a removed node, and would then be rejected.
+    /// a removed node, and peers reject removed nodes.
     pub(crate) fn of_non_member(protocols: RangeInclusive<u16>) -> Self {
         let node_id = new_node_id(0, random_u64()).expect("0 is a small number");
         let credentials = Self::new("", 0, node_id);
@@ -143,9 +144,9 @@ impl Credentials {
         self.read(|state| state.active)
     }
 
-    /// Switches to `protocol`, capped at the newest supported one. Does nothing unless that is
-    /// newer than the active protocol. The data directory records the switch first. If recording
-    /// fails, the store stops accepting writes.
+    /// Switches to `protocol`, or to the newest supported protocol if that is lower. It never
+    /// switches to an older protocol. The switch is recorded in the data directory first. If
+    /// recording fails, the store stops accepting writes.
     pub async fn upgrade_protocol(&self, protocol: u16) -> io::Result<()> {
         let protocol = protocol.min(self.newest_protocol());
         if protocol <= self.active_protocol() {
@@ -207,14 +208,14 @@ impl Credentials {
         });
     }
 
-    /// Sets the nodes found on disk. Call it before accepting peers: the meta group's applied state
-    /// may lack the newest members for a while.
+    /// Sets the nodes that the data directory lists. Call it before accepting peers. It is needed
+    /// because, just after a start, the meta group may not have applied its newest members yet.
     pub fn set_known(&self, known: Vec<u64>) {
         self.write(|state| state.known = known);
     }
 
-    /// Whether this node knows `node` as a member. If an unknown node claims to be one, this node
-    /// may be running on a copy of its data from before that node joined.
+    /// Whether this node knows `node` as a member. An unknown node may still be a real member: this
+    /// node may be running on a copy of its data that was made before `node` joined.
     pub fn is_member(&self, node: u64) -> bool {
         self.read(|state| {
             let known = state.members.iter().chain(&state.known);
@@ -222,7 +223,7 @@ impl Credentials {
         })
     }
 
-    /// The peer's message about why this node is excluded, if it is.
+    /// If this node is excluded, the explanation that a peer gave.
     pub fn fenced(&self) -> Option<String> {
         self.read(|state| Some(state.exclusion.as_ref()?.1.clone()))
     }
@@ -232,7 +233,8 @@ impl Credentials {
         self.read(|state| Some(state.exclusion.as_ref()?.0))
     }
 
-    /// Subscribes to the latest misdirected call: one that another cluster meant for its own node.
+    /// Subscribes to the latest misdirected call. In such a call, a member of another cluster
+    /// expected one of that cluster's nodes at this address.
     pub(crate) fn foreign_calls(&self) -> watch::Receiver<Option<ForeignCall>> {
         self.0.foreign_call.subscribe()
     }
@@ -344,8 +346,8 @@ impl Credentials {
     }
 }
 
-/// The message for a removed node. It is worded differently if one of `members` has taken its
-/// number.
+/// The message for a removed node. If one of `members` has taken over the node's number, the
+/// message says that the node was replaced.
 pub(crate) fn removal_message<'a>(node: u64, members: impl IntoIterator<Item = &'a u64>) -> String {
     let number = node_number(node);
     let succeeds = |other: &u64| *other != node && node_number(*other) == number;

@@ -1,14 +1,15 @@
 //! The handshake, which establishes the two nodes' ids, the cluster, its incarnation, the protocol
 //! and the traffic class. `credentials` decides which peers are accepted.
 //!
-//! Invariant: no message passes between different clusters, incompatible protocols or different
-//! incarnations, except recovery messages between incarnations. So a node that was cut off and
-//! abandoned by a recovery is rejected by all recovered nodes.
+//! Invariant: two nodes exchange messages only if they have the same cluster id, compatible
+//! protocols and the same incarnation (cluster epoch). Only recovery messages may cross
+//! incarnations. So if a recovery has abandoned an unreachable node, all recovered nodes reject
+//! that node.
 //!
-//! Each node has an active protocol version, and the two nodes agree on the newer one. Both data
-//! directories record it before any other message passes. The id field of a handshake message
-//! carries a version. In a request, it is the sender's newest supported version. In a response, it
-//! is the agreed version. Binaries of protocol 12 send 0 there and ignore the field.
+//! Each node has an active protocol version, and the two nodes agree on the newer one. Both nodes
+//! record that version on disk before they send any other message. The id field of a handshake
+//! message carries a version. In a request, it is the sender's newest supported version. In a
+//! response, it is the agreed version. Binaries of protocol 12 send 0 there and ignore the field.
 
 mod credentials;
 
@@ -52,10 +53,11 @@ pub struct PeerIdentity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandshakeRequest {
     magic: [u8; 5],
-    /// The sender's active protocol. After acceptance, it holds the protocol of the connection.
+    /// The sender's active protocol. When the receiver accepts the request, it overwrites this
+    /// field with the agreed protocol of the connection.
     pub protocol: u16,
     pub identity: PeerIdentity,
-    /// The id of the node that it expects. `None` accepts any node.
+    /// The id of the node that the sender expects to reach. `None` accepts any node.
     pub to: Option<u64>,
     /// The purpose of the connection.
     pub class: TrafficClass,
@@ -105,8 +107,8 @@ impl fmt::Display for ForeignCall {
 }
 
 impl HandshakeRequest {
-    /// Whether a cluster member connects to a node that it knows. Other connections are probes,
-    /// which may use a protocol that is not active yet.
+    /// Whether the sender is a cluster member and names the node that it expects. All other
+    /// connections are probes. A probe may use a protocol that is not active yet.
     pub(super) fn is_member_connection(&self) -> bool {
         self.to.is_some() && !self.identity.cluster_id.is_empty()
     }
