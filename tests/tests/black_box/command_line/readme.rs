@@ -14,6 +14,8 @@
 //! - Commands run in order in the repository's root, with the binary under test first in `PATH`.
 //!   `./dev demo` is replaced by `qiang demo` to avoid another build. Port 7400 and the ports after
 //!   it are replaced by free ports. Data goes to a temporary folder unless the command names one.
+//! - `kill -9 PID` and `qiang serve --node-id 1 …` are completed from the output of the demo.
+//! - `qiang raft status` is repeated until it prints the expected output.
 //! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
 use super::manual::examples;
@@ -144,17 +146,21 @@ impl Reader {
         }
     }
 
-    /// The file with the output of the demo.
-    fn serving_log(&self) -> PathBuf {
-        self.home.path().join("serving.log")
+    /// The file with the output of the `index`th serving command. The demo is the first.
+    fn serving_log(&self, index: usize) -> PathBuf {
+        self.home.path().join(format!("serving-{index}.log"))
+    }
+
+    /// The rest of the first line of the demo's output that contains `start`.
+    fn printed_after(&self, start: &str) -> String {
+        let printed = fs::read_to_string(self.serving_log(0)).expect("the demo's output");
+        let (_, rest) = printed.split_once(start).expect(start);
+        rest.lines().next().expect(start).to_owned()
     }
 
     /// The Redis port that the demo has printed.
     fn redis_port(&self) -> String {
-        let printed = fs::read_to_string(self.serving_log()).expect("the demo's output");
-        let (_, rest) = printed
-            .split_once("redis-cli -p ")
-            .expect("a Redis command");
+        let rest = self.printed_after("redis-cli -p ");
         rest.chars().take_while(char::is_ascii_digit).collect()
     }
 
@@ -162,18 +168,27 @@ impl Reader {
     fn step(&self, page: &str, step: &Step) {
         let (expected, code) = expectation(&step.printed);
         let printed: Vec<String> = expected.iter().map(|line| self.on_my_ports(line)).collect();
-        let run = run(&mut self.shell(&format!("{{ {}\n}} 2>&1", step.command)));
-        assert!(
-            run.code == Some(code) && matches_printed(&printed, &run.stdout),
-            "{page}:{}: expected exit code {code} and\n{}\nfrom {run}",
-            step.line,
-            printed.join("\n")
-        );
+        let attempt = || -> Result<(), String> {
+            let run = run(&mut self.shell(&format!("{{ {}\n}} 2>&1", step.command)));
+            if run.code == Some(code) && matches_printed(&printed, &run.stdout) {
+                return Ok(());
+            }
+            Err(format!(
+                "{page}:{}: expected exit code {code} and\n{}\nfrom {run}",
+                step.line,
+                printed.join("\n")
+            ))
+        };
+        if step.command == "qiang raft status" {
+            wait_until(COMES_UP_WITHIN, "the expected status", attempt);
+        } else if let Err(why) = attempt() {
+            panic!("{why}");
+        }
     }
 
     #[track_caller]
     fn serve(&mut self, step: &Step) {
-        let log = self.serving_log();
+        let log = self.serving_log(self.serving.len());
         let out = File::create(&log).expect("a log file");
         let mut command = self.shell(&format!("exec {}", step.command));
         command
@@ -225,7 +240,7 @@ impl Reader {
         shell
     }
 
-    /// Rewrites a command to use the test's binary, data directory and ports.
+    /// Rewrites a command to use the test's binary, data directory, ports and processes.
     fn on_my_machine(&self, command: &str) -> String {
         let mut command = command.replace("./dev demo", "qiang demo");
         if let Some((before, after)) = command.clone().split_once("qiang demo") {
@@ -241,7 +256,16 @@ impl Reader {
             };
             command = format!("{before}qiang demo{data}{port}{after}");
         }
-        self.on_my_ports(&command)
+        // Replace the ports first, because the demo's own numbers may contain the same digits.
+        command = self.on_my_ports(&command);
+        for (start, placeholder) in [("kill -9 ", "PID"), ("qiang serve --node-id 1 ", "…")] {
+            let shown = format!("{start}{placeholder}");
+            if command.contains(&shown) {
+                let copied = format!("{start}{}", self.printed_after(start));
+                command = command.replace(&shown, &copied);
+            }
+        }
+        command
     }
 
     fn on_my_ports(&self, text: &str) -> String {
