@@ -262,7 +262,7 @@ fn warnings(config: &NodeConfig, auth: &Auth) -> Vec<String> {
     all.chain(auth.token_warnings()).collect()
 }
 
-/// A warning if other machines can reach the peer port without a certificate.
+/// A warning if other machines can reach the peer port and it does not use TLS.
 fn open_peer_port(config: &NodeConfig) -> Option<String> {
     let address = config.peer.listen;
     (!address.ip().is_loopback() && config.peer_tls().is_none()).then(|| {

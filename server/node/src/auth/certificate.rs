@@ -73,9 +73,9 @@ impl Certificate {
     /// Checks that this certificate may replace the current one, `present`, on a node that
     /// advertises `host`.
     ///
-    /// Clients may use any name in `present`, but an operator may remove a name on purpose. So only
-    /// a certificate that seems meant for another host is rejected. If `present` covers `host`, the
-    /// new certificate must cover it too. Otherwise, the two must share a name.
+    /// Clients may connect with any name in `present`. But an operator may remove a name on
+    /// purpose, so the new certificate need not cover them all. If `present` covers `host`, the new
+    /// certificate must cover `host` too. Otherwise, it must cover `host` or a name in `present`.
     ///
     /// # Errors
     /// The reason why the replacement is rejected.
@@ -85,8 +85,8 @@ impl Certificate {
         host: &str,
         now: Timestamp,
     ) -> Result<(), String> {
-        // An unchanged certificate always passes. Otherwise a problem with it would block the
-        // reload of the tokens.
+        // An unchanged certificate always passes, even if it has expired. Otherwise a reload that
+        // only changes the tokens would report a certificate error.
         if self == present {
             return Ok(());
         }

@@ -189,8 +189,9 @@ impl Auth {
         Some(self.tokens.as_ref()?.revocation(token.hash, permission))
     }
 
-    /// On a node without tokens, checks that an HTTP request really comes from this machine. The
-    /// loopback address does not prove that, because browsers and proxies relay foreign requests.
+    /// On a node without tokens, checks that an HTTP request really comes from this machine. A
+    /// connection from a loopback address is not enough: a local browser or proxy can send a
+    /// request on behalf of a remote party.
     ///
     /// # Errors
     /// 403.

@@ -5,9 +5,9 @@ use hyper::Method;
 use super::host::{is_origin_of, is_public_name};
 use super::{Caller, Denied};
 
-/// Rejects cross-origin writes (CSRF). Browsers mark them with headers that a page cannot forge.
-/// With DNS rebinding, however, a foreign page appears to be same-origin, so every request whose
-/// `Host` is a domain name is rejected too.
+/// Rejects cross-origin writes (CSRF), which browsers mark with headers that a page cannot forge.
+/// Also rejects every request whose `Host` is a domain name. This stops DNS rebinding, in which an
+/// attacker's domain resolves to this machine, so the attacker's page looks same-origin.
 pub(super) fn refuse_foreign_page(method: &Method, caller: &Caller<'_>) -> Result<(), Denied> {
     let only_reads = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
     let has_public_host = !caller.is_host_private && caller.host.is_some_and(is_public_name);

@@ -1,7 +1,8 @@
 //! Authentication, roles and TLS for clients.
 //!
-//! [`Auth`] turns the token of a request into a `ClientIdentity`, whose roles have certain
-//! permissions. `frontend/authorization.rs` defines the permission that each operation requires.
+//! [`Auth`] turns the token of a request into a `ClientIdentity`. An identity has roles, and each
+//! role has a fixed set of permissions. `frontend/authorization.rs` defines the permission that
+//! each operation requires.
 
 mod caller;
 mod certificate;

@@ -47,7 +47,8 @@ impl Role {
 impl FromStr for Role {
     type Err = String;
 
-    /// The error does not quote `name`, because it may be a token in the wrong column.
+    /// The error does not quote `name`. If the columns of a token file are in the wrong order,
+    /// `name` may be a secret token.
     fn from_str(name: &str) -> Result<Self, String> {
         let found = Role::NAMED.into_iter().find(|role| role.name() == name);
         found.ok_or_else(|| {
@@ -167,14 +168,15 @@ impl Permission {
             Self::ReadFeed => &[Feed, Client],
             Self::ReadCluster => &[Monitor, Feed, Client],
             Self::ReadMetrics => &[Monitor, Client],
-            // A backup contains the audit trail.
+            // A backup contains the audit trail, so the same roles may read both.
             Self::Backup | Self::ReadAudit => &[Feed],
             Self::ReadOrderAudit => &[Support, Feed],
             Self::Administer => &[],
         }
     }
 
-    /// The roles that have this permission, without `client`, which a named token cannot have.
+    /// The roles that have this permission. `client` is left out, because a named token cannot have
+    /// that role.
     pub(crate) fn roles(self) -> Roles {
         let named = Role::NAMED.into_iter();
         named

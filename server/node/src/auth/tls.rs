@@ -41,8 +41,9 @@ pub(crate) fn acceptor(
         .with_single_cert(chain, private_key(key)?)
         .map_err(wrong)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // The clients store their sessions in encrypted tickets, so any number of them can resume. The
-    // keys belong to this acceptor: after a reload, every client verifies the certificate again.
+    // Clients store their own sessions as encrypted tickets, so the node needs no session cache. A
+    // reload creates new ticket keys. Old tickets then stop working, and every client verifies the
+    // certificate again.
     config.ticketer = ring::Ticketer::new().map_err(wrong)?;
     Ok(Arc::new(config).into())
 }

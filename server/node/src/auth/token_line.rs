@@ -12,7 +12,7 @@ use super::identity::{KnownToken, TokenHash, hash_token};
 /// The prefix that marks the hash of a token. A token cannot contain a colon.
 const HASH_PREFIX: &str = "sha256:";
 
-/// Maximum length of a name: enough for an email address, and short enough for every log line.
+/// Maximum length of a token's name. It fits an email address, and keeps log lines short.
 const NAME_BYTES_MAX: usize = 64;
 
 /// The name of all tokens in `http.client_tokens`.

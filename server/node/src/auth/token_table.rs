@@ -1,7 +1,7 @@
 //! The configured tokens, indexed by their hashes.
 //!
-//! Invariant: a token has one name and one set of roles. The time of a lookup depends only on the
-//! hash, so it reveals nothing about a token.
+//! Invariant: a token has one name and one set of roles. The duration of a lookup depends only on
+//! the token's hash, so a timing attack cannot reveal a token.
 
 use std::collections::HashMap;
 use std::sync::Arc;

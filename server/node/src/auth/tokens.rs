@@ -1,7 +1,8 @@
 //! The tokens in effect, and each connection's cache of its last lookup.
 //!
 //! Invariant: a reload applies to the next request of every connection. Between reloads, a
-//! connection that repeats its token needs no hash, no lock and no write to shared memory.
+//! connection that sends the same token again is authenticated from its cache, without hashing,
+//! locking or writing to shared memory.
 
 use std::fmt;
 use std::future::pending;
@@ -72,14 +73,14 @@ impl Tokens {
         token: &[u8],
         cache: &'a mut TokenCache,
     ) -> &'a ClientIdentity {
-        // A token file may contain the hash of an invalid token, such as the empty string. So the
-        // length is also checked on each request.
+        // A token file may list only the hash of a token, so the token's length cannot be checked
+        // when the file is loaded. Check it here, or an empty token could be accepted.
         if !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len()) {
             return &ClientIdentity::UnknownToken;
         }
         let padded = pad(token);
-        // A gateway sends the tokens of different clients on one connection, so this comparison
-        // must take constant time.
+        // A gateway sends the tokens of different clients on one connection. Compare in constant
+        // time, so that one client cannot learn another's token from the timing.
         if !bool::from(padded.ct_eq(&cache.token) & token.len().ct_eq(&cache.length)) {
             *cache = TokenCache {
                 token: padded,

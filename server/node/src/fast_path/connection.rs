@@ -4,9 +4,9 @@
 //! Invariants:
 //! - A request that is not a sale request starts only when the pipeline is empty.
 //! - Memory per connection is bounded: reading pauses while many requests or responses are queued.
-//! - As with Redis, a Redis client may be idle between commands indefinitely. It times out if it
-//!   stalls within a command, does not authenticate when required, or stops reading replies.
-//!   If its token is revoked, the connection closes after the replies to the started commands.
+//! - As on a Redis server, a Redis client may stay idle between commands indefinitely. It times out
+//!   if it stalls within a command, does not authenticate when required, or stops reading. If its
+//!   token is revoked, the started commands get their replies, and the connection closes.
 
 use std::io::ErrorKind;
 use std::net::Shutdown;
@@ -156,7 +156,8 @@ impl<'a> Connection<'a> {
     /// Reads available input and adds its commands to `submission`.
     pub(super) fn read_requests(&mut self, submission: &mut Submission<'a>, buffer: &mut [u8]) {
         if matches!(self.state, ConnectionState::Lingering { .. }) {
-            // At shutdown, the drain timeout limits how long a client can extend this.
+            // During shutdown, each new input extends the linger time. The drain timeout limits the
+            // total.
             if self.receive(buffer).is_some() && *self.context.phase.borrow() > Phase::Serving {
                 let until = submission.started_at + LINGER_AFTER_INPUT;
                 self.state = ConnectionState::Lingering { until };
@@ -164,7 +165,7 @@ impl<'a> Connection<'a> {
             return;
         }
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
-        // First parse the input that backpressure left in the buffer.
+        // The buffer may hold requests from before reading was paused. Parse these first.
         let mut used = self.parse_requests(submission, &read_buffer);
         while self.can_read_requests()
             && let Some(received) = self.receive(buffer)
@@ -186,7 +187,8 @@ impl<'a> Connection<'a> {
             self.read_buffer = read_buffer;
         }
         self.pipeline.end_submission();
-        // Every result makes the connection ready, so this code also runs after the last result.
+        // The event loop calls this function after every result, so `busy` is cleared after the
+        // last one.
         if !self.pipeline.has_in_flight() {
             self.busy = None;
         } else if self.busy.is_none() {
@@ -204,7 +206,7 @@ impl<'a> Connection<'a> {
             match self.stream.read(buffer) {
                 Ok(received) if received.length == 0 => self.input = ReadState::Eof,
                 Ok(received) => {
-                    // Data that arrives later triggers a new readiness event.
+                    // It is safe to stop reading: later data triggers a new readiness event.
                     if received.is_drained && self.input == ReadState::Readable {
                         self.input = ReadState::Empty;
                     }
@@ -296,7 +298,8 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Shuts down the sending side, and returns the state that waits for the client to close.
+    /// Shuts down the sending side. Returns the state `Lingering`, in which the node waits for the
+    /// client to close.
     fn end_output(&mut self, until: Instant) -> ConnectionState {
         // Errors are ignored, because the connection is about to close.
         let _ = self.stream.close_tls();
@@ -327,8 +330,9 @@ impl<'a> Connection<'a> {
                     format.write(context, request.outcome, took, &mut headers.body, replies);
                 }),
                 ResponseFormat::Http(format) => {
-                    // Ask the client to reconnect elsewhere before this node closes the connection.
-                    // hyper does the closing.
+                    // While the node drains, the last response has `Connection: close`, so the
+                    // client reconnects elsewhere. The connection then goes to hyper, which closes
+                    // it.
                     let is_last = self.pipeline.is_empty() && self.read_buffer.is_empty();
                     let closes = is_last && context.service.draining();
                     if closes {
@@ -340,7 +344,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Runs the buffered Redis commands up to the next sale request, once the pipeline is empty.
+    /// If the pipeline is empty, runs the buffered Redis commands. Stops at the next sale request.
     fn run_redis_commands(&mut self, inbox: &Arc<Inbox>) {
         let can_run = self.state == ConnectionState::OtherRequest && self.pipeline.is_empty();
         let Some(redis) = self.redis.as_mut().filter(|_| can_run) else {

@@ -44,7 +44,7 @@ impl HeaderCache {
     }
 }
 
-/// Caches the token lookup and the `Host` check, which each request of a connection repeats.
+/// A connection's last token lookup and `Host` check. Its requests usually repeat these headers.
 #[derive(Debug, Default)]
 pub(super) struct CallerCache {
     token: TokenCache,

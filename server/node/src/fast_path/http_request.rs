@@ -136,7 +136,7 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
 /// Whether a request target has only characters that every URL parser treats alike.
 fn is_plain_target(target: &str) -> bool {
     let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'?'..=b'Z' | b'$'..=b';' | b'=' | b'_' | b'~' | b'!');
-    // Without an early exit, the compiler checks many bytes at once.
+    // Unlike `all`, `fold` has no early exit, so the compiler can vectorize the loop.
     target.bytes().fold(true, |all, byte| all & is_plain(byte))
 }
 

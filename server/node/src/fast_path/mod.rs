@@ -1,10 +1,11 @@
 //! The fast path: event-loop threads that serve [sale requests](crate::frontend::sale) without an
-//! async task per connection. It serves HTTP and the Redis protocol, with or without TLS, and both
-//! share the same code after parsing.
+//! async task per connection. They serve HTTP and the Redis protocol, with or without TLS. After
+//! parsing, both protocols use the same code.
 //!
 //! All sale requests that have arrived are submitted together, including the pipelined requests of
 //! one connection. Responses are sent in request order. Any other request waits until the earlier
-//! ones have completed. Then an HTTP connection is lent to hyper, while a Redis command runs here.
+//! ones have completed. For such a request, an HTTP connection is handed over to hyper. A Redis
+//! command runs on the fast-path thread itself.
 //! - `event_loop` processes the ready connections.
 //! - `connection` reads and writes one connection, of either protocol.
 //! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.
@@ -46,7 +47,7 @@ pub(crate) struct FastPath(Vec<(Arc<Inbox>, Option<JoinHandle<()>>)>);
 pub(crate) struct FastPathHandle(Arc<[Arc<Inbox>]>);
 
 impl FastPath {
-    /// Starts one thread per worker. Futures polled on these threads use the timers of the caller's
+    /// Starts one thread per worker. Futures on these threads use the timers of the caller's tokio
     /// runtime.
     ///
     /// # Errors

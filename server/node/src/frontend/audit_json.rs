@@ -1,7 +1,8 @@
 //! The JSON view of an audit entry.
 //!
-//! The old and new values come from comparing the subject's JSON views before and after the change.
-//! So a field has the name and the format that it has elsewhere in the API.
+//! The subject of an entry is the object that changed, such as a promotion. Its JSON before the
+//! change is compared with its JSON after the change. So each changed field has the same name and
+//! format as elsewhere in the API.
 //!
 //! Invariant: no entry shows a buyer's pin or IP address.
 
@@ -59,7 +60,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
     }
 }
 
-/// The subject of a change: an object that identifies it, and its JSON views before and after.
+/// A pair: the JSON that identifies the subject, and the subject's JSON views `[before, after]`.
 type Described = (Value, [Value; 2]);
 
 fn of_promotion(promotion: &AuditedPromotion) -> Described {
@@ -195,8 +196,8 @@ fn cluster_view(cluster: &Cluster) -> Value {
     })
 }
 
-/// Appends the fields below `field` whose values differ, sorted by name. An absent field counts as
-/// null, and a list counts as one value.
+/// Compares `old` and `new` recursively, and appends each differing field to `changes`, sorted by
+/// name. `field` is their path. An absent field counts as null, and a list counts as one value.
 pub(crate) fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<FieldChange>) {
     let is_nested = |value: &Value| value.is_object() || value.is_null();
     if old == new {

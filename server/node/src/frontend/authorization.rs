@@ -21,8 +21,8 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Grabs | Route::GrabsBatch => Permission::Grab,
         Route::OrderConfirm(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
-        // Batch elements and the fields of an order change are authorized later, one by one. Every
-        // role that may send one of them also has `CancelOrders`.
+        // For a batch or an order change, this is only a first check. Every role that may send one
+        // has `CancelOrders`. The handler then authorizes each element or field.
         Route::Batch | Route::OrderCancel(_) | Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         Route::PinErase(_) => Permission::EraseBuyers,
@@ -80,9 +80,9 @@ pub(crate) fn authorize_route(
     Ok(needed.map_or(Ok(()), |needed| identity.check(needed))?)
 }
 
-/// Checks the `refund` flag of a cancel. Without the flag, the engine refuses to cancel a paid
-/// order. It checks and cancels in one step, so a concurrent payment cannot be refunded by
-/// accident.
+/// Checks that the client may set the `refund` flag of a cancel. Without the flag, the engine
+/// refuses to cancel a paid order. The engine checks the order's state and cancels it atomically,
+/// so a concurrent payment cannot be refunded by accident.
 ///
 /// # Errors
 /// 403.
@@ -93,8 +93,8 @@ pub(crate) fn authorize_refund(identity: &ClientIdentity, refund: bool) -> Resul
     Ok(())
 }
 
-/// Checks a change of an order. A role that may grab may also exchange units, because it could get
-/// the same result with a cancel and a new grab. The other changes need their own permission.
+/// Checks a change of an order. A role that may grab may also exchange units, because a cancel and
+/// a new grab would have the same result. Any other change needs `ChangeOrders`.
 ///
 /// # Errors
 /// 403.
@@ -142,7 +142,7 @@ impl ServerContext {
         method: &Method,
         caller: &Caller<'_>,
     ) -> Result<(), Problem> {
-        // Public data needs no protection against foreign pages or proxies either.
+        // A public route skips all checks, including those for cross-origin and proxied requests.
         if self.is_made_public(route) {
             return Ok(());
         }

@@ -5,8 +5,8 @@
 //! Closed promotions are not scanned. The last message of a closed promotion is kept for a while,
 //! for existing subscribers.
 //!
-//! Invariant: if a subscriber resumes from the number of its last message, it learns the current
-//! state of every scanned promotion. It may miss intermediate changes.
+//! Invariant: a subscriber that resumes after its last message receives the current state of every
+//! scanned promotion. It may miss intermediate changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt::Write;
@@ -85,8 +85,8 @@ fn event(before: Option<PromotionState>, state: PromotionState) -> &'static str 
 /// The last message of each promotion.
 #[derive(Debug)]
 pub(crate) struct EventFeed {
-    /// The prefix of every event id. It identifies this process, because numbers from another node
-    /// or from before a restart are not valid here.
+    /// The prefix of every event id. It identifies this process, so that an id from another node or
+    /// from before a restart is recognized as invalid.
     origin: String,
     last: u64,
     numbers: HashMap<PromotionId, u64>,
@@ -184,8 +184,8 @@ impl EventFeed {
             .closed
             .partition_point(|(since, ..)| *since + CLOSED_RETENTION <= started_at);
         for (_, id, number) in self.closed.drain(..old) {
-            // If the message is gone, a newer message has replaced it. Then keep the promotion's
-            // entry in `numbers`.
+            // If a newer message has replaced this one, the promotion's entry in `numbers` refers
+            // to the newer message and must stay.
             if self.messages.remove(&number).is_some() {
                 self.numbers.remove(&id);
             }
@@ -210,7 +210,8 @@ impl EventFeed {
     /// events](https://html.spec.whatwg.org/multipage/server-sent-events.html). Returns the text
     /// and the number of its last message, or `None` if there are no such messages.
     ///
-    /// Messages of closed promotions are skipped unless their number is above `since`.
+    /// `since` is the number at which the subscription started. Messages of closed promotions are
+    /// skipped unless their number is above it.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
         let after = (Bound::Excluded(number), Bound::Unbounded);
         self.render(self.messages.range(after), since)

@@ -44,9 +44,9 @@ impl ServerContext {
         self.check_fair_sales(filter.state == Some(OrderStage::Waiting))
     }
 
-    /// A change of `rate` may also remove the per-caller rate limit. An older protocol has no such
-    /// limit and cannot encode its removal. This function then drops the removal, so that `rate`
-    /// can still be changed during an upgrade.
+    /// Adapts a change to the cluster's protocol. A change of `rate` may include the removal of the
+    /// per-caller rate limit. Older protocols have no such limit and cannot encode its removal. So
+    /// the removal is dropped for them, and `rate` can still be changed during an upgrade.
     pub(crate) fn fit_to_protocol(&self, mut change: PromotionChange) -> Box<PromotionChange> {
         let removal = ExtraTermsChange {
             caller_rate: Some(None),

@@ -45,8 +45,8 @@ impl RequestIds {
         self.request_id.is_none() && self.trace_id.is_none()
     }
 
-    /// Logs that the request failed with status 500. If the client sent no request id, this
-    /// generates one, so that the response can always be found in the log.
+    /// Logs that the request failed with status 500. If the client sent no request id, one is
+    /// generated, so that the response can always be matched with the log message.
     #[cold]
     pub(crate) fn log_internal_error(&mut self, route: &str) {
         let generate = || to_hex(&rand::random::<[u8; 16]>()).into();

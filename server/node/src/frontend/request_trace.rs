@@ -1,8 +1,8 @@
 //! The request data that the fast path keeps, to echo the request's ids and to write the access
 //! log.
 //!
-//! Invariant: while the access log is off, a request without ids has no trace, so it needs no
-//! allocation and no write to shared memory.
+//! Invariant: if the access log is off and a request has no ids, no `RequestTrace` is created. Such
+//! a request therefore causes no allocation and no write to shared memory here.
 
 use std::time::Duration;
 

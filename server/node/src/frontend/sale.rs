@@ -30,7 +30,8 @@ pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&
     match route {
         Route::Grabs | Route::OrderConfirm(_) | Route::OrderCancel(_) => method == Method::POST,
         Route::Order(_) => reads,
-        // The only query parameter requests a stale read, which has a different response format.
+        // A read with a query string is a stale read. Its response has a different format, so it is
+        // not a sale request.
         Route::Promotion(_) => reads && query.is_none_or(Query::is_empty),
         _ => false,
     }

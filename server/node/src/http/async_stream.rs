@@ -1,6 +1,7 @@
 //! Lets a tokio task read and write a [`ClientStream`].
 //!
-//! A stream from the fast path may already have a TLS session, and tokio-rustls cannot adopt one.
+//! tokio-rustls is not used here, because it cannot take over an existing TLS session from the fast
+//! path.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::pin::Pin;

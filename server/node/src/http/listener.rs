@@ -45,8 +45,9 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// in transit.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(250);
 
-/// After this many consecutive sale requests, a connection returns to the fast path. A move costs
-/// about as much as a few requests, so a client that alternates between routes stays with hyper.
+/// After this many consecutive sale requests, a connection returns to the fast path. Moving a
+/// connection costs as much as a few requests. The threshold keeps a client that alternates between
+/// routes on hyper.
 const SALE_REQUESTS_BEFORE_HANDBACK: u32 = 4;
 
 /// Serves HTTP until `shutdown` completes. Then waits up to the drain timeout for in-flight
@@ -156,8 +157,8 @@ pub(crate) fn serve_by_hyper(
     });
 }
 
-/// Serves requests until the connection ends or can return to the fast path. If it can return, the
-/// result is the input that hyper has read but not parsed.
+/// Serves requests with hyper. Returns `None` when the connection ends. If the connection can go
+/// back to the fast path, returns the input that hyper has read but not parsed.
 async fn serve_requests(
     socket: &Socket<AsyncStream>,
     context: &ServerContext,
@@ -182,12 +183,14 @@ async fn serve_requests(
                 response = respond(context, request, tracker, token_cache) => response,
                 never = socket.probe(), if may_wait => match never {},
             };
-            // In HTTP/1.0, which many proxies use, a normal close marks a streamed body as
-            // complete. So an aborted body must end with a reset.
+            // HTTP/1.0, which many proxies use, has no chunked encoding. A normal close tells the
+            // client that a streamed body is complete. So an aborted body must end with a TCP
+            // reset.
             if lacks_chunks && response.body().size_hint().exact().is_none() {
                 socket.with_stream(AsyncStream::reset_unless_shut_down);
             }
-            // With these statuses, the request's body may not have been read to its end.
+            // After these statuses, part of the request's body may be unread, so the connection
+            // cannot go back to the fast path yet.
             let is_fast = is_fast && !matches!(response.status().as_u16(), 400..=403 | 408);
             let before = sale_requests.load(Ordering::Relaxed);
             let count = if is_fast { before.saturating_add(1) } else { 0 };
@@ -207,8 +210,8 @@ async fn serve_requests(
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .half_close(true)
-        // Disable vectored writes. With them, hyper does not read the next request while part of
-        // the previous response is queued, and it may not resume when the queue empties.
+        // Disable vectored writes, because they can stall a connection. With them, hyper stops
+        // reading while part of a response is queued, and may not resume when the queue empties.
         .writev(false)
         .max_buf_size(BUFFER_BYTES)
         // The buffer limit alone would accept larger headers if they arrive in one read.
@@ -220,7 +223,8 @@ async fn serve_requests(
             return Some(connection.into_parts().read_buf);
         }
         ConnectionEnd::Finished | ConnectionEnd::TimedOut => return None,
-        // The first request may be in transit, and a graceful shutdown would close immediately.
+        // hyper's graceful shutdown would close this connection at once, although its first request
+        // may be in transit. Wait for that request below.
         ConnectionEnd::Draining if !has_request.load(Ordering::Relaxed) => {}
         ConnectionEnd::Draining => Pin::new(&mut connection).graceful_shutdown(),
     }

@@ -1,8 +1,8 @@
 //! Serves one request from hyper: authorization, the body, the handler, metrics and the access log.
 //!
 //! Invariant: when a reload revokes a token, the pending reads and streamed responses of that token
-//! end at once. A write that has reached its handler always completes, so 401 means that nothing
-//! was done.
+//! end at once. A write that has reached its handler is never interrupted. So a write that gets 401
+//! has had no effect.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -91,8 +91,8 @@ pub(super) async fn respond(
     if has_failed {
         ids.log_internal_error(route.name());
     }
-    // Do not echo ids on a public route, because a shared cache would pass them to other clients.
-    // Status 500 is an exception, because errors are not cached.
+    // Do not echo ids on a public route, because a shared cache would pass them to other clients. A
+    // 500 response is never cached, so it does include them.
     if has_failed || !context.is_made_public(route) {
         ids.echo(&mut reply);
     }
@@ -127,7 +127,8 @@ fn only_reads(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
-/// Calls the handler. A read, and any streamed body, ends when its token loses the permission.
+/// Calls the handler. If the token loses its permission meanwhile, a read request or a streamed
+/// response is aborted.
 async fn dispatch_until_revoked(
     context: &ServerContext,
     route: Route<'_>,

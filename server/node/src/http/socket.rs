@@ -1,8 +1,8 @@
 //! The stream that hyper reads and writes. Writes are buffered and sent after each poll of the
 //! connection, so the responses to pipelined requests share one write.
 //!
-//! hyper's own `pipeline_flush` is not suitable. It delays responses while any input follows the
-//! request, even a stray newline, and it does not limit their number.
+//! hyper's own `pipeline_flush` is not suitable. It holds responses back as long as there is any
+//! unread input, even a stray newline. It also buffers any number of responses.
 //!
 //! Invariant: after a poll, the buffer is empty unless the stream is blocked. The buffer never
 //! exceeds [`WRITE_BUFFER_BYTES_MAX`].
@@ -74,8 +74,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }))
     }
 
-    /// Sets whether [`Socket::drive`] returns before the next request is read from the stream.
-    /// Pass true only when hyper has read a request to its end, and false when the next one starts.
+    /// Requests or cancels a handback to the fast path. If one is requested, [`Socket::drive`]
+    /// returns before the next request is read from the stream. Pass true only after hyper has read
+    /// a whole request. Pass false when the next request starts.
     pub(crate) fn request_handback(&self, is_wanted: bool) {
         self.lock().handback = if is_wanted {
             Handback::Wanted
@@ -127,8 +128,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Makes the connection fail if the client disconnects while a request is waiting. Only a write
-    /// can detect this, so the first bytes of the coming response are sent early, one at a time
-    /// (probes). A client that is still connected receives a normal response.
+    /// can detect a disconnect. So this sends the first bytes of the response (`HTTP/1.`) early,
+    /// one at a time. A client that is still connected receives a normal response.
     pub(crate) async fn probe(&self) -> Infallible {
         let mut probes = self.lock().tracker.probes();
         for _ in RESPONSE_PREFIX {
@@ -150,8 +151,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 }
 
-/// Ready at the client's EOF. hyper does not check for EOF while it waits for a response. Bytes
-/// that arrive before the EOF are kept for hyper in `read`.
+/// Returns `Ready` once the client has sent EOF. This is needed because hyper does not check for
+/// EOF while a handler runs. Bytes that arrive before the EOF are kept for hyper in `read`.
 fn poll_end(
     stream: &mut (impl AsyncRead + Unpin),
     read: &mut Bytes,

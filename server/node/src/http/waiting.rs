@@ -1,8 +1,8 @@
 //! HTTP while the node waits for its cluster. `/livez` succeeds, so that an orchestrator does not
 //! restart the node, and every other request fails with 503.
 //!
-//! Invariant: the reason for the wait contains peer addresses, so only `/readyz` and `/v1/cluster`
-//! return it. The client must also have the permission to read `/v1/cluster`.
+//! Invariant: only clients that may read `/v1/cluster` see why the node is waiting, because the
+//! reason contains peer addresses. Only `/readyz` and `/v1/cluster` return the reason.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -100,8 +100,8 @@ impl WaitingView {
     fn detail<B>(&self, request: &Request<B>) -> String {
         let (caller, mut cache) = (Caller::of(request.headers()), TokenCache::default());
         let identity = self.auth.identify(caller.token(), &mut cache);
-        // Pass `false` even for a health check, so that a proxied request never gets peer
-        // addresses.
+        // Pass `is_health_check = false` even for `/readyz`, so that a proxied request never gets
+        // peer addresses.
         let checked = self.auth.check_local(request.method(), &caller, false);
         if checked.is_ok() && identity.may(Permission::ReadCluster) {
             format!("{NO_CLUSTER}: {}", self.reason)

@@ -1,7 +1,7 @@
 //! Prometheus metrics: request and grab counters, and node metrics read at scrape time.
 //!
-//! Invariant: every name starts with `qiang_`, except the standard `process_` metrics. No label
-//! value is chosen by a client, except the ids of the fifty busiest promotions.
+//! Invariant: every name starts with `qiang_`, except the standard `process_` metrics. Clients
+//! cannot create new label values. The only exception is the ids of the fifty busiest promotions.
 
 mod count;
 mod labelled;

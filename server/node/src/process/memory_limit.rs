@@ -1,5 +1,5 @@
-//! Finds the lowest limit on this process's memory: of its cgroups, of the machine, or of its
-//! address space.
+//! Finds how much memory this process may use. That is the lowest of its cgroup limits, the
+//! machine's memory and its address space limits.
 
 use std::fs;
 use std::path::Path;
@@ -11,12 +11,13 @@ use super::{ProcessMemory, field};
 /// The address space of one thread's stack. RocksDB's threads have 8 MiB, and most others 2 MiB.
 const STACK_BYTES: u64 = 4 << 20;
 
-/// With an address space limit, mimalloc reserves address space in blocks of this size. RocksDB
-/// cannot use the free part of a block. A large buffer cannot use it either once it is fragmented.
+/// An allowance for address space that mimalloc has reserved but not used. Under an address space
+/// limit, mimalloc reserves blocks of this size. The free part of a block is not available to
+/// RocksDB, and may be too fragmented for a large buffer.
 const ALLOCATOR_SLACK_BYTES: u64 = 128 << 20;
 
-/// The share of the remaining address space that counts towards the memory budget. A buffer that
-/// grows by doubling takes more address space than memory.
+/// The share of the remaining address space that the memory budget may use. It is below 100%,
+/// because a buffer that grows by doubling takes more address space than memory.
 const ADDRESS_SPACE_PERCENT: u64 = 75;
 
 /// The limits that apply to this process. They can change while it runs.
@@ -75,8 +76,9 @@ fn physical_limit(root: &Path) -> Option<u64> {
         } else {
             continue;
         };
-        // In a container, `/proc/self/cgroup` may give the host's path while the cgroup's files are
-        // directly at the mount point. The last ancestor covers that case.
+        // In a container, `/proc/self/cgroup` may show the path on the host, although the cgroup's
+        // files are directly at the mount point. The last ancestor is the empty path, so the loop
+        // reads those files too.
         for cgroup in Path::new(cgroup.trim_start_matches('/')).ancestors() {
             let directory = Path::new(mount).join(cgroup);
             // Without a limit, the file holds "max" or a huge number.

@@ -1,6 +1,6 @@
 //! What this process uses and may use, as Linux reports it in `/proc` and in the cgroup files.
 //!
-//! Invariant: a file that is missing or malformed gives `None`, as on other systems.
+//! Invariant: a missing or malformed file gives `None`. So does a system other than Linux.
 
 mod memory_limit;
 

@@ -222,7 +222,8 @@ pub(crate) async fn run(
             Some(_) => replies.ok(),
             None => replies.error("ERR", "DISCARD without MULTI"),
         },
-        // These would change the rights or the reply format of the later commands.
+        // Reject these inside a transaction, because they would change the permissions or the reply
+        // format of the commands after them.
         (
             CommandName::Auth | CommandName::Hello | Topology(Subscribe(_) | Unsubscribe(_)),
             Some(transaction),
@@ -252,8 +253,8 @@ async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Repl
     }
 }
 
-/// `EXEC`. Runs the sale commands first. The remaining commands do not depend on them, and run
-/// afterwards.
+/// `EXEC`. Runs all sale commands first, and then the other commands. This reordering is safe,
+/// because the other commands do not depend on the sale commands.
 async fn exec(
     transaction: Transaction,
     session: &mut Session,

@@ -15,8 +15,8 @@ use super::reply::Replies;
 /// The fields of the hash.
 const FIELDS: [u8; 3] = *b"obc";
 
-/// A client's key prefix may itself contain `C_`, so several occurrences of `C_` are tried as the
-/// start of the key. This limits their number, because each costs one read.
+/// Maximum number of occurrences of `C_` that are tried as the start of the key. A client's key
+/// prefix may itself contain `C_`, so the first is not always right. Each try costs one read.
 const KEY_STARTS_MAX: usize = 4;
 
 /// A promotion that a key may name, with its kind if the key has one.
@@ -71,8 +71,8 @@ impl CounterRead {
     }
 }
 
-/// The promotion that a read has found. The hash is empty (`None`) if the promotion does not exist,
-/// is deleted or has another kind.
+/// The promotion to show as a hash. Returns `None`, which means an empty hash, if the promotion
+/// does not exist, is deleted or does not have the requested `kind`.
 pub(super) fn hash_of<'a>(
     outcome: Result<&'a Answer, &Problem>,
     kind: Option<u32>,

@@ -1,7 +1,7 @@
 //! Parses the options that may follow the items of `GRAB` and `GRAB.TAKE`.
 //!
-//! Invariant: a promotion id may equal an option's name. The two are distinguished by the next
-//! argument: a promotion is always followed by a number, and an option never is.
+//! Invariant: a promotion id may equal an option's name. The next argument shows which is meant: a
+//! promotion is always followed by a number, and an option never is.
 
 use qiang_api::Problem;
 use qiang_api::request::keys::{KeyValue, KeysBody};

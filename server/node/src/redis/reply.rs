@@ -112,7 +112,7 @@ impl Replies {
         }
     }
 
-    /// Writes the header of a message that no command has requested. The elements must follow.
+    /// Writes the header of a push message, such as a pub/sub message. The elements must follow.
     pub(super) fn push(&mut self, elements: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(elements),

@@ -13,17 +13,17 @@ use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, UnixMs};
 use super::script::{TEXT, parse_call};
 use crate::service::Service;
 
-/// The id of a placeholder promotion that is never on sale. Every stored cancellation must belong
-/// to a promotion. If a rollback names a promotion that does not exist yet, its cancellation is
-/// stored under this one. It still blocks the later grab, because order ids are unique across the
-/// cluster.
+/// The id of a placeholder promotion that is never on sale. A rollback may name a promotion that
+/// does not exist yet, but every stored cancellation must belong to a promotion. Such a
+/// cancellation is stored under the placeholder. It still blocks the later grab, because order ids
+/// are unique across the cluster.
 ///
-/// The placeholder is ended, but must not be deleted: the orders of a deleted promotion lose the
-/// one-day minimum retention.
+/// The placeholder is ended, but must not be deleted. Orders are kept for at least one day, but
+/// that minimum does not apply to a deleted promotion.
 const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 
-/// A call of `rollback.lua`. It reads the order before cancelling it. The script must return 0 for
-/// a repeated cancel, but the engine's result does not show whether a cancel is repeated.
+/// A call of `rollback.lua`. The script must return 0 if the order was already cancelled. The
+/// result of the engine's cancel does not show that, so the order is read first.
 pub(super) struct Rollback {
     pub(super) order_id: OrderId,
     promotion_id: PromotionId,
@@ -55,8 +55,9 @@ impl Rollback {
 
     /// Cancels the order. Returns whether this call released any units.
     ///
-    /// The two commands are sent separately. Sent together, both would be repeated after a leader
-    /// change, and the read could then see the effect of this call's own cancel.
+    /// The read and the cancel are sent separately. If they were sent together, a leader change
+    /// would retry both. The retried read could see this call's own cancel, and the call would
+    /// wrongly return false.
     pub(super) async fn execute(&self, service: &Service) -> Result<bool, Refusal> {
         let [read, cancel] = self.commands();
         let before = service.execute_one(read).await;
@@ -80,7 +81,8 @@ impl Rollback {
         }
         if has_code(&cancelled, Code::PromotionNotFound) {
             cancelled = cancel_without_promotion(service, &self.order_id).await;
-            // Meanwhile, the real promotion was created and the grab was granted. Cancel it.
+            // The real promotion was created meanwhile, and has granted the order. Cancel the order
+            // there.
             if has_code(&cancelled, Code::OrderMismatch) {
                 cancelled = cancel(service, &self.order_id, &self.promotion_id).await;
             }

@@ -44,7 +44,7 @@ pub(super) enum SaleName {
 pub(super) enum SaleCommand {
     /// Needs one engine command, or is refused. The fast path pipelines these.
     Single(Result<Command, Problem>, RedisFormat),
-    /// A read of counters whose key names no promotion, or may name several.
+    /// A read of counters. Its key matches no promotion id, or several possible ids.
     Counters(CounterRead, RedisFormat),
     Rollback(Rollback, RedisFormat),
 }

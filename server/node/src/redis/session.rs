@@ -67,8 +67,8 @@ impl Session {
         })
     }
 
-    /// Whether the client may only manage its subscriptions. In RESP2, it could not tell other
-    /// replies from published messages.
+    /// Whether the client may only manage its subscriptions. This applies to a subscribed RESP2
+    /// client, because it could not distinguish other replies from published messages.
     pub(super) fn only_listens(&self) -> bool {
         self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
     }

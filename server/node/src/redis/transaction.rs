@@ -1,5 +1,5 @@
 //! Transactions. After `MULTI`, a session only queues commands. `EXEC` sends all sale commands to
-//! the leader as one list, which is decided without other commands in between.
+//! the leader as one list. The leader executes the list without other commands in between.
 //!
 //! Invariant: a transaction that is discarded, aborted or never executed changes nothing.
 
@@ -18,9 +18,9 @@ use crate::frontend::ServerContext;
 /// with the text of the published script.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Once the reply to `EXEC` exceeds this size, only sale commands are still executed. Their replies
-/// are bounded by the limit on commands. Other commands, such as `CLIENT GETNAME`, can have very
-/// long replies.
+/// Once the reply to `EXEC` exceeds this size, the remaining non-sale commands are not executed.
+/// Some of them, such as `CLIENT GETNAME`, can have very long replies. Sale commands are always
+/// executed, because the limit on their number already bounds their replies.
 pub(super) const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The memory overhead of each queued argument. It counts towards `QUEUED_BYTES_MAX`.

@@ -17,8 +17,8 @@ use crate::http;
 use crate::service::initial_policy;
 use crate::settings::node_config::NodeConfig;
 
-/// How many log entries Raft keeps although a snapshot covers them, so that a slightly lagging
-/// follower can catch up from the log. This is a few seconds at full load.
+/// How many log entries Raft keeps after a snapshot has covered them. A slightly lagging follower
+/// can then catch up from the log. At full load, these entries span a few seconds.
 const ENTRIES_KEPT: u64 = 8192;
 
 /// What the start of a node needs besides its settings.

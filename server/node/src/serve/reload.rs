@@ -107,7 +107,8 @@ impl Reloadable {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let expiry = |der: &[u8]| Some(Certificate::read(der)?.not_after());
         let tls = self.peer_tls.as_ref();
-        // During a change of the CA, the file also holds the old CA, whose expiry does not matter.
+        // During a CA rotation, the file holds both the old and the new CA. Only the later expiry
+        // matters.
         let authorities = tls.into_iter().flat_map(Tls::authorities);
         let all = [
             ("client", self.auth.certificate_expiry()),
@@ -127,8 +128,9 @@ impl Reloadable {
     }
 }
 
-/// Calls `reload` while the files differ from those that were last loaded. A failure is retried,
-/// because the renewal may be half done, or the new certificate not valid yet.
+/// Checks the files periodically, and calls `reload` if they have changed since the last successful
+/// load. A failure is retried, because the files may be only partly replaced, or the new
+/// certificate may not be valid yet.
 async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result<(), String>) {
     if paths.iter().any(|path| path.as_os_str().is_empty()) {
         return;

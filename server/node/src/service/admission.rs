@@ -20,8 +20,8 @@ const SINGLE_GRAB_WEIGHT: u64 = 1 << 32;
 /// bits count single grabs.
 #[derive(Debug, Default)]
 pub(super) struct AdmissionControl {
-    /// Boxed to avoid false sharing: all threads write this counter, but only read the fields
-    /// around it.
+    /// Boxed to avoid false sharing. All threads write this counter, which would otherwise share a
+    /// cache line with fields that they only read.
     in_flight: Box<AtomicU64>,
 }
 
@@ -87,8 +87,8 @@ impl AdmissionControl {
         })
     }
 
-    /// Whether a single grab would be admitted now. This only reads the counter, so early refusals
-    /// on different threads do not contend for it.
+    /// Whether a single grab would be admitted now. This does not write the counter, so threads
+    /// that refuse grabs early do not contend for its cache line.
     fn has_room(&self, limit: u64) -> bool {
         fits(self.in_flight.load(Ordering::Relaxed), 1, limit)
     }

@@ -138,7 +138,8 @@ impl FromStr for AuditCursor {
 pub(crate) struct AuditQuery {
     pub(crate) promotion_id: Option<PromotionId>,
     pub(crate) order_id: Option<OrderId>,
-    /// The return of the order `order_id`, if a call-off may have caused it.
+    /// Set if the order `order_id` was cancelled. It is used to find the call-off, if any, that
+    /// cancelled the order.
     pub(crate) returned: Option<OrderReturn>,
     pub(crate) by: Option<String>,
     /// The actions to match. An empty list matches all actions.
@@ -149,8 +150,8 @@ pub(crate) struct AuditQuery {
 
 /// When an order was returned, and the promotions whose units it released.
 ///
-/// The audit entry of a call-off lists no orders. It is matched to an order by its time, which
-/// equals the time of the order's return.
+/// The audit entry of a call-off lists no orders. So it is matched by time: a call-off that
+/// returned an order has the same timestamp as that return.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OrderReturn {
     at: UnixMs,
@@ -158,7 +159,8 @@ pub(crate) struct OrderReturn {
 }
 
 impl Service {
-    /// The return of an order. `None` unless the cluster knows the order as cancelled.
+    /// Looks up when an order was cancelled. Returns `None` if the order is unknown, has not been
+    /// returned, or has expired.
     pub(crate) async fn order_return(&self, id: &OrderId) -> Result<Option<OrderReturn>, Refusal> {
         let read = self.execute_one(Command::GetOrder {
             order_id: id.clone(),

@@ -1,13 +1,13 @@
 //! Executes a batch of grabs, confirms and cancels in request order.
 //!
 //! The node passes a list of commands to the leader in order, but a command can fail while a later
-//! one succeeds. A full mailbox refuses only some chunks of the list, a follower forwards a long
-//! list in pieces that fail separately, and a leader change can interrupt the list.
+//! one succeeds. This happens if a full mailbox refuses some chunks of the list, if a follower
+//! forwards a long list in pieces and one piece fails, or if the leader changes.
 //!
-//! So a batch is sent in *rounds*, each after the previous one has its results. For each order, a
-//! round holds the grabs, followed by at most one confirm or cancel. If the grab fails, the confirm
-//! or cancel finds no order and changes nothing, so it can be sent again. The exception is a cancel
-//! with `promotion_ids`, which takes effect even before its order exists.
+//! So a batch is sent in *rounds*, and each round waits for the results of the previous one. For
+//! each order, a round holds its grabs, followed by at most one confirm or cancel. If the grab
+//! fails, the confirm or cancel finds no order and changes nothing, so resending it is safe. The
+//! exception is a cancel with `promotion_ids`, which takes effect even before its order exists.
 //!
 //! Invariant: a confirm or cancel gets `order_not_found` only if every earlier request for its
 //! order has a final result, and the order did not exist after them.
@@ -32,8 +32,8 @@ impl Service {
     /// Executes the requests in order, and returns one result for each. All share one deadline.
     /// `by` is the token's name, which the audit trail records for refunds.
     ///
-    /// If the grabs are not admitted, they fail, and so does each later request for one of their
-    /// orders. The other requests are executed.
+    /// If admission control refuses the grabs, they all fail. Later requests in the batch for the
+    /// same orders fail too. The other requests are executed.
     pub async fn execute_batch<E: RequestError>(
         &self,
         requests: &[BatchRequest],
@@ -64,7 +64,7 @@ impl Service {
     ) -> Vec<CommandResult> {
         let deadline = self.deadline();
         let send = |commands: Vec<Command>| async move {
-            // Commands that were sent after the deadline would have an unknown outcome.
+            // Do not send commands after the deadline, because their outcome would be unknown.
             if Instant::now() >= deadline {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
@@ -104,8 +104,8 @@ fn independent_of_grabs(requests: &[BatchRequest]) -> Vec<usize> {
     positions
 }
 
-/// The orders for which a request has failed temporarily, each with the refusal. The client will
-/// retry that request, so later requests for the same order must not be decided before it.
+/// Maps an order to the temporary refusal that one of its requests got. The client will retry that
+/// request, so later requests for the same order must not be executed before the retry.
 type Unresolved<'a> = HashMap<&'a OrderId, Refusal>;
 
 /// Executes the requests. `send` executes a list of commands, possibly out of order.
@@ -175,9 +175,9 @@ async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
     }
 }
 
-/// Returns the positions of the confirms and cancels that must be sent again. If a confirm or
-/// cancel found no order because the grab is unresolved, its result is replaced by the grab's
-/// refusal.
+/// Returns the positions of the confirms and cancels that must be sent again. A confirm or cancel
+/// may have found no order because its grab failed temporarily. Its result is then replaced by the
+/// grab's refusal.
 fn review_round<'a>(
     round: &'a [BatchRequest],
     results: &mut [CommandResult],
@@ -195,8 +195,8 @@ fn review_round<'a>(
             continue;
         }
         let found_no_order = found_no_order(result);
-        // The mailbox has extra capacity for confirms and cancels, but only in a list without
-        // grabs.
+        // The mailbox has extra capacity for lists that contain no grabs. So a confirm or cancel
+        // that was refused together with grabs may succeed when resent without them.
         let was_shed_with_grabs = has_grabs && *result == Err(Refusal::Overloaded);
         if let Some(refusal) = unresolved.get(order_id) {
             if found_no_order {
@@ -209,9 +209,9 @@ fn review_round<'a>(
     to_resend
 }
 
-/// Whether a confirm or cancel was rejected because its order did not exist. In that case, a cancel
-/// with `promotion_ids` tries to store the cancellation in advance. That can fail with
-/// `PromotionNotFound` or `ShardFull`.
+/// Whether a confirm or cancel was rejected because its order did not exist. A cancel with
+/// `promotion_ids` reports this differently. It tries to store the cancellation in advance, and can
+/// then fail with `PromotionNotFound` or `ShardFull`.
 fn found_no_order(result: &CommandResult) -> bool {
     let Err(Refusal::Rejected(rejection)) = result else {
         return false;

@@ -14,9 +14,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Service;
 
-/// A call-off stops after this many consecutive scans find no order. Any units still counted as
-/// `confirmed` then belong to orders that were already purged. One scan is not enough, because it
-/// can miss orders if the leader changes during it.
+/// A call-off stops after this many consecutive scans find no order. One scan is not enough,
+/// because a leader change can make it miss orders. If the `confirmed` counter is still above 0
+/// after these scans, its units belong to orders that were already purged.
 const EMPTY_SCANS_NEEDED: u32 = 2;
 
 /// The result of one call-off request.
@@ -106,8 +106,8 @@ impl Service {
             let orders = self
                 .change_orders(promotion_id, order_ids.into_iter().map(own).collect(), by)
                 .await?;
-            // If the promotion is a pool, an order may hold its units through the pool's members.
-            // To release those units, remove the order's items of these members too.
+            // If the promotion is a pool, other promotions (its members) take their units from it.
+            // An order for a member also holds units of the pool, so remove those items too.
             let of_members = |order: &Order| {
                 let links = order.extras().pools.iter();
                 let links = links.filter(|link| link.pool == *promotion_id);

@@ -20,8 +20,8 @@ pub struct Erasure {
 
 impl Service {
     /// Removes an account from its orders, and then from older flows and changes. After half of the
-    /// request timeout, no further step is started, except the final one. `by` is the token's name
-    /// for the audit trail.
+    /// request timeout, only the final step may still start. `by` is the token's name for the audit
+    /// trail.
     pub async fn erase_pin(&self, pin: &Pin, by: Option<&str>) -> Result<Erasure, Refusal> {
         // An older leader could not decode the command.
         if self.node.protocol_version() < protocol::ERASURE {
@@ -52,8 +52,9 @@ impl Service {
                 Err(_) if orders > 0 => break false,
                 Err(refusal) => return Err(refusal),
             }
-            // The final step runs even after `until`. It must follow a step that found no order in
-            // the same request, so a retry would have to repeat both.
+            // Run the final step even after `until`. It is allowed only after a step of the same
+            // request has found no order. If the request stopped here, a retry would have to repeat
+            // that step, and might never reach the final one.
             if !may_complete && Instant::now() >= until {
                 break false;
             }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: promotions with the same id are decided in the order given. Promotions are sent in
 //! chunks of at most [`CHUNK_MAX`], so grabs on the same shards can run between the chunks.
-//! Promotions with pools are sent last, so their pools may be anywhere in the same import.
+//! Promotions that use pools are sent last, so a pool may be defined anywhere in the same import.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -200,8 +200,8 @@ fn chunk_len(steps: &[ImportStep]) -> usize {
     steps.iter().take(CHUNK_MAX).take_while(fits).count()
 }
 
-/// Splits the positions of the offers into two rounds. The second round has the offers with pools,
-/// and any later offer with the same id as one of them.
+/// Splits the positions of the offers into two rounds. Offers that use pools go into the second
+/// round. So does any later offer with the same id, to keep the order of offers for one id.
 fn creation_rounds(offers: &[Offer]) -> [Vec<usize>; 2] {
     let mut members = HashSet::new();
     let (second, first) = (0..offers.len()).partition(|position| {

@@ -54,8 +54,8 @@ pub use submission::{ReplyTo, Submission, SubmissionResults};
 /// even at their maximum size.
 const LIST_CHUNK_MAX: usize = 128;
 
-/// How long a node waits to catch up when a client names a newer configuration version than the
-/// node has.
+/// A client may name a configuration version that this node has not received yet. The node then
+/// waits this long for that version.
 const CONFIG_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Extra promotions requested from each shard, to allow for an uneven distribution.
@@ -96,8 +96,8 @@ impl Shared {
         // older one.
         let mut config = self.config.write().unwrap_or_else(PoisonError::into_inner);
         let newest = Arc::new(newest_config(node));
-        // At revision 0, this node has not received the cluster's configuration yet. Do not apply
-        // the default policy, because the real retention times may be longer.
+        // At revision 0, this node has not received the cluster's configuration yet, and `newest`
+        // is the default. Do not apply it: its retention may be shorter than the configured one.
         if node.meta_state().borrow().cluster.revision > 0 {
             node.set_policy(policy_of(&newest.document));
         }
@@ -215,8 +215,8 @@ impl Service {
             self.execute(shard, command, deadline)
         };
         let mut views: Vec<PromotionView> = Vec::new();
-        // A shard that returned a full page may have more, so the result is complete only up to its
-        // last id.
+        // A shard that returned a full page may have more promotions after its last id. So the
+        // merged result is complete only up to the smallest such id.
         let mut known_to: Option<PromotionId> = None;
         for answer in join_all(shards().map(execute)).await {
             let Answer::Promotions(found) = answer.map_err(as_read)? else {

@@ -1,13 +1,14 @@
 //! The sale requests of one connection that have no response yet.
 //!
 //! Invariant: the requests take effect, and get their responses, in the order in which they were
-//! sent. The router keeps the order within one submission. Across submissions and for early
-//! answers, these rules keep the order:
+//! sent. The router keeps the order within one submission. A request can also be answered early,
+//! from the read view. These rules cover early answers and separate submissions:
 //!
 //! - If a submission is retried, the next submission can overtake it. So a connection has commands
 //!   in several submissions at once only if all of them are grabs.
 //! - A read is not answered early while its connection has a command in flight.
-//! - An early refusal overtakes only commands that are independent of it. The router checks that.
+//! - An early refusal may overtake an earlier command only if the two are independent. The router
+//!   checks that.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,9 +23,9 @@ use super::{GrabPermit, Service};
 /// Maximum number of requests without a response. Reading resumes when some have completed.
 const REQUESTS_MAX: usize = 256;
 
-/// How long to keep waiting for a result after the request timeout. The router stops retrying at
-/// the timeout and then reports a result, which needs a moment to arrive. A result that is still
-/// missing after this extra time will never arrive.
+/// Extra time to wait for a result after the request timeout. The router stops retrying at the
+/// timeout, and its result then needs a moment to arrive. A result that is still missing after this
+/// extra time is treated as lost.
 const RESULT_GRACE: Duration = Duration::from_millis(100);
 
 /// The requests of one connection. `F` is whatever the caller needs to write a response, and `E` is
@@ -138,7 +139,8 @@ impl<'a, F, E: RequestError> Pipeline<'a, F, E> {
         let kind = CommandKind::of(&command);
         let is_grab = kind == CommandKind::Grab;
         let overtakes = !is_grab && self.in_flight.is_some();
-        // An early refusal needs no permit, but a node at its limit refuses every grab with 429.
+        // A node at its limit must refuse every grab with 429. An early refusal takes no permit, so
+        // check the limit first.
         let is_overloaded = is_grab && !self.service.would_admit_grab();
         if !overtakes
             && !is_overloaded

@@ -1,8 +1,9 @@
 //! Promotion reads with bounded staleness, served from a replica's read view.
 //!
-//! A replica cannot tell by itself whether it is behind: while it catches up, it knows only of the
-//! commits that it has received. So while there are reads, the node regularly fetches the leader's
-//! commit index as a *checkpoint*, and uses a replica only if it has applied a recent checkpoint.
+//! A replica cannot tell by itself whether it is behind, because it knows only the commits that it
+//! has received. So while clients are reading, the node regularly fetches the leader's commit
+//! index, called a *checkpoint*. The replica serves reads only if it has applied the log up to a
+//! recent checkpoint.
 //!
 //! Invariant: a read includes every change that was acknowledged at least [`STALENESS_MAX`]
 //! earlier.
@@ -78,8 +79,8 @@ impl Checkpoints {
 }
 
 impl Service {
-    /// Reads a promotion from a replica if possible, and otherwise from the leader. Only the leader
-    /// reports that a promotion does not exist, so a new promotion is found at once.
+    /// Reads a promotion from a replica if possible, and otherwise from the leader. If the replica
+    /// lacks the promotion, the leader is queried, so a new promotion is found at once.
     async fn recent_promotion(&self, id: &PromotionId) -> Result<Option<PromotionView>, Refusal> {
         let read = async {
             if let Some(promotion) = self.replica_promotion(id) {
@@ -107,7 +108,8 @@ impl Service {
             .into_iter()
             .map(|pool| Some(pool?.promotion))
             .collect();
-        // The pools may have changed since the first read, and the response must be consistent.
+        // The pools were read after the promotion, and may have changed in between. Recompute
+        // `pool_remaining` from them, so that it agrees with the availability.
         let remaining =
             |pool: &Option<Promotion>| pool.as_ref().map_or(0, |it| it.counters.remaining);
         view.pool_remaining.0 = pools.iter().map(remaining).min();

@@ -28,7 +28,7 @@ pub(crate) struct RedisNode {
 /// The cluster as Redis clients see it.
 #[derive(Debug, Clone)]
 pub(crate) struct RedisTopology {
-    /// The leader. If its address is unknown, this node.
+    /// The leader, or this node if the leader's address is unknown.
     pub(crate) master: RedisNode,
     pub(crate) replicas: Vec<RedisNode>,
     pub(crate) own_id: u64,
@@ -44,7 +44,8 @@ pub(super) struct RedisNodes {
 #[derive(Default)]
 struct KnownNodes {
     others: BTreeMap<u64, RedisNode>,
-    /// The last known leader. It stays the master during an election, so that clients switch once.
+    /// The last known leader. It is still reported as the master during an election, so that
+    /// clients switch only once, to the new leader.
     leader: Option<u64>,
 }
 

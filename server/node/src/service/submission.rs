@@ -13,13 +13,13 @@ use qiang_engine::{Command, UnixMs};
 use super::Service;
 use super::sale::{CommandKind, SaleResults};
 
-/// With this many commands, a submission is sent before the next connection is read. Its commands
-/// are then decided while the rest are read.
+/// Once a submission has this many commands, it is sent before the next connection is read. The
+/// leader can then decide these commands while this thread reads the remaining connections.
 const COMMANDS_FULL: usize = 256;
 
-/// After this many consecutive grabs without an early refusal, stock is evidently available, and
-/// checking for early refusals wastes time. A submission then checks only its first grab and one in
-/// every [`CHECK_ONE_IN`] grabs, until a check refuses a grab.
+/// If this many consecutive grabs get no early refusal, stock is probably available, and the check
+/// for an early refusal wastes time. The check then runs only for the first grab of each submission
+/// and for one in [`CHECK_ONE_IN`] grabs. It runs for all grabs again after a refusal.
 const UNREFUSED_GRABS_MAX: u64 = 64;
 const CHECK_ONE_IN: u64 = 32;
 
@@ -87,8 +87,8 @@ impl<'a> Submission<'a> {
         self.commands.len() >= COMMANDS_FULL
     }
 
-    /// Answers from the read view, without the sequencer, if the result is certain. A read
-    /// overtakes the commands that were added but not submitted yet.
+    /// Answers from the read view, without the sequencer, if the result is certain. An early read
+    /// does not see the commands that were added but not submitted yet.
     pub(super) fn answer_early(&mut self, command: &Command) -> Option<CommandResult> {
         let kind = CommandKind::of(command);
         if kind == CommandKind::Grab {

@@ -1,6 +1,6 @@
 //! The file `timeline` in the data directory. Its first block is a snapshot of the store. The other
-//! blocks hold the refusals counted since then. Newer flows are not saved, because they can be read
-//! again from the log.
+//! blocks hold the refusals counted since then. Flow counts since the snapshot are not saved,
+//! because they can be rebuilt from the log.
 //!
 //! Each block is a [`codec`] value, preceded by its length and its CRC-32C in little-endian.
 //!
@@ -21,8 +21,8 @@ use super::store::TimelineStore;
 
 const NAME: &str = "timeline";
 
-/// The file is synced after every chunk of this size. Small syncs delay the Raft log's syncs only
-/// briefly.
+/// The file is synced after every chunk of this size. One large sync would delay the Raft log's
+/// syncs for too long.
 const SYNC_BYTES: usize = 1 << 20;
 
 pub(super) struct StoreFile {

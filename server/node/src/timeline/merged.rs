@@ -1,6 +1,6 @@
 //! Merges the counts of all nodes into one timeline. A timeline is divided into intervals of equal
-//! length, called steps. Each node chooses its own step length. The merged timeline uses the
-//! longest of these lengths, or a longer one.
+//! length, called steps. Each node chooses its own step length. The merged timeline's step is at
+//! least as long as the longest of them.
 //!
 //! Invariant: the result depends only on the nodes' responses, not on which node merges them. Flow
 //! counts come from the node that has read the most flows. Refusal counts are summed over all
@@ -111,8 +111,7 @@ pub(super) struct NodeTimeline {
     active: Option<Range<Second>>,
     step: Second,
     counts: BTreeMap<(Second, CountKind), u64>,
-    /// The remaining stock at the start of the requested range. `changes` holds the change in stock
-    /// during each step.
+    /// The remaining stock at the start of the requested range. `changes` has the change per step.
     remaining: i64,
     changes: BTreeMap<Second, i64>,
     first_granted_at: Option<UnixMs>,

@@ -1,7 +1,8 @@
-//! The remaining stock of promotions that share pools, for the total of all promotions.
+//! Computes how much the promotions that share pools add to the total remaining stock.
 //!
 //! Invariant: a unit counts once. A member is a promotion that takes units from pools. The total
-//! includes a member's stock only as far as its pools can supply it. A pool's stock is not added.
+//! counts only the part of a member's stock that its pools can supply. The pools' own stock is not
+//! added.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +76,8 @@ impl<'a> PooledStock<'a> {
         (start, totals)
     }
 
-    /// The total units sold if each member in turn sold as many units as it can.
+    /// The number of units that can be sold. Each member in turn takes as many units as its own
+    /// stock and its pools allow.
     fn sellable(&self) -> i64 {
         let (mut remaining, mut sold) = (self.remaining.clone(), 0);
         for positions in &self.members {

@@ -17,8 +17,8 @@ use super::Timeline;
 use super::file::{StoreFile, block};
 use super::series::second_of;
 
-/// The pause between the recorder's iterations. It is also the longest time that one iteration
-/// reads the log, so a recorder that is catching up uses half a core.
+/// The pause between the recorder's iterations. An iteration also reads the log for at most this
+/// long. So a recorder that is catching up uses half a core.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The store's size limit, in 16-byte buckets: 64 MiB.

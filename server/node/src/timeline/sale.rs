@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::kind::CountKind;
 use super::series::{Bucket, BucketWidth, MINUTE, Second, Series, floor, second_of};
 
-/// How many seconds before and after a sale's first grant are exempt from downsampling to minutes.
-/// People review this period after the sale.
+/// The period around a sale's first grant that keeps one-second resolution, as seconds before and
+/// after it. People review this period after the sale.
 const PEAK_WINDOW: (Second, Second) = (MINUTE, 10 * MINUTE);
 
 /// The fixed memory overhead of a `Sale`, as a multiple of the size of one bucket.
@@ -34,7 +34,8 @@ pub(super) struct FlowTotals {
     /// The lowest value that `net` has had after a grant, and the time when it first had that
     /// value.
     lowest: Option<(i64, UnixMs)>,
-    /// The sell-out time, saved when flows are skipped, because `lowest` is reset then.
+    /// The sell-out time from before a gap in the flows. A gap resets `lowest`, so the time is
+    /// saved here.
     sold_out_earlier: Option<UnixMs>,
 }
 
@@ -59,9 +60,9 @@ impl FlowTotals {
         (self.is_whole, self.lowest) = (false, None);
     }
 
-    /// The remaining stock after the last flow read. If some flows were skipped, it cannot be
-    /// computed, so this returns `published`, the promotion's live counter. During a sale, that
-    /// counter is slightly newer than the flows read.
+    /// The remaining stock after the last flow that was read. If flows were skipped, the stock
+    /// cannot be computed from them. This then returns `published`, the promotion's live counter,
+    /// which may be slightly ahead of the flows.
     pub(super) fn remaining(&self, published: i64) -> i64 {
         if self.is_whole { self.net } else { published }
     }

@@ -21,8 +21,8 @@ pub(super) const DAY: Second = 24 * HOUR;
 /// The latest supported second, in the year 2100. Later times are clamped to it.
 pub(super) const LAST_SECOND: Second = 47_500 * DAY;
 
-/// How many minutes keep one-minute resolution. Only minutes that have counts are included, so this
-/// covers at least a month.
+/// How many minutes keep one-minute resolution. Minutes without counts do not count towards this
+/// limit, so it covers at least a month.
 const MINUTES_KEPT: usize = 31 * 24 * 60;
 
 /// `Series::add` checks this many of the newest buckets before it does a binary search. They
@@ -128,12 +128,12 @@ impl Series {
         self.0.retain(|cell| cell.end() > second);
     }
 
-    /// Downsamples old data. The clock may be wrong, so it is not used. Instead, the age of a
-    /// bucket is the number of newer seconds or minutes that have counts.
+    /// Downsamples old data. Age is not measured with the clock, which may be wrong. It is measured
+    /// in active seconds and minutes, which are those that have at least one count.
     ///
-    /// The newest `seconds_kept` such seconds keep their resolution, as do the seconds in `spared`.
-    /// Older data is merged into minutes. Data older than the newest [`MINUTES_KEPT`] such minutes
-    /// is merged into days.
+    /// The newest `seconds_kept` active seconds keep their resolution, and so do the seconds in
+    /// `spared`. Older data is merged into minutes. Data before the newest [`MINUTES_KEPT`] active
+    /// minutes is merged into days.
     pub(super) fn age(&mut self, seconds_kept: usize, spared: &Range<Second>) {
         if self.0.len() <= seconds_kept {
             return;
@@ -165,9 +165,8 @@ impl Series {
         self.0.shrink_to_fit();
     }
 
-    /// Goes back through `steps` intervals of `step` seconds, skipping intervals without counts.
-    /// Returns the time of the first bucket in the interval reached, or 0 if there are too few
-    /// intervals.
+    /// Divides time into intervals of `step` seconds, and takes the newest `steps` intervals that
+    /// have counts. Returns the time of their oldest bucket, or 0 if there are too few intervals.
     fn start_of_newest(&self, steps: usize, step: Second) -> Second {
         let mut all = self.0.chunk_by(|a, b| a.second / step == b.second / step);
         all.nth_back(steps - 1).map_or(0, |cells| cells[0].second)

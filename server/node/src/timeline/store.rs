@@ -1,6 +1,6 @@
 //! One node's counts of flows and refusals, kept within a memory limit.
 //!
-//! Invariant: the overall total keeps the counts of a promotion that is evicted.
+//! Invariant: when a promotion is evicted, its counts stay in the overall total.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use super::series::{BucketWidth, DAY, HOUR, MINUTE, Second, second_of};
 use super::totals::{self, Count};
 
 /// How many seconds keep one-second resolution: an hour for each promotion, and twelve hours for
-/// the total. Seconds without counts are not included.
+/// the total. Seconds without counts do not count towards these limits.
 const SECONDS_KEPT: usize = HOUR as usize;
 const SECONDS_KEPT_OF_ALL: usize = 12 * SECONDS_KEPT;
 
@@ -162,7 +162,8 @@ impl TimelineStore {
     /// Counts one granted item. `orders` is 1 for the first item of an order, and otherwise 0.
     fn grant_item(&mut self, id: &str, units: u64, orders: u64, at: UnixMs) {
         match &mut self.entry_totals[..] {
-            // An entry's grants mostly follow each other, and their sum is cheaper to add.
+            // Consecutive grants usually have the same time. Sum them here, so that `end_entry` has
+            // fewer counts to add.
             [
                 ..,
                 (CountKind::Orders, all_orders, first_at),

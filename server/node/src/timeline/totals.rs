@@ -1,8 +1,8 @@
 //! What one log entry adds to the total of all promotions.
 //!
-//! Invariant: a unit counts once. A record lists a unit again for each pool that supplies it, while
-//! an event does not. So an entry with pools is counted from its events. All other entries are
-//! counted from their records, which are much faster to read.
+//! Invariant: a unit counts once. A flow record lists a unit once more for each pool that supplies
+//! it, but a change event lists it only once. So a log entry that involves pools is counted from
+//! its events. Other entries are counted from their records, which are much faster to read.
 
 use qiang_engine::UnixMs;
 use qiang_engine::change::{ChangeEvent, EventItem, OrderEvent, OrderEventKind};

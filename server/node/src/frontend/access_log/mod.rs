@@ -1,7 +1,7 @@
 //! The access log: one JSON line for each selected request, of either protocol.
 //!
-//! Invariant: a line never contains a token, a pin or an IP address. So a line has the route's name
-//! instead of the path and the query. It has the error code, but not the error's `detail`.
+//! Invariant: a line never contains a token, a pin or an IP address. Paths, queries and error
+//! details can contain these, so a line has only the route's name and the error code.
 
 mod writer;
 

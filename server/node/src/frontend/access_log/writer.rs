@@ -29,8 +29,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Minimum time between two warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a stopping node waits for a stalled file. The timeout applies twice: to queue the
-/// flush, and to complete it.
+/// How long a stopping node waits for a stalled file. The node waits this long to queue the flush,
+/// and this long again for the flush to complete.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 enum WriterMessage {

@@ -1,9 +1,9 @@
 //! Tracks open connections. Closes those that take too long to send request headers, and wakes all
 //! of them at shutdown.
 //!
-//! A timer per request would have to be set and cancelled every time. Instead, a request only
-//! records a timestamp. A periodic check visits each connection when its timeout may have expired,
-//! which is about once per header timeout at most.
+//! There is no timer per request, because setting and cancelling timers is costly. A request only
+//! records a timestamp. A periodic check visits a connection only when its timeout may have
+//! expired, so about once per header timeout at most.
 //!
 //! Invariant: a connection is closed as idle only if it had no request in flight for the whole
 //! header timeout. A wake-up is never lost.
@@ -24,9 +24,8 @@ use super::probes::Probes;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// A sweep removes closed connections from the schedule. It runs when the schedule's size exceeds
-/// twice its size after the last sweep, plus this number. Without sweeps, a long header timeout
-/// would let closed connections pile up.
+/// A sweep removes closed connections from the schedule. Without sweeps, they would pile up under a
+/// long header timeout. A sweep runs when the size exceeds `2 * swept_len + SWEEP_MIN`.
 const SWEEP_MIN: usize = 1024;
 
 /// All open connections.
@@ -177,8 +176,8 @@ impl OpenConnection {
         self.is_untracked.store(true, Ordering::Relaxed);
     }
 
-    /// Sets the waker that is called when there may be a [reason](OpenConnection::wake_reason) to
-    /// close. The caller must also check for a reason that arose earlier.
+    /// Sets the waker that is called when the connection may have to close. Earlier wake-ups are
+    /// not repeated, so the caller must then check [`OpenConnection::wake_reason`] once.
     pub(crate) fn set_waker(&self, waker: Waker) {
         *self.lock() = Some(waker);
     }
@@ -191,8 +190,8 @@ impl OpenConnection {
         Probes::after(end)
     }
 
-    /// Notifies a request that waits for the client's EOF, if `has_ended` returns true. `has_ended`
-    /// is called only while such a request is waiting.
+    /// If a request is waiting for the client's EOF, calls `has_ended`. If that returns true,
+    /// notifies the request.
     pub(crate) fn check_eof(&self, has_ended: impl FnOnce() -> bool) {
         let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sender) = end.take_if(|sender| sender.is_closed() || has_ended()) {
@@ -206,8 +205,8 @@ impl OpenConnection {
         let mut connection = pin!(connection);
         let mut is_known = false;
         std::future::poll_fn(|context| {
-            // Register the waker on the first poll. A wake-up that happened before this is not
-            // lost, because its reason is checked below.
+            // Register the waker on the first poll. An earlier wake-up is not lost, because it has
+            // set a flag that `wake_reason` reads below.
             if !std::mem::replace(&mut is_known, true) {
                 self.set_waker(context.waker().clone());
             }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-/// How long to wait for input from a client that seems idle. The wait is short, because a pooled
-/// client connection does not react to EOF and would delay the node's shutdown.
+/// How long to wait for input from a client that seems idle. The wait is short, because an idle
+/// connection in a client's pool does not react to EOF. A long wait for it would delay the node's
+/// shutdown.
 pub(crate) const LINGER_IDLE: Duration = Duration::from_millis(100);
 
 /// How long to wait for a client that is still sending.

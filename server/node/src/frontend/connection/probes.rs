@@ -1,15 +1,16 @@
 //! Schedules probes that detect whether a client waiting for flows or events has disconnected.
 //!
-//! A disconnected client looks the same as one that has half-closed its connection and still reads.
-//! Only a write shows the difference: the host of a disconnected client resets the connection, and
-//! the next write fails. So after EOF, the server periodically sends the client harmless bytes.
+//! When the server reads EOF, the client may have disconnected, or it may have closed only its
+//! sending side. Only a write shows which: a disconnected client's host resets the connection, and
+//! the next write fails. So after EOF, the server periodically sends harmless bytes (probes).
 
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// The pause before the first probe. Most responses that need no waiting are ready by then.
+/// The pause before the first probe. A request that does not wait for new data usually completes
+/// before then.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 
 /// The factor by which each pause grows. Longer pauses give the TCP reset from a distant client

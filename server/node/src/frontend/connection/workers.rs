@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// The period of a timer that always runs on each worker, as an optimization. Whenever a new timer
-/// expires before all existing timers, the runtime must wake the worker. This timer always expires
-/// before a request's timer, which avoids that wake-up.
+/// The period of a dummy timer that always runs on each worker. tokio must wake a worker whenever a
+/// new timer becomes the earliest one. The dummy timer is always earlier than a request's timer, so
+/// requests do not cause these wake-ups.
 const TICK: Duration = Duration::from_millis(50);
 
 /// The workers of a node.

@@ -38,7 +38,7 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     }
     let trails = context.service.node().audit_trails().await;
     let trails = trails.ok_or_else(Problem::unavailable)?;
-    // Without a leader, skip the order lookup. The response is then marked as stale.
+    // The order lookup needs a leader. Without one, skip it. The response is then marked as stale.
     if let Some(order_id) = query.order_id.as_ref().filter(|_| !trails.is_stale) {
         query.returned = context.service.order_return(order_id).await?;
     }
@@ -127,7 +127,8 @@ fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
     Ok((parsed, limit))
 }
 
-/// The actions with these names. A name without a dot stands for all actions that start with it.
+/// The actions with these names. A name without a dot selects a group: `order` selects all
+/// `order.*` actions.
 fn actions_named(names: &[String]) -> Result<Vec<&'static str>, Problem> {
     let mut actions = Vec::new();
     for name in names.iter().map(String::as_str) {

@@ -22,7 +22,7 @@ use crate::auth::{Auth, Caller};
 use crate::frontend::{ApiRequest, ServerContext};
 
 /// The header that repeats `server_time`. After a 304, a cache keeps its old body but updates its
-/// headers.
+/// headers, so only this header has the current time.
 const SERVER_TIME: &str = "qiang-server-time";
 
 /// The response headers that a page of another origin may read.
@@ -61,7 +61,7 @@ pub(crate) async fn get(context: &ServerContext, request: ApiRequest<'_>) -> Api
     // The tag is weak, because bodies with the same tag differ in `server_time`.
     reply.add_header("etag", &format!("W/{tag}"));
     reply.add_header(SERVER_TIME, &String::from_utf8_lossy(&write_time(now)));
-    // Allow shared caches only on a public route, because they also serve clients without a token.
+    // A shared cache also serves clients without a token, so allow it only if the route is public.
     reply.headers = if context.auth.availability_public {
         &[("cache-control", "public, max-age=1")]
     } else {

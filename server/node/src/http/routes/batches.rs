@@ -18,8 +18,8 @@ use crate::frontend::grabs::redact;
 use crate::frontend::sale::{success_status, write_answer};
 use crate::frontend::{ApiRequest, ServerContext};
 
-/// The start of a successful result. It is followed by the same fields as in the response to a
-/// single request.
+/// The start of a successful result in a batch response. The remaining fields are the same as in
+/// the response to a single request.
 const SUCCESS_START: &[u8] = b"{\"status\":200";
 
 /// Handles a batch of up to 8,192 independent grabs.

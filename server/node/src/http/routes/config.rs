@@ -69,7 +69,8 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     Query::parse(request.query)?.finish()?;
     let body = strip_unknown_fields(request.body, &context.service.config().later);
     let (expected, document) = parse_put(&body)?;
-    // New promotions get the declared channels, which older nodes could not read.
+    // New promotions would use the declared channels, and nodes of an older version could not
+    // decode such promotions.
     if !document.channels.is_empty() {
         context.require_protocol(protocol::FAIR_SALES)?;
     }
@@ -135,9 +136,9 @@ fn show(version: &DecodedConfig) -> Reply {
     Reply::json(200, &shape)
 }
 
-/// Removes the fields of a newer qiang version (`later`) from `body`, unless the client has changed
-/// their values. GET returns these fields, so a client may send them back. The stored configuration
-/// keeps them.
+/// Removes from `body` the fields that a newer qiang version has stored (`later`). GET returns
+/// these fields, so a client may send them back, but the parser would reject them. A field whose
+/// value the client has changed is not removed. The stored configuration keeps all these fields.
 fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u8]> {
     if later.is_empty() {
         return body.into();
@@ -158,7 +159,8 @@ fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
     Ok((version, document))
 }
 
-/// A configuration with an extra `version` field. A derived `flatten` would accept unknown fields.
+/// A configuration with an extra `version` field. It is deserialized by hand, because
+/// `#[serde(flatten)]` would accept unknown fields.
 #[derive(Debug)]
 struct ConfigWithVersion {
     version: u64,

@@ -24,14 +24,15 @@ use crate::frontend::event_feed::{EventFeed, LastStates, MESSAGES_MAX, remaining
 use crate::frontend::{ApiRequest, Phase, ServerContext, wait_past_phase};
 use crate::service::Service;
 
-/// The minimum pause between scans, and so the usual maximum delay of an event.
+/// The minimum pause between scans. An event is usually delayed by at most this long.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause after a scan, as a multiple of the scan's duration. With very many promotions, this
 /// limits scanning to 5% of a core.
 const SCAN_PAUSE_FACTOR: u32 = 19;
 
-/// The maximum pause. A scan can also be slow because it waits for another node.
+/// The maximum pause. Without it, a scan that had to wait for another node would cause a very long
+/// pause.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How often an idle subscriber gets a heartbeat. Proxies close connections that are silent for a
@@ -84,7 +85,8 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     })
 }
 
-/// Sends probes, so that the connection of a disconnected subscriber fails.
+/// Sends heartbeats as probes. If the subscriber has disconnected, a write fails and ends the
+/// connection.
 async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     loop {
         probes.next().await;
@@ -94,8 +96,8 @@ async fn probe(mut probes: Probes, to: &mpsc::Sender<Block>) {
     }
 }
 
-/// Sends the stock of each promotion, and then its changes, until the subscriber disconnects or
-/// stalls. Nothing is sent while the replica is behind.
+/// Sends each promotion's remaining stock, at first and whenever it changes. Stops when the
+/// subscriber disconnects or stalls. Nothing is sent while the replica is behind.
 async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mpsc::Sender<Block>) {
     let mut last_sent = vec![None; ids.len()];
     loop {

@@ -1,7 +1,7 @@
 //! Monitoring endpoints: `/livez`, `/readyz` and `/metrics`.
 //!
-//! Invariant: a node reports ready only if it could serve a grab for any of its shards, and it has
-//! caught up with the log. So when all nodes are ready, one of them may be restarted.
+//! Invariant: a node reports ready only if it can serve grabs for all shards and has caught up with
+//! the log. So when all nodes are ready, it is safe to restart one of them.
 
 use std::collections::BTreeSet;
 

@@ -24,8 +24,8 @@ const LISTINGS_MAX: usize = 4_096;
 /// The memory limit for all listings together. It is enough for a list of ten million held orders.
 const BYTES_MAX: usize = 256 << 20;
 
-/// The range of a cursor's padding, which is its number of leading zeros. Each listing picks a
-/// random padding from 1 to this value, and increases it if another listing already uses it. A
+/// A cursor is padded with leading zeros to identify its listing. Each listing picks a random
+/// number of zeros from 1 to this value, and adds more if another listing uses that number. A
 /// cursor from another node is therefore unlikely to match a listing on this node.
 const PADDINGS: u64 = 32;
 
@@ -65,7 +65,7 @@ impl ListingCache {
         Some(entry.listing.clone())
     }
 
-    /// Caches a listing so that the cursors `retry` and `next` find it. Adds leading zeros to
+    /// Caches a listing, with the cursors `retry` and `next` as its keys. Adds leading zeros to
     /// `next` to make it unique. If the cache exceeds a limit, evicts the least recently used
     /// listings.
     pub(super) fn keep(

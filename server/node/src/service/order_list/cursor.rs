@@ -1,9 +1,9 @@
 //! The pagination cursor of an order list: `next` in a response, and `after` in a request.
 //!
-//! Older qiang versions must be able to parse every cursor, so the format cannot gain a field for
-//! the listing id. Instead, a cursor is made unique in two ways that older versions accept: leading
-//! zeros, and a suffix on the order id (see `Listing::position_after`). The cursor format for
-//! waiting lists is newer, and is used only once all nodes support it.
+//! A cursor must identify its listing. But older qiang versions must be able to parse every cursor,
+//! so a field for the listing id cannot be added. Instead, a cursor gets leading zeros and a suffix
+//! on the order id (see `Listing::position_after`). Older versions accept both. The cursor format
+//! for waiting lists is newer, and is used only once all nodes support it.
 
 use std::fmt;
 use std::str::FromStr;

@@ -7,9 +7,9 @@
 //! A deadline can change during the scan and move an order into a bucket that was already scanned.
 //! A second pass finds such orders.
 //!
-//! Closed and waiting orders come last, in the order in which the leader stores them. Those that
-//! were already found as held orders are skipped. A query for a single waiting list returns the
-//! entries in the order of that list.
+//! Closed and waiting orders come last, in the order in which the leader stores them. An order is
+//! skipped there if the listing already found it while it was held. A query for a single waiting
+//! list returns the entries in the order of that list.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
@@ -46,7 +46,8 @@ pub(crate) struct Listing {
     /// Keyed hashes of the held orders found so far. Among a million orders, a collision has a
     /// probability of 3 in 100 million.
     found: HashSet<u64>,
-    /// The held orders that the client has not yet paged past, each with its first promotion.
+    /// The held orders that were found and come after the client's latest cursor. The value is the
+    /// order's first promotion.
     queue: BTreeMap<DeadlineKey, PromotionId>,
     /// The queue has all held orders whose deadline is before this time.
     complete_before: UnixMs,
@@ -104,7 +105,8 @@ impl Listing {
         }
     }
 
-    /// Whether the list can contain held orders. Closed orders never move, so they need no state.
+    /// Whether the listing must be cached, which is the case if it can contain held orders. Closed
+    /// orders never move, so a cursor is enough for them.
     pub(super) fn has_state(&self) -> bool {
         matches!(self.filter.state, None | Some(OrderStage::Held))
     }
@@ -190,8 +192,8 @@ impl Listing {
             && *entry.key() <= key
         {
             let ((_, order_id), promotion_id) = entry.remove_entry();
-            // Another node served the page for this order, and left the order out if it had closed
-            // by then. Forget the order, so that it can still be listed among the closed orders.
+            // If another node served the previous page, it may have left this order out because the
+            // order had closed. Forget the order, so that it can be listed among the closed orders.
             if let Some(order_id) = order_id.filter(|_| !is_own) {
                 self.found.remove(&self.hash(&order_id, &promotion_id));
             }
@@ -215,7 +217,7 @@ impl Listing {
         limit: usize,
         budget: ListingBudget,
     ) -> Result<Option<ListPosition>, ListRefusal> {
-        // One order more than the limit shows that there is a next page.
+        // Scan until `limit + 1` orders are ready. The extra order shows that there is a next page.
         while self.pass != Pass::Done && self.ready().nth(limit).is_none() {
             self.scan_held(service, budget).await?;
             if Instant::now() >= budget.until && self.may_end_page(after.as_ref()) {
@@ -258,9 +260,10 @@ impl Listing {
         self.queue.range(..(self.complete_before, None))
     }
 
-    /// Whether the page may end early without stalling the list. If a different node serves each
-    /// page, only the cursor carries progress. The cursor must then move past its bucket, or every
-    /// node would scan that bucket again.
+    /// Whether the page may end before it is full. If each page is served by a different node, the
+    /// cursor is the only record of progress. A short page must then move the cursor past the
+    /// current bucket. Otherwise each node would scan the same bucket, and the list would never
+    /// advance.
     fn may_end_page(&self, after: Option<&DeadlineKey>) -> bool {
         !self.may_repeat || after.is_none_or(|(time, _)| *time < self.complete_before)
     }

@@ -4,7 +4,7 @@
 //! An order changes its place in the list when it is paid, is returned or gets a new deadline. A
 //! cursor position alone therefore cannot show whether the client has already received the order.
 //! So the node remembers which orders each list has found (`listing`), and caches that state
-//! between requests (`cache`). The state is optional: any node can continue from the position in
+//! between requests (`cache`). Without that state, any node can still continue from the position in
 //! the `cursor`.
 //!
 //! Invariant: an order that matches the filter from the first page to the last appears exactly

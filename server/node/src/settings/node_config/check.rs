@@ -10,8 +10,8 @@ use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use super::effective::{EffectiveConfig, NodeConfigError};
 use super::{LogSection, NodeConfig};
 
-/// Minimum election timeout in milliseconds. It allows a heartbeat on every tick and still
-/// tolerates a slow sync.
+/// Minimum election timeout in milliseconds. At this timeout, heartbeats are sent on every timer
+/// tick, and a slow disk sync still causes no election.
 const ELECTION_TIMEOUT_MS_MIN: u64 = 100;
 
 /// Maximum election timeout in milliseconds. A longer failover would not be useful.
@@ -233,7 +233,8 @@ impl LogSection {
     /// Builds the log filter. Modules without a configured level log only errors.
     ///
     /// # Errors
-    /// An entry is neither a level nor a module. `EnvFilter` would take it for a module name.
+    /// An entry is neither a level nor a known module. Without this check, `EnvFilter` would accept
+    /// a misspelt level as a module name.
     pub fn filter(&self) -> Result<EnvFilter, String> {
         let mut parts = vec!["error".to_owned()];
         let entries = self.level.split(',').map(str::trim);

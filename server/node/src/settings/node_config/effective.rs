@@ -204,8 +204,8 @@ impl EffectiveConfig {
     }
 }
 
-/// Sets a known setting from a string. It edits the raw TOML table, because converting a
-/// `NodeConfig` back to TOML would mask the tokens.
+/// Sets a known setting from a string. It edits the raw TOML table instead of a `NodeConfig`,
+/// because serializing a `NodeConfig` replaces its tokens with a placeholder.
 fn set(
     given: &mut toml::Table,
     key: &str,

@@ -1,5 +1,5 @@
-//! The startup settings of one node: a commented TOML file, overridden by the environment,
-//! overridden by flags.
+//! The startup settings of one node. They come from a TOML file, environment variables and flags,
+//! in increasing order of precedence.
 //!
 //! Invariant: no input is ignored. An unknown key, an unknown `QIANG_` variable or a value of the
 //! wrong type is an error that names the key. One declaration defines a setting's documentation,
@@ -395,9 +395,9 @@ impl NodeConfig {
         })
     }
 
-    /// Whether nodes may be added without an operator. Nodes on a network must be authenticated. On
-    /// loopback, no authentication is needed. But admission bypasses the tokens, so a node with
-    /// tokens must opt in by setting `discovery.peers`.
+    /// Whether new nodes may join without an operator. This is allowed if peers authenticate, with
+    /// TLS or a secret. Without authentication, the peer port must be on loopback. Joining needs no
+    /// token, so a node that has tokens must then also opt in by setting `discovery.peers`.
     pub fn allows_admission(&self) -> bool {
         let is_open = !self.discovery.peers.0.is_empty() || !self.http.has_tokens();
         let is_authenticated = self.peer_tls().is_some() || !self.peer.secret.is_empty();

@@ -3,7 +3,8 @@
 //! Their names start with the Service's name. So the Services `qiang` and `qiang-peers` produce
 //! variables that start with `QIANG_`, like qiang's settings.
 //!
-//! Invariant: a likely mistake, such as `QIANG_HTTP_PORT=7400`, is not treated as such a variable.
+//! Invariant: a misspelt setting, such as `QIANG_HTTP_PORT=7400`, is not mistaken for a Kubernetes
+//! variable, so it still causes an error.
 
 use super::SECTIONS;
 

@@ -1,4 +1,5 @@
-//! `GET /v1/changes`: the cluster's change feed, with one event per decision and one cursor.
+//! `GET /v1/changes`: the cluster's change feed. It has one event per decision, and a single cursor
+//! covers all shards.
 //!
 //! Invariant: a client that keeps `next` and the history id gets every event exactly once, or an
 //! error. A long poll never delays shutdown.
@@ -20,8 +21,8 @@ use self::page::{FeedFilter, FeedPage, FeedView};
 use super::flows::{FLOWS_DEFAULT, FLOWS_MAX, WAIT_MS_MAX, problem_of};
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 
-/// Minimum interval between two reads of a waiting request. A filter that matches nothing would
-/// otherwise cause a read on every commit.
+/// Minimum interval between two log reads of a long poll. Without it, a request whose filter
+/// matches nothing would read the log on every commit.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A request stops reading after this many bytes of log entries, even if its filter has matched

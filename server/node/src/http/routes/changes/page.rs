@@ -11,8 +11,8 @@ use qiang_engine::change::ChangeEvent;
 use qiang_engine::{FlowRecord, OrderId, PromotionId};
 use qiang_raft::{FeedChunk, FeedEntry, FlowError};
 
-/// A page ends after this many bytes, even if it has fewer events than requested, because it is
-/// built in memory. A page of single-item grants reaches the maximum `limit` before this size.
+/// A page is built in memory, so it ends at this size even if it has fewer events than requested. A
+/// page of single-item grants stays below this size, even with the maximum `limit`.
 const PAGE_BYTES: usize = 4 << 20;
 
 /// What a page shows of the log.
@@ -47,8 +47,8 @@ impl FeedFilter {
 
     fn matches_flow(&self, record: &FlowRecord) -> bool {
         let (promotion, order) = (self.promotion_id.as_ref(), self.order_id.as_ref());
-        // An erasure matches every promotion. The account may have had orders that are already
-        // purged, and their promotions are unknown.
+        // An erasure matches every promotion filter. The erased account may have had orders that
+        // are already purged, so the list of affected promotions is unknown.
         let is_of_any_promotion = matches!(record, FlowRecord::PinErased(_));
         promotion.is_none_or(|id| is_of_any_promotion || record.concerns_promotion(id))
             && order.is_none_or(|id| record.concerns_order(id))

@@ -173,7 +173,7 @@ async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
 }
 
 /// Expands a planned move into one entry per shard, because all shards move together. If the move
-/// adds or removes nodes, the `meta` group also gets an entry, without a leader change.
+/// adds or removes nodes, the `meta` group gets an entry too. That entry has no leader change.
 fn by_group(planned: &Move) -> Vec<MoveJson> {
     let to_json = |group: String, lead: Option<(Option<u64>, u64)>| MoveJson {
         group,

@@ -1,7 +1,8 @@
 //! Translates internal node ids into the node numbers that operators use.
 //!
-//! Invariant: a number refers to one node. If a new node has taken over a number, the old node and
-//! its vote are hidden, even while the groups still list it. The responding node is always shown.
+//! Invariant: a number refers to one node. If a new node has taken over a number, the old node is
+//! hidden from all lists, even while the Raft groups still include it. The node that serves the
+//! request is never hidden.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! The operator's view of the cluster: all nodes and groups, built from the desired state and each
 //! node's own report.
 //!
-//! A node's `commit_index` and `lag` are sums over its logs. Each log counts once, however many
-//! shards share it, so nodes with the same logs are comparable. `commit_index` counts the entries
-//! known to be committed, and `lag` the committed entries not yet applied.
+//! A node's `commit_index` counts the entries that it knows to be committed. Its `lag` counts the
+//! committed entries that it has not applied yet. Both are sums over the sales log and the meta
+//! log. The sales log counts once, although all shards share it.
 //!
 //! Invariant: every node in the desired state is listed, reachable or not. Unknown values are null.
 

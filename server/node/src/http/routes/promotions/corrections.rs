@@ -1,8 +1,8 @@
 //! An import with `update=true`: creates the new promotions, and corrects those that exist.
 //!
-//! Invariant: a correction is one command, with a compare-and-set on the promotion's version. It
-//! carries the imported quantity, never a number of units to add. So a retry or a crash cannot
-//! apply a correction twice, and a concurrent stock change is not lost.
+//! Invariant: a correction is one command, with a compare-and-set on the promotion's version. The
+//! command holds the absolute quantity from the import, not a number of units to add. So a retry or
+//! a crash cannot apply a correction twice, and a concurrent stock change is not lost.
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::FieldChange;
@@ -163,8 +163,8 @@ fn corrected(mut old: Value, body: &Value) -> Value {
     if body["limits"].get("per_key").is_some() {
         old["limits"]["per_key"] = Value::Null;
     }
-    // A promotion without an original price keeps a single price. The original price is not kept if
-    // the currency changes.
+    // Keep the old original price only if it was set separately and the currency stays the same.
+    // Otherwise the new `price` replaces the old one completely.
     let keeps_original =
         has_original_price(&old) && old["price"]["currency"] == body["price"]["currency"];
     if body.get("price").is_some() && !keeps_original {

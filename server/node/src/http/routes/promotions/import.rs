@@ -91,7 +91,8 @@ impl Batch {
     ) -> Result<(), Problem> {
         let offer = parse_offer(line, declared)?;
         if self.is_update {
-            // Two lines with the same id would overwrite each other every time the import is run.
+            // Reject a repeated id. Otherwise each run of the import would change the promotion to
+            // one line's values and then to the other's.
             if !self.ids.insert(offer.promotion_id.clone()) {
                 return Err(Problem::invalid("promotion_id", "is in an earlier line"));
             }
@@ -192,8 +193,7 @@ pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Resul
     parse_create(line, declared).map_err(|problem| {
         match serde_json::from_slice::<IgnoredAny>(line) {
             Ok(_) => problem,
-            // serde_json reports its own line number, which is always 1, so only the column is
-            // kept.
+            // Keep only the column. serde_json sees a single line, so its line number is always 1.
             Err(error) => {
                 let message = error.to_string();
                 let message = message.split(" at line ").next().unwrap_or_default();

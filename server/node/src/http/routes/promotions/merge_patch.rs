@@ -144,9 +144,10 @@ fn merged_change(
 ) -> Result<PromotionChange, Problem> {
     let merge = |(name, new): (&String, &Value)| {
         let new = match (name.as_str(), new) {
-            // A promotion always has `limits`, so null means an empty object.
+            // `limits` itself cannot be removed, so null clears all limits within it.
             ("limits", Value::Null) => Value::Object(Map::new()),
-            // Do not merge a draw: its JSON view also has read-only fields.
+            // Replace a draw instead of merging it. The current value has read-only fields, which
+            // the parser would reject.
             ("draw", _) => new.clone(),
             ("rate", _) => null_if_unlimited(merged(&present[name], new)),
             _ => merged(&present[name], new),
@@ -168,8 +169,8 @@ fn null_if_unlimited(rate: Value) -> Value {
     if is_unlimited { Value::Null } else { rate }
 }
 
-/// Merges a patch into a value. Removed fields become null instead of disappearing, so that the
-/// parser still rejects unknown names.
+/// Merges a patch into a value. A field that the patch removes is set to null instead of being
+/// deleted. The parser then sees the field, and rejects it if its name is unknown.
 pub(super) fn merged(present: &Value, patch: &Value) -> Value {
     let Value::Object(patch) = patch else {
         return patch.clone();

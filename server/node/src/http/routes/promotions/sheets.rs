@@ -77,7 +77,8 @@ pub(crate) async fn preview(
     Ok(Reply::json(200, &sheet))
 }
 
-/// The thread also holds the permit, because the thread keeps running if the client disconnects.
+/// Reads the file on a blocking thread. The thread holds the permit until it finishes, because it
+/// keeps running even if the client disconnects.
 async fn read_on_thread(
     file: &[u8],
     options: SheetOptions,
@@ -154,8 +155,8 @@ fn take_built_in(query: &mut Query<'_>, has_currency: bool) -> Result<Mapping, P
     }
 }
 
-/// Takes the `time_zone` parameter. A space in it is read as `+`, because an unescaped `+` is
-/// decoded as a space and no time zone contains one.
+/// Takes the `time_zone` parameter. Spaces are converted to `+`, because URL decoding turns an
+/// unescaped `+` into a space. No time zone contains a real space.
 pub(crate) fn take_zone(query: &mut Query<'_>) -> Result<Option<jiff::tz::TimeZone>, Problem> {
     let zone = query.take("time_zone");
     let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
