@@ -34,16 +34,17 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 /// How often a blocked flush stops to check for delivery failures.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Producer settings that override the user's. With them, messages are delivered in order and once,
-/// never time out, and are acknowledged by all in-sync replicas. Each setting is listed with all
-/// its aliases. librdkafka applies settings in no particular order, so a user's alias could win.
+/// Producer settings that override the user's. They ensure that messages are delivered in order and
+/// once, never time out, and are acknowledged by all in-sync replicas. Each setting is listed with
+/// its aliases. librdkafka applies settings in no particular order, so a user's alias could
+/// otherwise win.
 const REQUIRED_SETTINGS: [(&[&str], &str); 5] = [
     (&["enable.idempotence"], "true"),
     (&["enable.gapless.guarantee"], "true"),
     (&["acks", "request.required.acks"], "all"),
     (&["message.timeout.ms", "delivery.timeout.ms"], "0"),
-    // With several requests in flight, a request could overtake one that was temporarily refused.
-    // The retry of the refused request would then look like a duplicate sent after a restart.
+    // With several requests in flight, a later request could overtake a temporarily refused one.
+    // The retry would then arrive out of order, and look like a duplicate sent after a restart.
     (
         &["max.in.flight.requests.per.connection", "max.in.flight"],
         "1",
@@ -128,8 +129,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// `qiang-sink-kafka TOPIC BROKERS [FILE]`: the file has settings of librdkafka,
-/// `NAME=VALUE` on each line.
+/// Runs `qiang-sink-kafka TOPIC BROKERS [FILE]`. `FILE` contains librdkafka settings, with one
+/// `NAME=VALUE` per line.
 fn run() -> Result<(), String> {
     exit_with_parent()?;
     let mut arguments = std::env::args().skip(1);
@@ -174,8 +175,8 @@ fn run() -> Result<(), String> {
     std::process::exit(0)
 }
 
-/// Asks the kernel to kill this process when its parent exits for any reason. The next sink finds
-/// its position in the topic.
+/// Asks the kernel to kill this process when its parent exits for any reason. That is safe, because
+/// a restarted sink finds its position in the topic.
 fn exit_with_parent() -> Result<(), String> {
     let parent = getppid();
     let asked = set_parent_process_death_signal(Some(Signal::KILL));

@@ -59,9 +59,9 @@ impl<'a> Outgoing<'a> {
         })
     }
 
-    /// The message key. A change uses its order id, or else its promotion id. A flow uses its
-    /// promotion id, or else that of its first item. Without such an id, the key is empty. Each
-    /// erasure has a unique key, so that a compacted topic keeps all erasures.
+    /// The message key. For a change, it is the order id, or else the promotion id. For a flow, it
+    /// is the promotion id of the flow, or else of its first item. Without such an id, the key is
+    /// empty. Each erasure has a unique key, so that a compacted topic keeps all erasures.
     pub fn key(&self) -> Cow<'_, str> {
         let fields = &self.fields;
         if matches!(fields.kind, "buyer.erased" | "orders_erased" | "pin_erased") {

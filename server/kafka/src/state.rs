@@ -1,8 +1,8 @@
 //! Finds the delivery position in a topic. The checkpoint of `qiang` may be older than the last
 //! acknowledged flows, so the topic is read from the checkpoint's offsets to its end.
 //!
-//! Invariant: a partition holds a gap-free prefix of the flows sent to it. A shard's last flow
-//! therefore proves that all its earlier flows are present. The same holds for a lane's changes.
+//! Invariant: a partition holds a gap-free prefix of the flows sent to it. So if a flow is in the
+//! topic, all earlier flows of its shard are too. The same holds for a lane's changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Reads the change feed for the webhook and Kafka sinks.
 //!
 //! Each change belongs to one of sixteen *lanes*, chosen by a hash of its order id or promotion id.
-//! Like a shard, a lane has its own position in the checkpoint, and is delivered in order. So a
-//! sink can treat a change as a flow whose shard is the lane.
+//! Like a shard, a lane has its own position in the checkpoint, and its changes are delivered in
+//! order. So a sink can handle a change like a flow, with the lane in place of the shard.
 //!
-//! Invariant: a source returns each change after its lane's cursor once, in commit order.
+//! Invariant: a source starts after each lane's cursor, and returns changes once, in commit order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl SinkSource {
         }))
     }
 
-    /// Waits for the next page. Appends prefetched flows while the page has fewer than `flows_min`.
+    /// Waits for the next page. If it has fewer than `flows_min` flows, appends prefetched pages.
     ///
     /// # Errors
     /// Reading cannot continue: the changes were purged, or the history has changed.
@@ -132,7 +132,7 @@ impl ChangeSource {
     }
 }
 
-/// A change, as a flow of its lane.
+/// Wraps a change in a `SinkFlow`. The field `shard` holds the change's lane.
 pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
     let head: FeedLineJson = serde_json::from_str(change).map_err(|why| {
         Failure::Server(format!("the node sent a change that cannot be read: {why}"))

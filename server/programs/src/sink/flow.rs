@@ -20,8 +20,8 @@ pub(super) struct SinkFlow {
     #[serde(deserialize_with = "cursor_number")]
     pub(super) cursor: u64,
     pub(super) shard: u16,
-    /// The flow's log index. All shards share one log, and all parts of one decision are in one
-    /// entry.
+    /// The flow's log index. All shards share one log, so the flows of one decision have the same
+    /// index even on different shards.
     pub(super) index: u64,
     pub(super) at: String,
     #[serde(rename = "type")]
@@ -37,10 +37,10 @@ pub(super) struct SinkFlow {
     /// The orders of a `forgotten` or an `orders_erased` flow.
     #[serde(default)]
     pub(super) order_ids: Vec<String>,
-    /// The orders that the erased account had handed over. They keep their current owner.
+    /// The orders that the erased account had transferred to others. Their `pin` is not erased.
     #[serde(default)]
     pub(super) handed_over_ids: Vec<String>,
-    /// The orders that the erased account had received. They keep their original owner.
+    /// The orders that others had transferred to the erased account. Their `granted_pin` stays.
     #[serde(default)]
     pub(super) received_ids: Vec<String>,
     pub(super) pin_hash: Option<String>,
@@ -73,7 +73,7 @@ pub(super) struct SinkFlow {
     /// What the flow pays and refunds.
     #[serde(default)]
     pub(super) amounts: Vec<AmountJson<'static>>,
-    /// If the flow changes or replaces refunds: the resulting refunds of this shard's order lines.
+    /// The new refund totals of the order's lines on this shard, if the flow changes them.
     #[serde(default)]
     pub(super) refunds: Vec<RefundJson<'static>>,
     /// The promotion's revenue at this flow. The amounts of later flows are added to it.

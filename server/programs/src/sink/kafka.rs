@@ -89,7 +89,7 @@ pub(super) async fn run(
     }
 }
 
-/// The lines for the producer. A change is preceded by its lane, which its JSON does not have.
+/// Formats the producer's input. Each change is prefixed with its lane, as its JSON has no lane.
 fn lines(flows: &[SinkFlow], options: &KafkaOptions) -> String {
     let types = &options.flows.types;
     let mut lines = String::new();
@@ -140,8 +140,9 @@ impl Pipes {
     async fn exchange(mut self, lines: String) -> Result<(Self, SinkState), Failure> {
         let round_trip = move || {
             let mut response = String::new();
-            // The final newline ends the request. Flows already end with a newline, so after them
-            // it forms an empty line, which makes the producer flush.
+            // A newline ends the request. If the request contains flows, each already ends with a
+            // newline. The extra newline then creates an empty line, which makes the producer
+            // flush.
             self.to.write_all(lines.as_bytes())?;
             self.to.write_all(b"\n")?;
             self.to.flush()?;

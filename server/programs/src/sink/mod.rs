@@ -2,9 +2,9 @@
 //! capture).
 //!
 //! `source` reads flows from a node. `sql` writes them to a database, `webhook` posts them to a
-//! URL, and `kafka` sends them to a topic. `state` is the checkpoint file of the webhook and Kafka
-//! sinks. `progress` and `metrics` report the delivery position and lag. `change_source` lets the
-//! webhook and Kafka sinks deliver change events instead of flows, as `feed` selects.
+//! URL, and `kafka` sends them to a topic. `progress` and `metrics` report the position and lag.
+//! The webhook and Kafka sinks keep their checkpoint in a `state` file. They can also deliver
+//! change events instead of flows: `feed` defines that choice, and `change_source` reads them.
 //!
 //! Invariant: a cursor advances only after its flows were delivered, so a sink may be killed at any
 //! time.
@@ -135,8 +135,8 @@ async fn begin(
     client: &Client,
     begin: StartPosition,
 ) -> Result<(String, BTreeMap<u16, u64>), Failure> {
-    // Read the history id before the cursors. If a restore changes it in between, the sink holds
-    // the old id, and the node rejects its requests.
+    // Read the history id before the cursors. If the cluster is restored between the two reads, the
+    // node then rejects the outdated id, so the sink never uses cursors from another history.
     let history = client.history().await?;
     let ends = client.committed_indexes().await?;
     let cursor = |(shard, end): (u16, u64)| match begin {
@@ -267,7 +267,7 @@ fn now() -> UnixMs {
     UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default())
 }
 
-/// Creates the progress tracker, and starts its reports to the nodes and any metrics server.
+/// Creates the progress tracker. Starts reporting to the cluster, and serves metrics if requested.
 async fn start_progress(
     name: &str,
     options: &FlowOptions,
@@ -282,7 +282,7 @@ async fn start_progress(
     Ok(progress)
 }
 
-/// Reports to a node for as long as the sink runs, so that `qiang raft status` shows a stall.
+/// Periodically reports progress to a node, so that `qiang raft status` can show a stalled sink.
 async fn report_progress(name: String, client: Client, progress: Arc<SinkProgress>) {
     let started_at = Instant::now();
     loop {

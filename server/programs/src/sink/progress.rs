@@ -1,8 +1,8 @@
 //! Tracks a sink's progress and provides it to the metrics. On a terminal it shows a progress bar.
 //! Otherwise it logs one line per minute.
 //!
-//! Invariant: the lag is zero if and only if no flow is waiting. Neither an outage of the
-//! destination nor the age of the last flow changes this rule.
+//! Invariant: the lag is zero if and only if no flow is waiting. This also holds while the
+//! destination is down, and however old the last flow is.
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ struct ShardProgress {
     is_behind: bool,
     /// The flows that were read but not delivered.
     queued: WaitingFlows,
-    /// Since when this shard has had queued flows but no delivery.
+    /// When this shard started waiting for its next delivery. `None` if no flows are queued.
     stalled_since: Option<Instant>,
 }
 
@@ -56,7 +56,7 @@ struct ProgressState {
     backlog: WaitingFlows,
     /// The last known log index.
     log_ends_at: u64,
-    /// When the sink last delivered a flow, or learned from a node that it has read them all.
+    /// When the sink last delivered a flow, or last found that there was nothing more to read.
     advanced_at: Instant,
     dead_letters: u64,
     line_at: Instant,
@@ -151,8 +151,8 @@ impl SinkProgress {
         self.show();
     }
 
-    /// Records the delivery of `flows` flows of one shard, from log index `first` to the flow
-    /// `last`.
+    /// Records that `flows` flows of one shard were delivered. `first` is the log index of the
+    /// first of them, and `last` is the last of them.
     pub(super) fn on_delivered(&self, first: u64, last: &SinkFlow, flows: u64) {
         let mut state = self.state();
         state.log_ends_at = state.log_ends_at.max(last.index);
@@ -167,8 +167,8 @@ impl SinkProgress {
         shard.stalled_since = (shard.queued.flows > 0).then(Instant::now);
     }
 
-    /// Since when the sink, or one of its shards, has made no progress. Unlike the lag, this also
-    /// shows a sink that cannot reach the cluster.
+    /// When the sink last made progress. If one shard has been stalled for longer, returns the
+    /// start of that stall. Unlike the lag, this also reveals a sink that cannot reach the cluster.
     pub(super) fn stalled_since(&self) -> Instant {
         let state = self.state();
         let shards = state.shards.iter().filter_map(|shard| shard.stalled_since);

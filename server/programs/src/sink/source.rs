@@ -94,8 +94,8 @@ async fn read_shard(
     }
 }
 
-/// Returns the next page, and a reader that is positioned after that page. The caller's reader
-/// stays where it is, so a page with an unreadable flow is requested again.
+/// Returns the next page, and the advanced reader. The caller passes a copy of its reader. So if a
+/// flow is unreadable, the original has not advanced, and requests the same page again.
 async fn read_page(
     client: &Client,
     mut reader: HttpFlowReader,

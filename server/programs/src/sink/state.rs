@@ -18,7 +18,7 @@ use crate::program::{AtomicFile, Failure};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SinkState {
     pub(super) history: String,
-    /// The feed that the cursors belong to. In files of earlier versions, it defaults to flows.
+    /// The feed that the cursors belong to. Older files lack this field, and default to flows.
     #[serde(default)]
     pub(super) feed: Feed,
     /// The delivered position of each shard (for flows) or each lane (for changes).

@@ -1,4 +1,4 @@
-//! The rows of some consecutive log entries. A batch is built while the previous one is written.
+//! A batch: the rows of consecutive log entries. It is built while the previous batch is written.
 //!
 //! Invariant: a batch advances the cursors over exactly the flows that it contains.
 
@@ -20,7 +20,7 @@ use crate::sink::flow::SinkFlow;
 /// The statements that apply some log entries to the tables.
 #[derive(Debug)]
 pub(super) struct SqlBatch<'a> {
-    /// The compare-and-set updates of the cursors. Each row must change.
+    /// The compare-and-set updates of the cursors. If one matches no row, another sink wrote first.
     moves: [(&'a Statement, Vec<RowParams>); 2],
     /// The statements to run afterwards, in order.
     steps: Vec<(&'a Statement, Vec<RowParams>)>,
@@ -76,7 +76,8 @@ impl<'a> BatchBuilder<'a> {
             let is_kept = self.types.is_empty() || self.types.contains(&flow.kind);
             changes.apply(flow, is_kept, &mut self.stocks);
         }
-        // `unpaid` clears payments that remain from a lost history. Only a pending copy needs that.
+        // `unpaid` clears payments that were recorded in a history that the cluster has lost. Such
+        // payments can exist only while the tables are waiting for a snapshot copy.
         if position.pending.is_none() {
             changes.unpaid.clear();
         }

@@ -1,8 +1,8 @@
-//! The table `buyer_index`, which finds an account's orders by the account's hash. An erasure names
-//! only that hash, so without the index it would have to read every row.
+//! The table `buyer_index` maps an account's hash to its orders. An erasure flow contains only that
+//! hash, so without the index the sink would have to read every row.
 //!
-//! Each batch adds its own entries. Rows from an earlier version or from a snapshot have none. The
-//! next erasure then completes the index, in one scan.
+//! Each batch adds the index entries for its own rows. Rows written by an earlier version or copied
+//! from a snapshot have no entries. The next erasure adds the missing entries in one scan.
 //!
 //! Invariant: if `sink_state.indexed_cursor` equals `feed_cursor`, the index has an entry for every
 //! account in `orders` and `flows`.
@@ -18,7 +18,7 @@ use super::tables::{BuyerRow, OrderRow};
 use crate::program::terminal::print_stderr;
 use crate::sink::flow::SinkFlow;
 
-/// The number of leading hexadecimal digits of a hash that form its key. 60 bits fit a `BIGINT`.
+/// The index key is this many leading hexadecimal digits of the hash. 60 bits fit a `BIGINT`.
 const KEY_DIGITS: usize = 15;
 
 /// The key of an account's hash. `None` if the text is not a hash.

@@ -22,7 +22,7 @@ pub struct Changes {
     pub(super) flows: Vec<FlowRow>,
     pub(super) orders: BTreeMap<String, OrderRow>,
     pub(super) lines: BTreeMap<String, LineChanges>,
-    /// Purged orders whose rows are already in the tables, each with the time of its purge.
+    /// The purge time of each purged order that has no queued row in `self.orders`.
     pub(super) purged: BTreeMap<String, String>,
     /// What to erase from the rows that are already in the tables, by order.
     pub(super) erased: BTreeMap<String, ErasureRow>,
@@ -317,8 +317,8 @@ pub(super) fn timestamp(time: &str) -> Option<Timestamp> {
     format!("{time}Z").parse().ok()
 }
 
-/// Whether a line granted at `then` belongs to an earlier order with the same id. `now` is when the
-/// current order began.
+/// Whether a line belongs to an earlier order with the same id. `then` is when the line was
+/// granted, and `now` is when the current order began.
 pub(super) fn is_former(then: &str, now: &str) -> bool {
     let is_earlier = || Some(timestamp(now)?.duration_since(timestamp(then)?));
     then != now && is_earlier().is_some_and(|by| by.as_secs() > FORMER_AFTER_S.into())

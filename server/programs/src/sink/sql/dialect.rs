@@ -43,14 +43,14 @@ pub(super) struct Statement {
     pub(super) columns: &'static [SqlColumn],
 }
 
-/// The text of a statement, by how it takes its rows.
+/// The text of a statement. The variants differ in how rows are passed.
 #[derive(Debug)]
 pub(super) enum StatementText {
     /// The text is the same for any number of rows. MySQL takes one JSON array of the rows, and
     /// PostgreSQL takes one array per column.
     OfArray(String),
-    /// The text before and after the `VALUES` rows, in which each value is a parameter. MySQL and
-    /// MariaDB insert rows three times as fast this way.
+    /// A multi-row `INSERT`, as the text before and after its `VALUES` rows. Each value is a
+    /// separate parameter. MySQL and MariaDB insert three times as fast this way as from JSON.
     OfValues { begin: String, end: String },
 }
 
@@ -59,7 +59,7 @@ pub(super) enum StatementText {
 pub(super) struct Statements {
     /// Advances the feed's cursor if it still has its expected value (compare-and-set).
     pub(super) move_feed_cursor: Statement,
-    /// The same for the cursors of shards.
+    /// Advances the shards' cursors, also by compare-and-set.
     pub(super) move_cursors: Statement,
     pub(super) put_cursors: Statement,
     pub(super) put_state: Statement,
@@ -85,7 +85,7 @@ pub(super) struct Statements {
     pub(super) exchange_lines: Statement,
     /// Subtracts released units from lines, and sets `counts_as_unpaid` and `refunds`.
     pub(super) give_back: Statement,
-    /// Sets `refunded_cents` of the lines that have the given currency.
+    /// Sets a line's `refunded_cents` if the line's currency matches the given one.
     pub(super) refund_lines: Statement,
     pub(super) put_promotions: Statement,
     /// Adds to the counters of existing promotions, and updates their terms.
@@ -192,8 +192,8 @@ impl Dialect {
             let name = column.name;
             match self {
                 Self::MySql => format!("{name} {} PATH '$.{name}'", self.type_of(column.holds)),
-                // The subquery hides the array's length, so the planner looks up each row in an
-                // index. If the planner saw thousands of rows, it would scan the whole table.
+                // The subquery hides the array's length from the planner, which then uses an index.
+                // If it knew that there are thousands of rows, it would scan the whole table.
                 Self::Postgres => format!("unnest((SELECT ${number})) AS {name}"),
             }
         };
@@ -403,7 +403,8 @@ fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
 fn line_releases() -> [(&'static str, String); 3] {
     [
         ("quantity", "order_lines.quantity - given.quantity"),
-        // Keep a stored value. It is false for an offer, which never counts as unpaid.
+        // Never overwrite a stored value. It is false if the order was served with a waiting list's
+        // own payment timeout, and such an order never counts as unpaid.
         (
             "counts_as_unpaid",
             "COALESCE(order_lines.counts_as_unpaid, given.counts_as_unpaid)",
@@ -430,8 +431,8 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         let value = format!("COALESCE(given.{column}, promotions.{column})");
         (column, value)
     };
-    // A row with new terms means that the promotion is open, even if it had ended. The stored value
-    // is then overwritten.
+    // New terms mean that the promotion is open, even if it had ended. In that case, overwrite the
+    // column even with NULL. Otherwise NULL keeps the stored value.
     let known_unless_open = |column: &'static str| {
         let value = format!(
             "CASE WHEN given.terms IS NULL THEN COALESCE(given.{column}, promotions.{column}) \

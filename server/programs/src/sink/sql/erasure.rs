@@ -1,8 +1,8 @@
 //! Overwrites the rows of erased buyers.
 //!
-//! An `orders_erased` flow names the orders that the cluster still has. But the tables also keep
-//! purged orders and all flows. So a `pin_erased` flow follows with the account's hash, and the
-//! sink looks up that hash in `buyer_index` to find the other rows.
+//! An `orders_erased` flow lists only the orders that the cluster still has. The tables also keep
+//! purged orders and all flows. To find those rows, the sink takes the account's hash from the
+//! `pin_erased` flow that follows, and looks it up in `buyer_index`.
 //!
 //! Invariant: an erasure changes only rows from before its log entry, because the account may buy
 //! again afterwards.
@@ -24,7 +24,7 @@ use crate::sink::flow::SinkFlow;
 /// The fields of a flow that an erasure sets to null.
 const BUYER_FIELDS: [&str; 3] = ["pin", "ip", "pin_hash"];
 
-/// The accounts that one batch names or erases.
+/// The accounts that appear in one batch, and the accounts that the batch erases.
 #[derive(Debug, Default)]
 pub(super) struct BatchBuyers {
     /// The entries for the index, each with the log index of its flow.
@@ -34,8 +34,8 @@ pub(super) struct BatchBuyers {
 }
 
 impl Changes {
-    /// Applies an erasure flow, or a flow that the node has redacted. If any other flow names an
-    /// account, adds that account to the index for later erasures.
+    /// Applies the erasure in a flow. That is either an erasure flow, or a flow whose buyer the
+    /// node has redacted. If the flow contains an account, indexes the account for later erasures.
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
         let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
         self.buyers.named.extend(named);
@@ -86,8 +86,8 @@ impl Changes {
         self.erased.insert(row.id.clone(), row);
     }
 
-    /// Erases the keys in an order's queued lines on one shard. The flows of a log entry arrive
-    /// shard by shard, so other lines may already have keys that were added after the erasure.
+    /// Erases the key hashes in an order's queued lines, on `shard` only. The flows of a log entry
+    /// arrive shard by shard, so other shards' lines may have keys added after the erasure.
     fn erase_queued_keys(&mut self, order_id: &str, shard: u16) {
         if let Some(queued) = self.lines.get_mut(order_id) {
             for line in queued.granted.iter_mut().filter(|line| line.is_on(shard)) {

@@ -24,7 +24,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// How often the backlog and the configuration are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// About this many flows of the backlog are counted. The rest is estimated from them.
+/// The backlog is estimated from a sample of about this many flows.
 const BACKLOG_SAMPLE_FLOWS: u64 = 500;
 
 /// The flows of consecutive, complete log entries.
@@ -64,8 +64,8 @@ pub(super) async fn read_pages(
     to: mpsc::Sender<Result<EntryFlows, Failure>>,
 ) {
     let mut reader = start.reader(&client);
-    // Do not long-poll with `until`. The last entries before it may have no flows, so the poll
-    // would wait for a later flow.
+    // If `until` is set, do not long-poll. The last entries before `until` may have no flows, and a
+    // long poll would then wait for a flow that is not needed.
     let wait = until.map_or(LONG_POLL_WAIT, |_| Duration::ZERO);
     loop {
         let page = match reader.follow(wait).await {
@@ -87,7 +87,7 @@ pub(super) async fn read_pages(
     }
 }
 
-/// Measures the flows after the position of the tables, for as long as the sink runs.
+/// Periodically measures the backlog: the flows that are not in the tables yet.
 pub(super) async fn poll_backlog(
     client: Client,
     written: watch::Receiver<Option<FeedStart>>,
@@ -128,7 +128,7 @@ pub(super) async fn read_config(client: &Client) -> Result<String, Failure> {
     Ok(client.get("/v1/config").await?.json()?.to_string())
 }
 
-/// Polls the cluster's configuration, which is not in the feed, for as long as the sink runs.
+/// Polls the cluster's configuration for as long as the sink runs. The feed does not contain it.
 pub(super) async fn poll_config(client: Client, to: watch::Sender<Option<String>>) {
     loop {
         // Ignore errors, because the flow reader already logs an unreachable node.

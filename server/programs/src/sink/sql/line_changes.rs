@@ -1,9 +1,9 @@
 //! Converts the flows of one order to changes of its rows in `order_lines`.
 //!
-//! A flow has neither the order's prices nor the stock that remained after the grant. Like the
+//! A grant's flow contains neither the prices nor the stock that remained afterwards. Like the
 //! engine, this module takes both from the promotion's state at the time of the grant.
 //!
-//! Invariant: a line has either a whole row or deltas, never both.
+//! Invariant: within a batch, a line is written either as a whole row or as a delta, never as both.
 
 use qiang_api::reply::flow_lines::FlowItemJson;
 
@@ -17,15 +17,15 @@ use crate::sink::flow::SinkFlow;
 pub(super) struct LineChanges {
     /// Whole rows.
     pub(super) granted: Vec<LineRow>,
-    /// The promotion ids of those rows in `granted` that append to the stored `key_hashes` instead
-    /// of replacing them.
+    /// Identifies rows in `granted` by promotion id. These rows append to the stored `key_hashes`
+    /// instead of replacing them.
     pub(super) keeping_keys: Vec<String>,
-    /// Deltas of lines that are already in the tables: units to subtract, and marks and refunds to
-    /// set.
+    /// Deltas for lines that are already in the tables. A delta subtracts units, and may set
+    /// `counts_as_unpaid` and the refunds.
     pub(super) given_back: Vec<LineRow>,
-    /// The promotion id of each line, in item order. Empty until the first shard's flow lists them.
+    /// The order's promotion ids, in item order. Empty until the flow of its first shard is read.
     pub(super) item_order: Vec<String>,
-    /// The quantities that were first granted, if a flow of the first shard has listed them.
+    /// The originally granted quantity of each item. Empty unless the first shard's flow has them.
     granted_quantities: Vec<Option<i64>>,
 }
 
@@ -115,7 +115,8 @@ impl LineChanges {
         self.granted.push(row);
     }
 
-    /// Fills in what only the first shard knows. Its flow may follow those of the other shards.
+    /// Sets each line's item index and granted quantity. These come from the flow of the order's
+    /// first shard, which may arrive after the flows of its other shards.
     fn complete(&mut self) {
         for line in &mut self.granted {
             line.item_index = item_index(&self.item_order, &line.promotion_id);
@@ -165,15 +166,16 @@ impl LineChanges {
         (&mut self.given_back[position], true)
     }
 
-    /// Marks a line as [counting as unpaid](counts_as_unpaid). An offer's line stays false.
+    /// Marks a line as [counting as unpaid](counts_as_unpaid), unless it is already marked false.
     pub(super) fn mark_unpaid(&mut self, order_id: &str, item: &FlowItemJson<'_>, at: &str) {
         let (line, _) = self.row_of(order_id, &item.promotion_id, at);
         line.counts_as_unpaid.get_or_insert(true);
     }
 }
 
-/// Whether `unpaid_counts_cancels` makes this item of a returned held order count as unpaid. That
-/// happens if the buyer cancelled the order, or if the item had no units left when it expired.
+/// Whether an item counts as unpaid when its held order is returned. This requires the setting
+/// `unpaid_counts_cancels`. In addition, either the buyer cancelled the order, or the order expired
+/// and the item had no units left.
 pub(super) fn counts_as_unpaid(flow: &SinkFlow, item: &FlowItemJson<'_>, stocks: &Stocks) -> bool {
     let stock = stocks.get(&*item.promotion_id);
     stock.is_some_and(|stock| stock.unpaid_counts_cancels)

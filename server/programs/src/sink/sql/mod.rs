@@ -2,17 +2,17 @@
 //!
 //! - `tables` defines the tables, `rows` the row types and `dialect` the SQL. `schema` creates,
 //!   migrates and reads the tables over a `database` connection.
-//! - `writer` runs the sessions. In each, `pipeline` reads the `feed`, converts flows to rows in
-//!   `changes`, and writes them as a `batch` that advances the `position`.
-//! - `start` brings new or older tables to one log entry. For that, `repair` compares them with a
-//!   `snapshot` of the cluster. `reconcile` does the same after a restore or a gap, behind
-//!   its `safeguards`.
+//! - `writer` runs the database sessions. In a session, `pipeline` reads the `feed`, converts flows
+//!   to rows with `changes`, and writes each `batch`. A batch also advances the `position`.
+//! - `start` makes new or older tables match the cluster at one log entry. To do so, `repair`
+//!   compares them with a `snapshot` of the cluster. `reconcile` does the same after a restore or a
+//!   gap in the feed, once the checks in `safeguards` have passed.
 //! - `erasure` overwrites an erased buyer in the rows that `buyer_index` finds.
 //! - `rebuild` reconstructs a cluster's state from the tables.
 //!
-//! Invariant: one transaction both advances the cursors, by compare-and-set, and writes the
-//! complete log entries up to those cursors. Each flow is therefore applied exactly once, despite
-//! crashes or concurrent sinks, and the tables are a state that the cluster had.
+//! Invariant: each transaction writes complete log entries, and advances the cursors past them by
+//! compare-and-set. Each flow is therefore applied exactly once, despite crashes or concurrent
+//! sinks. The tables show a state that the cluster once had.
 
 mod batch;
 mod buyer_index;

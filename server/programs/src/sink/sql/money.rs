@@ -1,7 +1,7 @@
 //! The columns that hold money: the revenue of a promotion, and the refunds of an order's line.
 //!
-//! Invariant: a promotion's `revenue` is null until the cluster has counted it. It is never a sum
-//! of only the flows that the sink has seen.
+//! Invariant: a promotion's `revenue` is null until the cluster reports a total. The sink never
+//! starts its own total, because it may not have seen all the promotion's flows.
 
 use qiang_api::reply::money_json::{RefundJson, TotalJson};
 use qiang_engine::money::{Coverage, Currency, RefundedAmount, Revenue, Total};

@@ -21,7 +21,7 @@ use super::tables::PromotionRow;
 use super::writer::{KEEPALIVE_INTERVAL, SessionEnd, SqlSession, SqlWriter};
 use crate::program::Failure;
 
-/// A batch takes no more pages once it has this many flows. A larger one would save little fsync
+/// Pages are added to a batch until it has this many flows. A larger batch would save little fsync
 /// time, and would be more work to redo after a failure.
 const BATCH_FLOWS: usize = 8000;
 
@@ -29,7 +29,7 @@ const BATCH_FLOWS: usize = 8000;
 const PAGES_AHEAD: usize = 4;
 
 /// While the tables catch up with a snapshot, a transaction is committed once it has this many
-/// flows. Most repairs are therefore atomic, and a long one survives a restart.
+/// flows. Most catch-ups fit in one transaction. A longer one keeps its progress after a restart.
 const CATCH_UP_FLOWS: u64 = 200_000;
 
 /// How often an idle sink checks whether it has a new configuration to store.
@@ -41,7 +41,7 @@ impl SqlSession<'_> {
     /// Copies the flows after `position`, and advances it.
     ///
     /// Without `until`, each batch is one transaction, and only an error or a stop signal ends the
-    /// copy. With `until`, a transaction must be open, and one is open on return.
+    /// copy. With `until`, the caller must open a transaction before and commit afterwards.
     pub(super) fn copy_flows(
         &mut self,
         position: &mut TablePosition,
@@ -147,7 +147,7 @@ struct BatchWriter<'a> {
     schema: &'a SqlSchema,
     /// The configuration in the tables.
     config: Option<String>,
-    /// While the tables catch up with a snapshot: the flows in the open transaction.
+    /// The number of flows in the open transaction. `None` unless catching up with a snapshot.
     uncommitted: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! The position of the tables in the change feed.
 //!
-//! `sink_state` has the feed's cursor, which is always the end of a log entry. `cursors` has the
-//! cursor of each shard's last flow. That table dates from the sink of commit b78fc2d, which read
-//! sixteen separate feeds.
+//! The table `sink_state` has the feed's cursor, which is always the end of a log entry. The table
+//! `cursors` has the cursor of each shard's last flow. It exists because the sink at commit b78fc2d
+//! read a separate feed for each of the sixteen shards.
 
 use std::collections::BTreeMap;
 
@@ -39,9 +39,9 @@ pub(super) struct TablePosition {
     pub(super) history: String,
     /// The tables have all flows up to this cursor. 0 if it is unknown.
     pub(super) cursor: u64,
-    /// For each shard, the tables also have all flows up to the cursor in this map.
+    /// A cursor for each shard. The tables have the shard's flows up to it, even beyond `cursor`.
     pub(super) shards: BTreeMap<u16, u64>,
-    /// The snapshot copy that the tables still need. `None` if they match the cluster at `cursor`.
+    /// What is left to copy from a snapshot. `None` if the tables match the cluster at `cursor`.
     pub(super) pending: Option<CopyScope>,
     /// False if the tables were last written by an older sink, which stores no revenue or refunds.
     pub(super) has_money: bool,
@@ -76,8 +76,8 @@ impl TablePosition {
         if !schema.has(&SINK_STATE) {
             return Ok(Some(position));
         }
-        // A sink of commit b78fc2d moves only the cursors of the shards. It may have written here
-        // after a rollback, or as a standby during an upgrade.
+        // An older sink (commit b78fc2d) updates `cursors` but not `sink_state`, so compare the
+        // two. It may have run after a rollback, or taken over as a standby during an upgrade.
         for state in schema.select::<StateRow>(database, "")? {
             position.config = state.config;
             position.only_promotion_id = state.only_promotion_id;
@@ -97,8 +97,8 @@ impl TablePosition {
         Ok(Some(position))
     }
 
-    /// The position for a sink with this `--promotion` filter. If the filter has changed, the
-    /// tables lack some flows before the feed's cursor, so only the shards' cursors stay valid.
+    /// Adapts the position to a `--promotion` filter. If the filter has changed, the tables lack
+    /// flows that the old filter skipped. Only the shards' cursors then stay valid.
     pub(super) fn for_filter(mut self, only_promotion_id: Option<String>) -> Self {
         if self.only_promotion_id != only_promotion_id {
             self.only_promotion_id = only_promotion_id;

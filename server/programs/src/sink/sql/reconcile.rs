@@ -6,8 +6,8 @@
 //! flows in the tables are unknown to the cluster, and are moved to a file. The tables then catch
 //! up with a snapshot, as in `start`.
 //!
-//! Invariant: a flow is deleted from the tables only after it is durable in that file.
-//! `safeguards` protects the orders.
+//! Invariant: a flow is deleted from the tables only after it is durable in that file. Orders are
+//! backed up before removal; see `safeguards`.
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
@@ -40,8 +40,8 @@ impl SqlSession<'_> {
             pending: Some(CopyScope::AllOrders),
             ..stored.clone()
         };
-        // `shared` is the last log entry known to be in both the tables and the cluster. A flow
-        // that the cluster has deleted, or never had, cannot show that the two agree.
+        // `shared` is the last log entry known to be in both the tables and the cluster. Only flows
+        // that the cluster still stores can be compared, so only those count.
         let mut shared = 0;
         for (shard, cursor) in &mut common.shards {
             let oldest = self.oldest(Some(*shard))?;
@@ -76,8 +76,8 @@ impl SqlSession<'_> {
         Ok(position)
     }
 
-    /// Finds the last flow of a shard that the tables and the cluster have in common, by a binary
-    /// search between the cursors `same` and `last`.
+    /// Finds a shard's last flow that is in both the tables and the cluster. Uses a binary search
+    /// between the cursors `same` and `last`.
     fn last_common_flow(
         &mut self,
         shard: u16,
@@ -103,8 +103,8 @@ impl SqlSession<'_> {
         let (shard, before) = (flow.shard, flow.flow_cursor - 1);
         let path = format!("/v1/flows?shard={shard}&after={before}&limit=1");
         let response = self.request(self.writer.client.get(&path))?;
-        // The lines may differ. The buyer may be erased in one history but not in the other, and a
-        // later version may have added fields.
+        // Compare only the identifying fields, because the same flow can have different JSON. Its
+        // buyer may be erased in only one history, and a later version may have added fields.
         Ok(
             SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
                 SinkFlow::read(&flow.flow).is_ok_and(|ours| {
@@ -168,9 +168,9 @@ impl SqlSession<'_> {
         Ok(flows)
     }
 
-    /// Removes the flows and promotions that came after log entry `last`, and marks the orders that
-    /// changed after it. The snapshot later restores the rows that exist in the cluster. Purged
-    /// promotions are not removed, because no backup has them.
+    /// Removes the flows and promotions that came after log entry `last`. Orders that changed after
+    /// it are marked with `LOST_INDEX`. The snapshot later restores any rows that the cluster has.
+    /// Rows of purged promotions stay, because no backup contains them.
     fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");

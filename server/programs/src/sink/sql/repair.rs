@@ -1,8 +1,9 @@
 //! Makes the tables equal to a snapshot of the cluster, one page of rows at a time.
 //!
-//! Invariant: a repair keeps the facts that exist only in the tables. These are the rows of purged
-//! orders and promotions, the time at which a served order joined its waiting list, and the payment
-//! time of an order that an earlier version refunded.
+//! Invariant: a repair keeps these facts, which exist only in the tables:
+//! - the rows of purged orders and promotions;
+//! - the time at which a served order had joined its waiting list;
+//! - an order's payment time, if an earlier version refunded the order.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -16,7 +17,7 @@ use super::tables::{KeyRow, LineRow, OrderRow, PromotionRow};
 use super::writer::{SessionEnd, SqlSession};
 use crate::program::Failure;
 
-/// The `log_index` of an order whose last change is in a lost history. No flow has this index.
+/// As a `log_index`, marks an order whose last change the cluster has lost. No flow has this index.
 pub(super) const LOST_INDEX: u64 = 0;
 
 /// How many orders a repair has changed.
@@ -144,8 +145,8 @@ impl SqlSession<'_> {
         database.run(&statements.put_lines, params(lines)).map(drop)
     }
 
-    /// Handles the orders that the snapshot lacks. An order from a lost history is removed, unless
-    /// it was already marked as purged. Every other order keeps its rows and is marked as purged.
+    /// Handles the orders that the snapshot lacks. An order marked with `LOST_INDEX` is removed,
+    /// unless it is already purged. Every other order keeps its rows and is marked as purged.
     fn retire_orders(
         &mut self,
         live: &LiveIds,
@@ -205,8 +206,8 @@ pub(super) fn with_lines(
     Ok(rows.collect())
 }
 
-/// With `--promotion`, keeps only the order's lines on that promotion's shard, because the filtered
-/// flows show no others. `None` for an order without the promotion.
+/// Applies the `--promotion` filter. Returns `None` for an order without that promotion. Otherwise
+/// keeps only the lines on the promotion's shard, because the filtered feed has no other lines.
 fn restrict(mut rows: OrderRows, only: Option<&(String, u16)>) -> Option<OrderRows> {
     let Some((id, shard)) = only else {
         return Some(rows);

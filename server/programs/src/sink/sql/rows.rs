@@ -33,7 +33,7 @@ const TERMS: [&str; 14] = [
     "imported_quantity",
 ];
 
-/// The field that only `created_terms` has: whether the request named no channels.
+/// A field of `created_terms` only. It is true if the creation request listed no channels.
 pub(super) const DEFAULT_CHANNELS: &str = "default_channels";
 
 /// The column `created_terms`, from the fields of an object.
@@ -76,8 +76,8 @@ impl KeyRow {
 }
 
 impl OrderRow {
-    /// When the order began or was served. `None` if the row is only an update, or if the order
-    /// began before the sink started.
+    /// When the order was granted, or else when it joined a waiting list or was cancelled in
+    /// advance. `None` if the row is only an update, or if the order began before the sink started.
     pub(super) fn began_at(&self) -> Option<&str> {
         let cancelled = self.cancelled_in_advance_of.as_ref();
         let cancelled_at = cancelled.and(self.returned_at.as_deref());

@@ -1,7 +1,7 @@
-//! The checks before `--reconcile` changes the tables, which may be the only copy of the orders.
+//! Checks that protect the tables from `--reconcile`. The tables may be the orders' only copy.
 //!
-//! Invariant: without `--force`, the tables are reconciled only with a cluster that has one of
-//! their promotions. No order is removed until a backup contains it.
+//! Invariant: unless `--force` is given, the cluster and the tables must share a promotion, and no
+//! order is removed until a backup contains it.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ pub(super) const REBUILD_ADVICE: &str = "If the cluster has lost its data, these
     `qiang flows rebuild --from-sql`";
 
 impl SqlSession<'_> {
-    /// Whether the tables have promotions, but the cluster has none of them. Without `--force`,
-    /// this is an error, because a restored, rebuilt or recovered cluster would have at least one.
+    /// Whether the tables have promotions, but the cluster has none of them. A restored, rebuilt or
+    /// recovered cluster would have at least one. So this case fails unless `--force` is given.
     pub(super) fn is_unrelated(&mut self, cluster: &[PromotionRow]) -> Result<bool, SessionEnd> {
         // The time distinguishes a promotion from a later promotion with the same id.
         let identity = |row: &PromotionRow| (row.promotion_id.clone(), row.created_at.clone());
@@ -85,8 +85,8 @@ impl SqlSession<'_> {
         Ok(())
     }
 
-    /// Writes the backup unless it exists. The name determines the content, so the file of an
-    /// interrupted run can be reused.
+    /// Writes the backup unless the file exists. The file name identifies the tables' position, so
+    /// a file from an interrupted run has the same content.
     fn write_backup_once(&self, path: &Path) -> Result<(), Failure> {
         if path.exists() {
             return Ok(());

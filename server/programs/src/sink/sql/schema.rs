@@ -1,7 +1,7 @@
 //! Creates, checks and migrates the tables, and reads rows from them.
 //!
-//! Invariant: a migration only adds tables and nullable columns. Programs that read the earlier
-//! columns keep working, and so does a sink of commit b78fc2d.
+//! Invariant: a migration only adds tables and nullable columns. So older readers of the tables
+//! keep working, and an older sink (commit b78fc2d) can still write to them.
 
 use super::columns::TableRow;
 use super::database::{Database, DatabaseError, ErrorCause};
@@ -102,8 +102,8 @@ impl SqlSchema {
         Ok(())
     }
 
-    /// Reads rows. `rest` is the part of the query after the table's name. A missing column is
-    /// null.
+    /// Reads rows. `rest` is the SQL after `FROM table`. A column that the database does not have
+    /// yet is read as null.
     pub(super) fn select<R: TableRow>(
         &self,
         database: &mut dyn Database,
@@ -166,8 +166,8 @@ impl SqlSchema {
         self.select(database, &rest)
     }
 
-    /// Calls `each` with every page of the rows that meet `condition`. The table's key must be one
-    /// id, which `key_of` returns.
+    /// Reads the rows that meet `condition`, and calls `each` with every page. The table's primary
+    /// key must be a single id column. `key_of` returns that id for a row.
     pub(super) fn scan<R: TableRow, E: From<DatabaseError>>(
         &self,
         database: &mut dyn Database,

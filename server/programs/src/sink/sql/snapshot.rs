@@ -120,7 +120,7 @@ fn promotion_row(
         created_at: Some(time_column(view.created_at)),
         counted_from: cursor,
         version: Some(view.version),
-        // The columns that hold the terms also keep the fields that only a newer node knows.
+        // Use the raw JSON for the terms, to keep any fields that a newer node has added.
         created_terms: created_terms(json["created_terms"].clone()),
         ..PromotionRow::of_terms(json).with_revenue(revenue.as_ref())
     }

@@ -1,10 +1,10 @@
-//! Brings the tables to one log entry, from which the sink can follow the change feed.
+//! Makes the tables match the cluster at one log entry. The sink continues from that entry.
 //!
 //! The flows alone are not enough in three cases: the tables are new and the start of the feed was
 //! purged, an earlier version wrote the tables, or they are being reconciled. The sink then
 //! downloads a snapshot, copies the flows up to its cursor, and corrects the rows that differ.
 //!
-//! Invariant: `sink_state.pending_copy` is set whenever the tables are not a state of the cluster.
+//! Invariant: `sink_state.pending_copy` is set until the tables match the cluster at one log entry.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ impl SqlSession<'_> {
         Ok(self.catch_up(catch_up)?.0)
     }
 
-    /// Completes the tables of an earlier version, or a copy that was interrupted.
+    /// Completes tables that an earlier version wrote, or resumes an interrupted snapshot copy.
     pub(super) fn complete(&mut self, stored: TablePosition) -> Result<TablePosition, SessionEnd> {
         let catch_up = self.prepare(stored, true)?;
         self.begin_at(&catch_up.position, false)?;
@@ -85,8 +85,8 @@ impl SqlSession<'_> {
         Ok(position)
     }
 
-    /// The current history and the end of its feed. A failure is fatal, so that the operator
-    /// notices a wrong address.
+    /// The current history id and the cursor at the end of the feed. A failure is not retried, so
+    /// that the operator notices a wrong node address.
     pub(super) fn end_of_feed(&mut self) -> Result<(String, u64), SessionEnd> {
         self.request(feed_end(&self.writer.client))
             .map_err(|end| match end {
@@ -98,7 +98,8 @@ impl SqlSession<'_> {
     /// The cursor just before the oldest available flow of `shard`, or of the whole feed if `shard`
     /// is `None`. 0 if no flow was deleted.
     pub(super) fn oldest(&mut self, shard: Option<u16>) -> Result<u64, SessionEnd> {
-        // The cursor 1 is before all flows, whereas 0 means the oldest available flow.
+        // Request cursor 1: if flows were deleted, the node refuses it and names the oldest cursor.
+        // Cursor 0 would not be refused, because it means "the oldest available flow".
         let path = match shard {
             Some(shard) => format!("/v1/flows?shard={shard}&after=1&limit=1"),
             None => "/v1/changes?view=flows&after=1&limit=1".to_owned(),
@@ -115,7 +116,7 @@ impl SqlSession<'_> {
         })
     }
 
-    /// Finds the first log entry with a flow that the tables lack, and downloads a snapshot.
+    /// Finds the log entry of the first flow that is missing from the tables. Downloads a snapshot.
     pub(super) fn prepare(
         &mut self,
         mut position: TablePosition,
@@ -142,8 +143,8 @@ impl SqlSession<'_> {
         Ok(CatchUp { snapshot, position })
     }
 
-    /// Opens a transaction and stores `position` in it. Unless `moves_shards`, the cursors of the
-    /// shards stay as they are.
+    /// Opens a transaction and stores `position` in it. The shards' cursors are written only if
+    /// `moves_shards` is true.
     pub(super) fn begin_at(
         &mut self,
         position: &TablePosition,
@@ -151,7 +152,7 @@ impl SqlSession<'_> {
     ) -> Result<(), SessionEnd> {
         let (database, statements) = (&mut *self.database, &self.writer.statements);
         database.execute("BEGIN")?;
-        // Behind a pooler there is no session lock, so another sink may have been faster.
+        // Behind a pooler, the sink holds no lock. So check that the position is unchanged.
         if self.schema.dialect == Dialect::Postgres {
             database.execute("LOCK TABLE sink_state IN EXCLUSIVE MODE")?;
         }

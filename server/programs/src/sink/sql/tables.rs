@@ -3,8 +3,8 @@
 //! Invariant: each column is defined only here. The schema, the statement parameters and the check
 //! of existing tables are all derived from these definitions.
 //!
-//! A new column needs a name that no other table has, because users join the tables and select
-//! columns without naming their table.
+//! A new column's name must be unique across all tables. Users join the tables and select
+//! unqualified column names, which a duplicate would make ambiguous.
 
 use super::columns::{ColumnValue, TableRow, next_value};
 use super::database::{DatabaseError, ResultRow, RowParams};
@@ -168,9 +168,9 @@ table! {
         additions: Option<String> = later(LongText),
         /// `NAME=HASH` for each limited key, with spaces between them.
         key_hashes: Option<String> = later(LongText),
-        /// Whether the order's return counts towards `unpaid_per_pin` like an expiry. It is false
-        /// for an order that was served with a waiting list's own payment timeout. Such an order
-        /// does not count even if it expires.
+        /// Whether the returned order counts towards `unpaid_per_pin`, as an expired order does. If
+        /// a waiting list served the order with the list's own payment timeout, this is false. Such
+        /// an order never counts, even if it expires.
         counts_as_unpaid: Option<bool> = later(Flag),
         /// The sum of the refunds in `unit_currency`, if there are any.
         refunded_cents: Option<u64> = later(Number),
@@ -202,7 +202,7 @@ table! {
         closed_at: Option<String> = may(Time),
         created_at: Option<String> = is(Time),
         terms: Option<String> = is(LongText),
-        /// When the whole row was last written, its counters included all flows up to this cursor.
+        /// The counters were last set in full at this cursor. Only later flows are added to them.
         counted_from: u64 = is(Number),
         version: Option<u64> = later(Number),
         created_terms: Option<String> = later(LongText),
@@ -247,14 +247,14 @@ table! {
         only_promotion_id: Option<String> = may(Id),
         /// `buyer_index` is complete if this equals `feed_cursor`.
         indexed_cursor: Option<u64> = later(Number),
-        /// Equals `feed_cursor`, unless an older sink, which stores no revenue, has written to the
-        /// tables since.
+        /// The cursor up to which revenue is stored. It falls behind if an older sink writes to the
+        /// tables, because that sink stores no revenue.
         revenue_cursor: Option<u64> = later(Number),
     }
 }
 
 table! {
-    /// Maps an account's hash to the orders whose rows or flows name it: see `buyer_index`.
+    /// Maps an account's hash to each order whose rows or flows contain that account.
     BuyerRow of BUYER_INDEX "buyer_index", key "buyer_key, buyer_order_id", indexes [] {
         buyer_key: u64 = is(Number),
         buyer_order_id: String = is(Id),

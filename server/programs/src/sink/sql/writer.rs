@@ -1,7 +1,7 @@
 //! Runs sessions with the database until the sink is stopped.
 //!
-//! A session starts from the position in the database and ends at the first error. The next session
-//! learns from that position whether an interrupted transaction was committed.
+//! A session starts from the position stored in the database and ends at the first error. The next
+//! session reads the position again, which shows whether an interrupted transaction was committed.
 //!
 //! Invariant: one sink writes at a time, and others wait for its lock. If two write anyway, the
 //! compare-and-set on the cursors lets only one commit.
@@ -248,11 +248,11 @@ impl SqlWriter {
         }
     }
 
-    /// Reports the lag of the tables while this sink waits to write. The wait can be long if the
-    /// database is read-only, or if another sink is stuck with the lock.
+    /// Updates the lag from the stored position while this sink waits to write. The wait can be
+    /// long if the database is read-only, or if a stalled sink holds the lock.
     fn report_stored_position(&self, database: &mut dyn Database) {
         let schema = SqlSchema::inspect(database, self.address.dialect);
-        // The tables may not exist yet. If the connection is broken, the next query fails too.
+        // Ignore errors. The tables may not exist yet, and a lost connection fails again later.
         if let Ok(Some(mut stored)) =
             schema.and_then(|schema| TablePosition::read(database, &schema))
         {
@@ -265,7 +265,7 @@ impl SqlWriter {
         self.options.promotion.clone().map(|(id, _)| id)
     }
 
-    /// Makes `position` the one from which the lag is measured.
+    /// Publishes `position`, so that the lag is measured from it.
     pub(super) fn report_position(&self, position: &TablePosition) -> FeedStart {
         let start = FeedStart {
             history: position.history.clone(),

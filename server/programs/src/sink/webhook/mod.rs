@@ -3,7 +3,8 @@
 //! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
 //! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
-//! Delivery is at least once: what follows the last checkpoint is resent with the same id.
+//! Delivery is at least once. After a restart, requests since the last checkpoint are resent with
+//! the same ids.
 
 mod refresh;
 mod retry;

@@ -1,4 +1,4 @@
-//! Reads undelivered flows or changes again, because their buyer may have been erased since.
+//! Reads flows or changes again before delivery, because a buyer may have been erased meanwhile.
 //!
 //! Invariant: a line is replaced only by the node's current form of the same flow or change.
 
@@ -12,8 +12,8 @@ use crate::sink::change_source::as_flow;
 use crate::sink::feed::Feed;
 use crate::sink::flow::SinkFlow;
 
-/// A line is always read again before a retry. If it is older than this, it is also read again
-/// before its first delivery attempt.
+/// If a flow was read longer ago than this, it is read again before its first delivery attempt.
+/// Before a retry, it is always read again.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// The number of flows that one request reads. A fast receiver accepts about this many within
@@ -42,8 +42,8 @@ impl Refresher {
     pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) {
         let first = &flows[0];
         let Ok(page) = until_responds(|| self.read_from(first)).await else {
-            // The cluster no longer has these flows, so the sink delivers the copy that it has. The
-            // next read of the feed reports the cause.
+            // The cluster no longer has these flows, so deliver the copies that were read earlier.
+            // The next regular read of the feed reports the cause.
             let now = Some(Instant::now());
             return flows.iter_mut().for_each(|flow| flow.read_at = now);
         };

@@ -14,7 +14,7 @@ use crate::sink::sql::tables::SqlColumn;
 /// Session settings, which replace the server's defaults.
 const SESSION_SETUP: [&str; 4] = [
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
-    // The sink joins its tables with a JSON parameter. The safe update mode rejects such updates.
+    // The sink's updates join a table with a JSON parameter, which `sql_safe_updates` would reject.
     "SET SESSION autocommit = 1, sql_safe_updates = 0, sql_big_selects = 1",
     "SET SESSION innodb_lock_wait_timeout = 20",
     // In seconds. If a sink's machine crashes, the database closes the session and releases the
@@ -25,8 +25,8 @@ const SESSION_SETUP: [&str; 4] = [
 /// The maximum rows per multi-row statement; a power of two. Larger statements are no faster.
 const ROWS_MAX: usize = 512;
 
-/// The size of the prepared statement cache. Each kind of statement is prepared once for every row
-/// count in use, and row counts are powers of two.
+/// The size of the prepared statement cache. Each statement is prepared separately for each row
+/// count. Row counts are powers of two, which limits the number of variants.
 const STATEMENTS_MAX: usize = 128;
 
 pub(crate) struct MySql {
@@ -88,8 +88,8 @@ impl MySql {
         self.execute(&format!("SET SESSION sql_mode = '{},'", kept.join(",")))
     }
 
-    /// Prefers READ COMMITTED, which avoids gap locks that the sink does not need. A server with
-    /// statement-based binary logging rejects writes at that level, so it gets REPEATABLE READ.
+    /// Sets the isolation level to READ COMMITTED, which avoids unnecessary gap locks. With
+    /// statement-based binary logging, that level rejects writes, so REPEATABLE READ is used.
     fn set_isolation_level(&mut self) -> Result<(), DatabaseError> {
         let format = self.read("SHOW SESSION VARIABLES LIKE 'binlog_format'")?;
         let mut values = format.iter().flatten().flatten();
@@ -203,8 +203,8 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
     DatabaseError::new(cause_of(code, message), format!("{message} ({code})"))
 }
 
-/// Classifies a server error. MySQL and MariaDB assign the codes from 1900 on independently, so a
-/// code can have two meanings. The sink's statements can cause only the meaning that is used here.
+/// Classifies a server error. From 1900 on, a code can mean different errors in MySQL and MariaDB.
+/// For each such code below, the sink's statements can cause only one of the two errors.
 #[expect(
     clippy::match_same_arms,
     reason = "each group of codes has its own comment"

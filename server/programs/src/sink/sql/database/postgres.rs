@@ -21,8 +21,8 @@ use super::{
 use crate::program::terminal::print_stderr;
 use crate::sink::sql::dialect::{Statement, StatementText};
 
-/// A startup option that reaches the server only over a direct connection. A pooler such as
-/// pgbouncer rejects or drops it.
+/// A startup option that detects connection poolers such as pgbouncer. A pooler rejects or drops
+/// it, so the server sees it only on a direct connection.
 const DIRECT_OPTION: &str = "-c qiang.direct=1";
 
 /// If a sink's machine crashes, TCP keepalives end its session within 90 seconds, which releases
@@ -106,7 +106,7 @@ async fn connect_with_fallback(
     match (first, policy.fallback) {
         (Err(first), Some(mode)) => {
             let second = connect_in(config, mode, tls).await;
-            // The server's own message, such as a wrong password, explains more than a TLS error.
+            // Prefer an error from the server, such as a wrong password, over a TLS error.
             second.map_err(|second| {
                 if first.code().is_some() {
                     first
@@ -178,8 +178,8 @@ impl Database for Postgres {
         Ok(rows)
     }
 
-    /// Takes no lock behind a pooler, where the session and its lock would outlive the sink. In
-    /// that case, only the compare-and-set on the cursor protects against a second sink.
+    /// Behind a pooler, returns `true` without locking, because the pooled session would hold the
+    /// lock after the sink exits. Only the cursor's compare-and-set then stops a second sink.
     fn try_lock(&mut self) -> Result<bool, DatabaseError> {
         if !self.is_true("SELECT current_setting('qiang.direct', true)")? {
             return Ok(true);

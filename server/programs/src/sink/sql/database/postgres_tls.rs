@@ -38,7 +38,8 @@ pub(super) struct TlsPolicy {
     /// The mode of a second attempt, if the first fails.
     pub(super) fallback: Option<SslMode>,
     pub(super) check: CertificateCheck,
-    /// What `sslmode=require` leaves unchecked. Commit b78fc2d verified everything in that mode.
+    /// What `sslmode=require` leaves unchecked. The sink warns about it, because its version at
+    /// commit b78fc2d fully verified the certificate in that mode.
     unverified: Option<&'static str>,
 }
 

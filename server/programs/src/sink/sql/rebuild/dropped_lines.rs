@@ -1,14 +1,14 @@
-//! Removes the rows of order lines that the cluster has dropped. An order with many exchanges drops
-//! its oldest emptied lines, but the rows of those lines stay in the tables. The cluster may then
-//! purge the promotions of those lines, although the order is still live.
+//! Filters out order lines that the cluster has dropped. After many exchanges, the cluster drops an
+//! order's oldest empty lines, but their rows stay in the tables. Such a row may refer to a purged
+//! promotion, although the order is still live.
 //!
-//! Invariant: no row with units, with granted units or with a refund is removed.
+//! Invariant: a row is kept if it has units, originally granted units or a refund.
 
 use super::PromotionRows;
 use crate::sink::sql::tables::{LineRow, PromotionRow};
 
-/// Removes an emptied line if its promotion was purged, or if the order has no line for one of that
-/// promotion's pools.
+/// Removes an empty line in two cases: its promotion was purged, or the promotion uses a pool for
+/// which the order has no line.
 pub(super) fn remove(lines: &mut Vec<LineRow>, promotions: &PromotionRows) {
     if !lines.iter().any(is_emptied) {
         return;

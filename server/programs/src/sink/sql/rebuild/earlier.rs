@@ -1,8 +1,8 @@
-//! Completes rows that a sink of commit b78fc2d wrote. This is needed if the cluster was lost
+//! Completes rows written by an older sink (commit b78fc2d). This is needed if the cluster was lost
 //! before a newer sink could migrate those rows.
 //!
-//! Those rows lack prices, the order of items, versions and purges, which the `flows` table usually
-//! has. Each shard was copied separately, so the tables may also hold only a part of a cart.
+//! Those rows lack prices, item positions, versions and purges. The `flows` table usually has these
+//! facts. That sink copied each shard separately, so the tables may also hold only part of a cart.
 
 use std::collections::HashMap;
 
@@ -25,12 +25,12 @@ use crate::sink::sql::tables::{LineRow, OrderRow};
 /// What the `flows` table adds to the other tables.
 #[derive(Default)]
 pub(super) struct EarlierFacts {
-    /// The promotions as rebuilt from their flows. Only those with a creation flow are included.
+    /// The promotions, rebuilt from their flows. A promotion without a creation flow is omitted.
     promotions: PromotionRows,
-    /// The promotion ids of each order's items, for the orders that have a grant in `flows`. A list
-    /// is empty if the first shard's grant is missing.
+    /// Maps an order id to the promotion ids of its items, if `flows` has a grant of that order.
+    /// The list is empty if the grant on the order's first shard is missing.
     item_orders: HashMap<String, Vec<String>>,
-    /// Whether any flow has facts that the earlier sink does not store.
+    /// Whether any flow uses exchanges, keys, waiting lists or pools. The older sink omits these.
     has_fair_sales: bool,
 }
 
@@ -72,7 +72,7 @@ impl EarlierFacts {
         let purged = changes.orders.values();
         let purged = purged.filter_map(|row| Some((&row.order_id, row.order_purged_at.as_ref()?)));
         for (id, at) in purged.chain(&changes.purged) {
-            // The purge may have been that of an earlier order with the same id.
+            // Ignore the purge unless the order closed before it. The id may have been reused.
             if let Some(OrderRows { order, .. }) = orders.get_mut(id).map(|rows| &mut **rows)
                 && closed_at(order).is_some_and(|closed| closed < at.as_str())
             {
@@ -213,8 +213,8 @@ fn use_current_prices(lines: &mut [LineRow], promotions: &PromotionRows) -> bool
     is_used
 }
 
-/// Whether the cluster has purged an order. This is partly inferred, because `--types` may have
-/// excluded the flow that records the purge.
+/// Whether the cluster has purged an order. `--types` may have excluded the purge's flow, so a
+/// purge is also inferred from the order's age and from its promotions.
 fn is_purged(
     OrderRows { order, lines }: &OrderRows,
     promotions: &PromotionRows,
@@ -223,8 +223,8 @@ fn is_purged(
     let ms = |time: Option<&str>| unix_ms("", "", time).ok();
     let retention_ms = ClusterConfig::default().order_retention_ms;
     let is_old = ms(order.returned_at.as_deref()).is_some_and(|at| at.plus_ms(retention_ms) < now);
-    // If the promotion is newer than the order, its id was reused after a purge. It counts as newer
-    // if it is later in the log, and at least the minimum retention lies between the two.
+    // A promotion that is newer than the order reuses the id of a purged promotion. It counts as
+    // newer if it is later in the log, and was created at least `RETENTION_MS_MIN` after the order.
     let is_of_purged_promotion = |line: &LineRow| {
         promotions.get(&line.promotion_id).is_none_or(|promotion| {
             let earliest = ms(order.began_at()).map(|at| at.plus_ms(RETENTION_MS_MIN));

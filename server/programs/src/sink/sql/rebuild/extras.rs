@@ -1,5 +1,5 @@
-//! Converts the columns about waiting lists, keys and exchanges to the optional parts of an order.
-//! An order's pools are taken from its promotions. That is safe, because a promotion's pools cannot
+//! Builds an order's `OrderExtras` from the columns for waiting lists, keys and exchanges. An
+//! order's pools are taken from its promotions. That is safe, because a promotion's pools cannot
 //! change once it has orders.
 
 use qiang_api::hex::parse_hex;

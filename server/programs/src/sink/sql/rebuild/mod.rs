@@ -1,8 +1,8 @@
 //! Reconstructs the cluster's state from the tables, for when the cluster is lost.
 //!
-//! The rows are converted to the engine's promotions and orders, and inserted by the code that also
-//! loads a snapshot. So the engine itself derives the usage of limits, the deadlines and the
-//! digests. `orders` and `promotions` convert the rows, and `earlier` completes older rows.
+//! The rows are converted to the engine's promotions and orders. These are inserted in the same way
+//! as from a snapshot, so the engine itself derives limit usage, deadlines and digests. `orders`
+//! and `promotions` convert the rows, and `earlier` completes older rows.
 //!
 //! Invariant: every held unit belongs to an order. Any data that the tables lack is reported.
 
@@ -41,7 +41,7 @@ pub(in crate::sink) struct RebuiltState {
     pub(in crate::sink) config: Option<ConfigVersion>,
     pub(in crate::sink) promotions: usize,
     pub(in crate::sink) orders: usize,
-    /// Each names data that the tables lacked, and what was done instead.
+    /// Each warning names data that the tables lacked, and the fallback that was used.
     pub(in crate::sink) warnings: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ pub(in crate::sink) fn read(
     }
     database.execute("COMMIT")?;
     if position.pending.is_some() || !position.has_money {
-        // The new cluster counts the revenue from the orders instead.
+        // The stored revenue may be incomplete. Clear it, so that the new cluster recounts it.
         for row in promotions.values_mut() {
             row.revenue = None;
         }

@@ -26,8 +26,8 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
         let buyer =
             buyer_of(row).ok_or_else(|| invalid(id, "its pin, ip or channel is invalid"))?;
         let granted_pin = row.granted_pin.as_deref().and_then(|pin| pin.parse().ok());
-        // `granted_pin` is null after an erasure, and also in rows of an earlier version. Only the
-        // erased rows lack an IP address.
+        // A null `granted_pin` means either an erasure or a row written by an earlier version. If
+        // the IP address is null too, it was an erasure.
         let granted_pin = granted_pin.or_else(|| row.ip.is_none().then(Pin::erased));
         order.granted_pin = granted_pin.filter(|pin| *pin != buyer.pin);
         order.buyer = Some(buyer);

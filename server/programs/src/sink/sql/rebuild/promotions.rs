@@ -65,7 +65,7 @@ pub(super) fn promotion(
         "deleted" => CloseReason::Deleted,
         _ => CloseReason::Ended,
     });
-    // Commit b78fc2d stored no time for a promotion that was closed before the sink started.
+    // The sink at commit b78fc2d left `closed_at` null if the promotion closed before it started.
     let closed_at = unix_ms(id, "closed_at", row.closed_at.as_deref()).unwrap_or(created_at);
     let in_orders = units.0.get(id).copied().unwrap_or_default();
     Ok(Promotion {
@@ -111,8 +111,8 @@ fn offer(id: &str, terms: Option<&str>, seed: Bytes32) -> Result<Offer, Failure>
     Ok(offer)
 }
 
-/// The seed of the promotion's draw. The tables have it only after the draw, so a pending draw gets
-/// a new one.
+/// The seed of the promotion's draw. The seed is published only by the draw. If the draw has not
+/// happened yet, the tables lack the seed, and a new one is generated.
 fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Failure> {
     let id = &row.promotion_id;
     let terms = serde_json::from_str(row.terms.as_deref().unwrap_or_default());
@@ -178,7 +178,7 @@ fn settle(
         taken.saturating_sub(taken_before),
         "units are in orders but were not in its counters; they were added to them",
     );
-    // The cluster purges paid orders only after their promotions have closed.
+    // For a closed promotion, missing paid orders are normal: the cluster may have purged them.
     if row.closed.is_none() {
         warn(
             confirmed - paid,
