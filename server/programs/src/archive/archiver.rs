@@ -1,8 +1,8 @@
 //! `qiang archive`: copies the log into segments and, concurrently, takes base backups and prunes.
 //!
 //! Invariants:
-//! - A segment is stored only if it continues the series exactly.
-//! - A later base backup is stored only when the segments have reached it.
+//! - A segment is stored only if it starts exactly where the series ends.
+//! - A series' later base backups are stored only once the segments have reached their position.
 //! - Only a usage error or a rejected token stops the archiver. It retries everything else.
 
 use std::convert::Infallible;
@@ -28,15 +28,17 @@ use crate::client::url::with_query;
 use crate::program::terminal::print_stderr;
 use crate::program::{AtomicFile, Failure, StopSignals, serve_metrics};
 
-/// The delay after a failure. It doubles for base backups, which cost the node a lot of work.
+/// The delay after a failure. For base backups, it doubles with each failure, because they are
+/// expensive for the node.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const BASE_RETRY_AFTER_MAX: Duration = Duration::from_mins(1);
 
-/// The delay after a failure to read the archive, or to store the first base backup of a series.
+/// The delay after the archiver fails to read the archive or to store a series' first base backup.
 const RESUME_AFTER: Duration = Duration::from_secs(10);
 
-/// If the node's log stays behind the archive for this long, the node may have lost entries. The
-/// archiver then takes a base backup to find out, because the leader confirms a backup's position.
+/// If the node's log stays behind the archive for this long, the archiver takes a base backup. A
+/// backup includes everything up to the leader's commit index. If the backup is also behind the
+/// archive, the cluster has lost committed entries.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Options of the archiver. `qiang archive --help` describes each.
@@ -159,13 +161,12 @@ impl Archiver {
             end = self.renew_bases(&series, base_age, position) => end?,
         };
         report_end(series.number, &end);
-        // If a node keeps failing in this way, this limits the archiver to one new series per
-        // second.
+        // A faulty node could end every new series at once. Start at most one series per second.
         sleep(RETRY_AFTER).await;
         Ok(())
     }
 
-    /// Stores segments, and publishes the position that they reach in `archived`.
+    /// Stores segments. After each, sends the archive's new end position to `archived`.
     async fn copy_log(
         &self,
         mut tail: Tail,
@@ -351,7 +352,7 @@ impl Archiver {
         }
     }
 
-    /// Reports a failure and waits for `delay`. Returns the failure if a retry cannot help.
+    /// Logs a failure and waits for `delay`. If a retry cannot help, returns the failure instead.
     async fn tolerate(&self, failure: Failure, delay: Duration) -> Result<(), Failure> {
         if matches!(failure, Failure::Usage(_) | Failure::Unauthorised(_)) {
             return Err(failure);

@@ -1,6 +1,6 @@
 //! Finds the call-off of a promotion in an archive, for `qiang restore --before-call-off`.
 //!
-//! Invariant: if the promotion was called off more than once, the operator chooses.
+//! Invariant: if the promotion was called off more than once, the operator must choose a call-off.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use super::restore::numbered;
 use super::{cursor_after, cursor_text, time_text};
 use crate::program::Failure;
 
-/// A call-off, and the unrelated later changes that are lost if it is undone.
+/// A call-off found in the archive. A restore to the point before it also discards `later`.
 #[derive(Debug)]
 pub struct ArchivedCallOff {
     pub series: u64,
@@ -26,8 +26,8 @@ pub struct ArchivedCallOff {
     pub later: LaterChanges,
 }
 
-/// Counts the changes after a call-off. The call-off's own changes are not counted. Neither are
-/// expiries, because they happen again after a restore.
+/// Counts the changes after a call-off. It excludes the changes that the call-off itself made. It
+/// also excludes expiries, because those orders expire again after a restore.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LaterChanges {
     pub grants: u64,
@@ -36,7 +36,7 @@ pub struct LaterChanges {
 }
 
 impl ArchivedCallOff {
-    /// Its time, its cursor and whether it refunded.
+    /// Describes the call-off: its time, its cursor and whether it refunded paid orders.
     pub fn describe(&self) -> String {
         let refund = if self.record.refund {
             "with"
@@ -47,14 +47,14 @@ impl ArchivedCallOff {
         format!("{at}, {refund} a refund (cursor {cursor})")
     }
 
-    /// Whether the only later changes are the call-off's own releases, and expiries.
+    /// Whether every later change is either an expiry or a release by the call-off itself.
     pub fn discards_nothing_else(&self) -> bool {
         self.later == LaterChanges::default()
     }
 }
 
 /// Finds the promotion's call-off in the series `number`, which defaults to the newest series.
-/// Fails unless there is exactly one.
+/// Fails unless that series has exactly one call-off of the promotion.
 pub fn find_call_off(
     archive: &Path,
     number: Option<u64>,
@@ -80,8 +80,8 @@ pub fn find_call_off(
     })
 }
 
-/// Lists the call-offs outside the series `searched`. The operator must choose one, because a
-/// restore from an earlier series also discards all later series.
+/// Lists the promotion's call-offs in all series except `searched`. None is chosen automatically,
+/// because a restore from an earlier series also discards all later series.
 fn advice_on_other_series(all: &[ArchiveSeries], searched: u64, id: &PromotionId) -> String {
     let mut lines = Vec::new();
     for series in all.iter().filter(|series| series.dir.number != searched) {
@@ -163,7 +163,7 @@ impl Search<'_> {
     fn add(&mut self, cursor: u64, event: ChangeEvent) {
         let is_own = event.concerns_promotion(self.promotion_id);
         match (event, self.found.last_mut()) {
-            // A long call-off takes several requests, each with its own change.
+            // A long call-off takes several requests, each with its own event. Count it once.
             (ChangeEvent::PromotionCalledOff(record), Some(last))
                 if is_own
                     && !record.ends

@@ -23,10 +23,11 @@ use crate::program::Failure;
 const BASES: &str = "base";
 const SEGMENTS: &str = "log";
 
-/// The directory of a series: base backups of one history, and one gapless log that links them.
+/// The directory of a series. A series consists of base backups from one history, and the gapless
+/// log between and after them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SeriesDir {
-    /// Counts the archive's series, from 1.
+    /// The series' number in the archive, starting at 1.
     pub(super) number: u64,
     pub(super) history: String,
     pub(super) path: PathBuf,
@@ -93,15 +94,15 @@ impl SeriesDir {
     pub(super) fn remove_if_empty(&self) {
         let (bases, segments) = (self.path.join(BASES), self.path.join(SEGMENTS));
         for dir in [&segments, &bases, &self.path] {
-            // A directory that stays is harmless, because a series without files is ignored.
+            // Ignore errors: a series without files is skipped, so its directory may stay.
             let _ = fs::remove_dir(dir);
         }
     }
 
     fn list(self) -> Result<ArchiveSeries, Failure> {
         let bases = list(&self.path.join(BASES), BaseFile::parse)?;
-        // A directory listing may miss a file that is created while it runs, yet include a later
-        // file. So list twice: the second listing is complete up to the newest file of the first.
+        // If files are created during a listing, it may miss one file but include a newer one. So
+        // list twice. The second listing has no gap up to the newest file of the first listing.
         let dir = self.path.join(SEGMENTS);
         let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
         let mut segments = list(&dir, SegmentFile::parse)?;

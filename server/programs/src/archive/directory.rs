@@ -65,7 +65,7 @@ impl ArchiveDir {
     /// Creates an unfinished file.
     pub(super) fn create(&self) -> Result<AtomicFile, Failure> {
         let file = AtomicFile::create(&self.path.join(INCOMPLETE).join("file"));
-        // A full disk is not a usage error, which would stop the archiver.
+        // Report a server error, which is retried. A usage error would stop the archiver.
         file.map_err(|failure| Failure::Server(failure.to_string()))
     }
 

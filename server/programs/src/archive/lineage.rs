@@ -1,8 +1,8 @@
 //! Tells whether a series continues the sales of an earlier one.
 //!
-//! A cluster that was restored, rebuilt or recovered has a new history, but still has promotions
-//! from before. A cluster that was founded again on empty disks has none. The earlier series may
-//! then be the only copy of the orders.
+//! A restored, rebuilt or recovered cluster has a new history, but keeps its earlier promotions. A
+//! cluster that was founded again on empty disks has no earlier promotions. In that case, the
+//! earlier series may be the only copy of the orders.
 //!
 //! Invariant: in doubt, a series does not count as continued.
 
@@ -13,8 +13,8 @@ use super::catalog::{ArchiveSeries, BaseFile, unusable};
 use super::resume::Tail;
 use crate::program::Failure;
 
-/// Returns the latest series before `series` that has sales, but only if the cluster of `series`
-/// started without those sales.
+/// Finds the latest series with sales before `series`. Returns it only if it was abandoned, which
+/// means that the cluster of `series` started without those sales.
 pub(super) fn abandoned_before<'a>(
     all: &'a [ArchiveSeries],
     series: &ArchiveSeries,
@@ -48,14 +48,15 @@ fn end_of_sales(series: &ArchiveSeries) -> Option<UnixMs> {
     let Ok(tail) = Tail::of(series) else {
         return Some(newest.at);
     };
-    // A rebuilt cluster has promotions even before its first change set, so check for both.
+    // A rebuilt cluster has promotions before its first change set. So a series is empty only if it
+    // has neither change sets nor promotions.
     let is_empty = tail.last_change_set == ChangeSetId::default()
         && matches!(oldest_promotion(newest), Ok(None));
     (!is_empty).then_some(tail.complete_until)
 }
 
-/// Whether a series began with a promotion that was created at or before `end`. If the first base
-/// backup is damaged, a later one is used.
+/// Whether the first base backup of `series` contains a promotion created at or before `end`. If
+/// that backup is damaged, the next intact one is checked.
 fn began_with_sales_until(series: &ArchiveSeries, end: UnixMs) -> Result<bool, Failure> {
     let mut problem = series.no_base();
     for base in &series.bases {

@@ -47,7 +47,7 @@ impl ArchiveMetrics {
         self.base_at.store(at.0, Ordering::Relaxed);
     }
 
-    /// A series other than the first has started at `at`.
+    /// Records that a new series started at `at`, so the archive has a gap before that time.
     pub(super) fn on_gap(&self, at: UnixMs) {
         self.gap_at.store(at.0, Ordering::Relaxed);
     }

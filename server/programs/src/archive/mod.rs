@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - A file gets its name only when it is complete and synced, and never changes afterwards.
-//! - Within a series, the segments continue the oldest base backup without a gap, and reach every
-//!   later base backup. If the log cannot be continued, a new series starts.
+//! - The segments of a series form a gapless log from its oldest base backup to at least its newest
+//!   one. If the log cannot be continued, a new series starts.
 
 mod archiver;
 mod call_off;

@@ -1,10 +1,11 @@
 //! Deletes the files that no restore within the retention period needs.
 //!
-//! The *anchor* is the newest base backup from before that period. Everything before it is deleted.
+//! The *anchor* is the newest base backup that is older than that period. The files before the
+//! anchor are deleted.
 //!
 //! Invariants:
-//! - Nothing is deleted unless the anchor is intact, so the last restorable chain always stays.
-//! - The final state of a series stays if no later series continues its sales.
+//! - Nothing is deleted unless the anchor is intact, so a restore always remains possible.
+//! - If no later series continues the sales of a series, its final state stays restorable.
 //! - After each single deletion, the remaining files are a valid archive.
 
 use std::path::Path;
@@ -16,9 +17,9 @@ use super::lineage::is_abandoned;
 use crate::program::Failure;
 use crate::program::terminal::print_stderr;
 
-/// Deletes old files, and returns their number. Every point within `keep` before the newest base
-/// backup stays restorable. The period is measured from that backup rather than from now, so a
-/// stopped archiver or a wrong local clock causes no deletion.
+/// Deletes old files, and returns their number. Every point in the retention period `keep` stays
+/// restorable. That period ends at the newest base backup, not at the current time. So a stopped
+/// archiver or a wrong local clock causes no deletion.
 pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     let all = list_series(archive)?;
     let Some((series, base)) = anchor(&all, keep) else {
@@ -43,7 +44,7 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     Ok(files.len())
 }
 
-/// The anchor, as two indexes: of its series in `all`, and of the base backup in that series.
+/// Finds the anchor. Returns the index of its series in `all`, and its index in that series.
 fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     let newest = all.last()?.bases.last()?;
     let keep_ms = u64::try_from(keep.as_millis()).ok()?;
@@ -54,8 +55,8 @@ fn anchor(all: &[ArchiveSeries], keep: Duration) -> Option<(usize, usize)> {
     })
 }
 
-/// The files before the anchor, in deletion order. Each series from index `first_kept` on keeps the
-/// files of its final state, so that the series numbers have no gap.
+/// The files before the anchor, in deletion order. The series at index `first_kept` keeps the files
+/// of its final state. So do all later series, to avoid a gap in the series numbers.
 fn obsolete_files(
     all: &[ArchiveSeries],
     first_kept: usize,
@@ -80,7 +81,7 @@ fn obsolete_files(
     files
 }
 
-/// The files of a series that are not needed to restore from its base backup at index `base`.
+/// The files of `series` that a restore from `series.bases[base]` does not need.
 fn files_before(series: &ArchiveSeries, base: usize) -> impl Iterator<Item = &Path> {
     let needed = series.segments_after(series.bases[base].position).len();
     let segments = series.segments[..series.segments.len() - needed].iter();

@@ -1,8 +1,8 @@
 //! `qiang restore`: chooses a series and a base backup, and applies the segments up to the target.
 //!
 //! Invariant: the restored state is exactly the state at the target. The restore fails and creates
-//! nothing if there is a gap or a damaged file, or if the archive does not cover the target. It
-//! also fails if the series began empty after a series with sales, unless the operator selects it.
+//! nothing if there is a gap or a damaged file, or if the archive does not cover the target. A
+//! series that lacks the sales of the previous series is restored only if `--series` names it.
 
 use std::path::{Path, PathBuf};
 
@@ -27,9 +27,8 @@ pub struct RestoreReport {
     pub base: PathBuf,
 }
 
-/// Creates a data directory with the state at `target`, from any series or from the series
-/// `number`. Calls `on_segment` with the number of applied segments and the number of all segments
-/// after the base backup.
+/// Creates a data directory with the state at `target`. If `number` is given, only that series is
+/// used. Calls `on_segment(applied, total)` after it applies each segment to the base backup.
 pub fn restore(
     archive: &Path,
     target: RestoreTarget,
@@ -79,7 +78,7 @@ pub(super) fn numbered(
     })
 }
 
-/// The series that holds `target`, and its newest base backup that does not lie after the target.
+/// Chooses the series that contains `target`, and its newest base backup at or before `target`.
 fn choose(
     all: &[ArchiveSeries],
     target: RestoreTarget,
@@ -158,9 +157,9 @@ fn roll_forward(
             check_no_gap(previous, (&file.path, segment.after))?;
             Ok(segment)
         });
-        // Fail even if the target time seems covered, because only a later decision proves that.
-        // The unreadable segment may start with a decision that was made before the target time but
-        // committed after it.
+        // Fail on an unreadable segment even if the target time seems covered. The segment may
+        // start with a decision that was made before that time but committed after it. Only reading
+        // a decision from after the target time rules this out.
         let segment = next.map_err(|problem| with_advice(problem, previous.1.index))?;
         let damaged = |error| unusable(&file.path, &error);
         state.apply(&segment).map_err(damaged)?;

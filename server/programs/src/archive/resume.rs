@@ -1,4 +1,4 @@
-//! Finds the point at which an archive continues.
+//! Finds the position at which a restarted archiver resumes.
 //!
 //! Invariant: the finished files are the archiver's only state, so it can be killed at any time.
 
@@ -13,7 +13,7 @@ use crate::program::Failure;
 pub(super) struct Tail {
     pub(super) series: SeriesDir,
     pub(super) position: LogPosition,
-    /// The change set that the next change set must follow.
+    /// The id of the last change set. The next change set must name it as its predecessor.
     pub(super) last_change_set: ChangeSetId,
     /// The time up to which the series is known to be complete.
     pub(super) complete_until: UnixMs,

@@ -98,8 +98,8 @@ fn check_series(series: &ArchiveSeries, on_file: &mut dyn FnMut()) -> SeriesRepo
 struct SeriesCheck<'a> {
     series: &'a ArchiveSeries,
     problems: Vec<Failure>,
-    /// The intact base backups that are not linked to the log yet. A backup is linked when the
-    /// first change set after it is read.
+    /// The intact base backups that have not been checked against the log yet. A backup is checked
+    /// when the first change set after its position is read.
     unlinked: Vec<(&'a BaseFile, BaseSummary)>,
     /// The last change set of the log. Unknown at the start and after a problem.
     last_change_set: Option<ChangeSetId>,
@@ -131,8 +131,8 @@ impl SeriesCheck<'_> {
         }
     }
 
-    /// Checks that the change sets after the log index `after` continue the log and the base
-    /// backups.
+    /// Checks the chain of change sets after the log index `after`. They must follow the previous
+    /// segment, and any base backup that directly precedes them.
     fn check_segment(&mut self, segment: &Segment, after: u64, path: &Path) -> Result<(), Failure> {
         let damaged = |error| unusable(path, &error);
         let until = segment.complete_until().map_err(damaged)?;

@@ -13,15 +13,15 @@ use qiang_raft::backup::{BackupError, Header, verify};
 use super::Client;
 use crate::program::Failure;
 
-/// Time allowed in addition to the usual request timeout, for the node to choose the backup's log
-/// position and verify the snapshots it starts from.
+/// Added to the usual request timeout. Before the node responds, it must choose the backup's log
+/// position and verify the snapshots on which the backup is based.
 const BEGIN_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Debug)]
 pub struct SavedBackup {
     pub header: Header,
     pub bytes: u64,
-    /// The id of the change feed at the backup. An older node does not send it.
+    /// The id of the change feed (history) when the backup was taken. Older nodes omit it.
     pub history: Option<String>,
 }
 

@@ -104,8 +104,8 @@ impl ChangePage {
 }
 
 impl ChangeReader {
-    /// A reader after the cursor `after`, where 0 is the start of the feed. Without `history`, it
-    /// follows the history of its first response.
+    /// Creates a reader that starts after the cursor `after`; 0 is the start of the feed. If
+    /// `history` is `None`, the reader uses the history id in the first response.
     pub fn new(client: &Client, after: u64, history: Option<String>, filter: ChangeFilter) -> Self {
         ChangeReader {
             client: client.clone(),

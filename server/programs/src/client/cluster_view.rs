@@ -16,8 +16,8 @@ impl Client {
         self.get(&format!("/v1/cluster{query}")).await?.read()
     }
 
-    /// The committed log index of each shard. It is `u64::MAX` if the shard has no known leader, or
-    /// its leader does not know the index yet.
+    /// The committed log index of each shard. It is `u64::MAX` if the shard has no known leader
+    /// that accepts writes, because the index is then unknown.
     pub async fn committed_indexes(&self) -> Result<Vec<u64>, Failure> {
         let end = |shard: &GroupView| {
             if shard.deciding {
@@ -30,8 +30,8 @@ impl Client {
     }
 }
 
-/// A warning if the responding node is not a cluster member. Other nodes then reject its
-/// requests, so they look unreachable even if they are healthy.
+/// A warning if the responding node is not a cluster member. The members reject that node's
+/// requests, so it reports them as unreachable even if they are healthy.
 pub fn outsider_warning(view: &ClusterView) -> Option<String> {
     let own = view.node(view.told_by)?;
     let why = match (own.state.as_str(), &own.duty) {

@@ -99,7 +99,8 @@ pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<N
         let result = tokio::select! {
             biased;
             result = nodes.send(node, call) => result,
-            // A request that cannot be retried keeps waiting, because its response may still come.
+            // Stop waiting for an unhealthy node only if the request can be retried. Otherwise keep
+            // waiting, because the response may still come.
             failure = nodes.lost(node), if kind != RequestKind::OtherWrite => Err(failure),
         };
         let outcome = AttemptOutcome::of(&result, kind);

@@ -18,8 +18,8 @@ const PAGE: u64 = 1000;
 pub struct FlowFilter {
     pub promotion_id: Option<String>,
     pub order_id: Option<String>,
-    /// The expected history id. A node with another id refuses the request. It defaults to the id
-    /// in the first response.
+    /// The expected history id. A node with another id refuses the request. If `None`, the reader
+    /// uses the id in the first response.
     pub history: Option<String>,
 }
 
@@ -48,8 +48,8 @@ impl FlowPage {
         self.text.lines().filter(|line| !line.is_empty())
     }
 
-    /// Whether the reader has now seen every flow up to log index `end`. Readers need this bound
-    /// because new flows may keep arriving.
+    /// Whether the reader has now seen every flow up to log index `end`. Under load, a reader may
+    /// never get an empty page, so it uses this to decide when to stop.
     pub fn covers(&self, end: u64) -> bool {
         // One log entry can hold many flows, and a page may end among them. So only a flow after
         // entry `end` proves that the entry was read completely.

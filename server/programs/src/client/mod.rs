@@ -98,8 +98,8 @@ pub(crate) fn unreadable(server: &str, what: &str, why: impl Display) -> Failure
 }
 
 impl Client {
-    /// Creates a client of `servers` without connecting. It sends `token`, and trusts the CA
-    /// certificates in the file `ca`, or else the system's trust store.
+    /// Creates a client of `servers` without connecting. Its requests carry `token`. For TLS, it
+    /// trusts the CA certificates in the file `ca`, or the system's trust store if `ca` is `None`.
     ///
     /// # Errors
     /// There is no server, or the token file or the CA file is unreadable or invalid.
@@ -129,7 +129,7 @@ impl Client {
         self.nodes.name(self.nodes.current())
     }
 
-    /// Fails if several nodes were given to a `command` that is about one particular node.
+    /// Fails if the client has several nodes. Used by commands that address one particular node.
     pub fn require_one_node(&self, command: &str) -> Result<(), Failure> {
         match self.nodes.count() {
             1 => Ok(()),

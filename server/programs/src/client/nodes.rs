@@ -1,8 +1,8 @@
 //! The nodes that a client may use, and the choice between them.
 //!
-//! The kernel of a frozen node still accepts connections, and a node without a quorum still
-//! responds to long polls. So the client checks `/readyz` before it sends a request, and again
-//! while it waits for the response. It stays with one node for as long as that node is ready.
+//! A request alone does not reveal a bad node: a frozen node still accepts connections, and a node
+//! without a quorum still responds to long polls. So the client checks `/readyz` before a request,
+//! and again while it waits for the response. It stays with one node while that node is ready.
 //!
 //! Invariant: a client of a single node sends no health checks.
 
@@ -110,8 +110,8 @@ impl NodeList {
         self.transport.send(&self.list[node].address, call).await
     }
 
-    /// Chooses the node for a request among those that were not `tried`: a ready node, or else a
-    /// node that responds. At least one node must be left.
+    /// Chooses a node that is not in `tried`. Prefers a ready node, and otherwise takes any node
+    /// that responds. `tried` must not contain all nodes.
     ///
     /// # Errors
     /// None of them responds.

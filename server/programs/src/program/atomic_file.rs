@@ -19,7 +19,7 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates the temporary file for `target`, which must not exist yet.
+    /// Creates the temporary file for `target`. Fails if `target` already exists.
     pub fn begin(target: &Path) -> Result<Self, Failure> {
         if target.exists() {
             let shown = target.display();

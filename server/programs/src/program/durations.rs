@@ -17,7 +17,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     duration.map_err(|_| "write a duration such as 30s, 15m, 12h or 7d".to_owned())
 }
 
-/// Parses the duration of a flag that also takes a bare number of `unit`s.
+/// Parses a duration with a unit, or a bare number, which is multiplied by `unit`.
 pub fn duration_in(text: &str, unit: Duration) -> Result<Duration, String> {
     let Ok(count) = text.parse::<u64>() else {
         return duration(text);

@@ -9,7 +9,7 @@ pub const USAGE: u8 = 2;
 /// Exit code of a server error or a local error.
 pub const SERVER: u8 = 5;
 
-/// The start of the `type` of every error response that a node writes.
+/// In every error response from a node, the field `type` starts with this prefix.
 const TYPE_PREFIX: &str = "urn:problem-type:qiang:";
 
 const UNKNOWN_OUTCOME_ADVICE: &str = "; repeat the same command to find out";
@@ -79,7 +79,7 @@ impl Failure {
     }
 
     /// Converts an error response. The message is its `detail`, followed by its stable `code`. A
-    /// gateway's response does not prove that a node refused the request, so it is a server error.
+    /// gateway's error always becomes `Server`, because a node may have executed the request.
     pub fn from_problem(status: u16, body: &[u8]) -> Self {
         let problem: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |field: &str| problem[field].as_str().map(printable);
@@ -109,7 +109,7 @@ impl Failure {
     }
 }
 
-/// The `code` of an error response, if a node wrote it. Many gateways have a `code` field too.
+/// The `code` of a node's error response. `None` for a gateway's, even if it has a `code` field.
 pub(crate) fn code_from_node(problem: &Value) -> Option<&str> {
     let is_from_node = problem["type"].as_str()?.starts_with(TYPE_PREFIX);
     problem["code"].as_str().filter(|_| is_from_node)

@@ -45,8 +45,8 @@ impl StopSignals {
     }
 }
 
-/// Whether this process was started with SIGHUP ignored. That is the lowest bit of `SigIgn` in
-/// `proc_pid_status(5)`.
+/// Whether this process was started with SIGHUP ignored. SIGHUP is the lowest bit of the `SigIgn`
+/// mask in `proc_pid_status(5)`.
 fn hang_up_is_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -9,8 +9,8 @@ use serde_json::Value;
 /// The placeholder for an absent value.
 const NONE: &str = "-";
 
-/// Prints a line on stderr, ignoring errors. `eprintln!` would panic on a closed pipe, as with
-/// `2>&1 | head`, and change the exit code.
+/// Prints a line on stderr, ignoring errors. `eprintln!` would panic if the pipe is closed, for
+/// example by `2>&1 | head`. The panic would change the exit code.
 pub fn print_stderr(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }

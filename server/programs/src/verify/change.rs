@@ -43,7 +43,7 @@ pub(crate) enum CounterChange {
         order: String,
         items: Vec<(String, i64)>,
     },
-    /// An order released some units and took others. It may be new on this shard.
+    /// An order released some units and took others. The order may be new to this shard.
     Exchanged {
         order: String,
         released: Vec<(String, i64)>,
@@ -64,8 +64,8 @@ pub(crate) enum CounterChange {
     PromotionForgotten {
         promotion: String,
     },
-    /// Money was paid or refunded. For an API flow, `with` holds the same flow's effect on the
-    /// units. In the log, that effect is a separate record, so `with` is `None`.
+    /// Money was paid or refunded. A flow from the API may also move units; `with` holds that
+    /// effect. The log stores the two in separate records, so `with` is `None` for a log record.
     Booked {
         amounts: Vec<AmountJson<'static>>,
         with: Option<Box<CounterChange>>,

@@ -1,8 +1,8 @@
-//! `qiang flows verify` and `rebuild` on a stopped node's data directory, which is only read.
+//! `qiang flows verify` and `rebuild` on a stopped node's data directory. They never write to it.
 //!
 //! Invariant: the flows are replayed at least once without any snapshot, and snapshots serve only
-//! for comparison. If flows are damaged or purged, a rebuild reports that it starts from a
-//! snapshot.
+//! for comparison. The exception is a rebuild from damaged or purged flows. It may start from a
+//! snapshot, and then reports this.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -40,8 +40,8 @@ pub fn open(dir: &Path) -> Result<Offline, Failure> {
     qiang_raft::offline::open(dir).map_err(|error| unreadable(dir, &error))
 }
 
-/// Opens the intact parts of a directory, and prints the damage found while opening it. Also
-/// returns whether there was any.
+/// Opens the intact parts of a directory, and prints any damage that it finds. The returned flag is
+/// true if damage was found.
 pub fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     let opened = qiang_raft::offline::open_damaged(dir);
     let (offline, damage) = opened.map_err(|error| unreadable(dir, &error))?;
@@ -167,8 +167,8 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.into_iter().flat_map(drift_of).collect()
 }
 
-/// Replays the flows of a set of shards from the start of the log. If damaged data stops the replay
-/// before it reaches the newest snapshot, starts again from that snapshot.
+/// Replays the flows of a set of shards from the start of the log. If damage stops the replay
+/// before the newest snapshot's position, replays from that snapshot instead.
 pub fn rebuild_part(
     offline: &Offline,
     part: ShardRange,

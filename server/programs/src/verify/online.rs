@@ -38,8 +38,8 @@ const PAGE: usize = 500;
 /// is never rejected for that reason, because it means "the oldest available flow".
 const BEGINNING: u64 = 1;
 
-/// Compares all shards. Fails first if a node has diverged. The comparison would not detect that:
-/// acknowledged grabs are lost, but the counters still match the remaining flows.
+/// Compares all shards. First checks that no node has diverged, which the comparison cannot detect.
+/// After a divergence, acknowledged grabs are lost, but the counters match the remaining flows.
 pub async fn verify(client: &Client) -> Result<Vec<ShardReport>, Failure> {
     check_not_diverged(&client.cluster(false).await?)?;
     let mut reports = Vec::new();
@@ -86,7 +86,7 @@ async fn verify_shard(
     }
     let compared = shard.open.len();
     shard.remove_matching();
-    // Every flow that the counters include is committed by now.
+    // Read again, so that the tally includes every flow that the fetched counters include.
     shard.read_committed(client).await?;
     let too_old = shard.remove_too_old();
     shard.settle(client, settle_within).await?;

@@ -104,8 +104,8 @@ struct TalliedOrder {
 
 /// The running tally of one shard's flows.
 ///
-/// If retention has purged the first flows, only promotions created in the remaining flows can be
-/// tallied, because only their orders are all present.
+/// If retention has purged the first flows, the tally covers only promotions whose creation flow
+/// remains. For older promotions, some orders may be missing.
 #[derive(Debug, Default)]
 pub(crate) struct FlowTally {
     is_partial: bool,
@@ -131,7 +131,7 @@ impl FlowTally {
 
     /// Applies the next flow.
     pub fn apply(&mut self, change: CounterChange) -> Result<(), Contradiction> {
-        // A booking does not count as a flow, because the change that it belongs to is counted.
+        // Do not count a booking as a flow. It accompanies another change, which is counted.
         self.flows += u64::from(!matches!(change, CounterChange::Booked { .. }));
         match change {
             CounterChange::Booked { amounts, with } => {
@@ -214,8 +214,8 @@ impl FlowTally {
         }
     }
 
-    /// Handles a flow about an unknown order, which is valid only if the grant may have been
-    /// purged.
+    /// Handles a flow about an unknown order. This is an error unless the first flows were purged,
+    /// because those may have included the order's grant.
     fn absent(&self, order: String) -> Result<(), Contradiction> {
         if self.is_partial {
             Ok(())
@@ -347,7 +347,7 @@ impl FlowTally {
         Ok(())
     }
 
-    /// Adds units to an order. An exchange may bring the order to this shard.
+    /// Adds an exchange's units to an order. Creates the order if it is new to this shard.
     fn take(
         &mut self,
         order: String,
