@@ -1,5 +1,5 @@
-//! `qiang config`: reads and changes the cluster configuration, which takes effect on every node
-//! within a second, and validates a node's configuration file.
+//! `qiang config`: reads and changes the cluster configuration, and validates a node's
+//! configuration file. A change to the cluster configuration reaches every node within a second.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,4 @@
-//! Rewrites a node's error for the command that caused it, so that it names flags and not JSON
-//! fields.
+//! Rewrites a node's error message so that it names the command's flags instead of JSON fields.
 //!
 //! Invariant: a field is replaced only by an argument that the command has. The error code, and
 //! every word that the user typed, stay as they are.
@@ -25,8 +24,8 @@ const RENAMED: [(&str, &[&str]); 10] = [
     ("original_cents", &["original-price"]),
 ];
 
-/// Replacements for advice in API errors: the API's wording, the flag that replaces it, and the
-/// words to put before that flag.
+/// Replacements for advice in API errors. Each entry has the text to replace, the flag to name
+/// instead, and a prefix for that flag.
 const ADVICE: [(&str, &str, &str); 3] = [
     ("send \"refund\": true", "refund", "add "),
     ("?promotion_id=", "promotion", ""),
@@ -91,7 +90,7 @@ impl Call<'_> {
         for piece in rest.split_inclusive(' ') {
             let word = piece.trim_end_matches([' ', ',', ':', ';']);
             let is_typed = |argument: &OsString| argument.to_string_lossy().contains(word);
-            // A field such as `title` cannot be distinguished from an ordinary word.
+            // Replace only names with an underscore. A name such as `title` may be a normal word.
             let is_field = word.contains('_') && !self.arguments.iter().any(is_typed);
             let name = self.name_of(word).filter(|_| is_field);
             out.push_str(name.as_deref().unwrap_or(word));
@@ -128,7 +127,7 @@ impl Call<'_> {
         }
     }
 
-    /// The argument with one of these names that the user gave, or else the first that exists.
+    /// Finds an argument by any of `names`. Prefers one that the user gave, then the first.
     fn argument(&self, names: &[&str]) -> Option<&Arg> {
         let named = |name: &&str| {
             let mut all = self.command.get_arguments();

@@ -1,7 +1,7 @@
 //! Prints data on stdout, as the server's JSON or as borderless tables.
 //!
 //! Invariant: control characters from untrusted input never reach a terminal. A closed stdout pipe
-//! is not an error: it ends a command whose only job is to print, and any other command continues.
+//! is not an error. A command that only prints then exits, and any other command continues.
 
 use std::io::{self, ErrorKind, IsTerminal, StdoutLock, Write};
 

@@ -78,7 +78,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.read(true).append(true).create(true).mode(0o640);
     let mut file = options.open(path)?;
-    // Reading it as UTF-8 also rejects a UTF-16 file, which the appended line would damage.
+    // Read the file as UTF-8. This fails for a UTF-16 file, which appending would damage.
     let mut present = String::new();
     file.read_to_string(&mut present)?;
     let is_at_line_start = present.is_empty() || present.ends_with('\n');

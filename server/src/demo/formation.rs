@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the first progress message, and between later ones.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
-/// The demo fails after this many refused requests to add a node. Earlier refusals are retried,
-/// because the cluster also refuses a new node that merely responds slowly.
+/// The demo fails after this many refused requests to add a node. It retries until then, because
+/// the cluster may refuse a healthy node that responds slowly.
 const REFUSALS_MAX: u32 = 10;
 
 /// Starts every node. Nodes without data join through the first node, so it must be running first.

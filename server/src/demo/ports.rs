@@ -33,8 +33,8 @@ impl ReservedPort {
     }
 }
 
-/// Reports a port in use before a node fails on it. Another process may still take the port after
-/// this check.
+/// Fails if the port is in use, so that the error appears before a node starts. Another process may
+/// still take the port after this check.
 pub(super) fn check_free(address: SocketAddr) -> Result<(), Failure> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),

@@ -4,7 +4,7 @@ use qiang_programs::client::Client;
 use qiang_programs::program::Failure;
 use serde_json::{Value, json};
 
-/// One promotion of each kind. `phone` and `case`, the cart example, are on different shards.
+/// One promotion of each kind. `phone` and `case` are on different shards, for the cart example.
 fn samples(now: jiff::Timestamp) -> Vec<Value> {
     let later = |seconds: i64| {
         let time = now.saturating_add(jiff::SignedDuration::from_secs(seconds));
@@ -32,8 +32,8 @@ fn samples(now: jiff::Timestamp) -> Vec<Value> {
 pub(super) async fn create_samples(client: &Client) -> Result<(), Failure> {
     for body in samples(jiff::Timestamp::now()) {
         match client.post("/v1/promotions", Some(&body)).await {
-            // A refusal means that an earlier demo on this data created the promotion with other
-            // times.
+            // A refusal is harmless. It means that an earlier demo already created the promotion in
+            // this data directory, with different times.
             Ok(_) | Err(Failure::Refused(_)) => {}
             Err(failure) => return Err(failure),
         }

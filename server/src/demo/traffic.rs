@@ -107,7 +107,7 @@ async fn send_batch(client: &Client, buyers: &mut SimulatedBuyers) -> Result<(),
 /// Decides the buyers' requests, without any IO.
 struct SimulatedBuyers {
     random: SmallRng,
-    /// Part of every id, so that a demo on existing data places new orders.
+    /// A random part of every id, so that a demo on existing data does not reuse order ids.
     run_id: u32,
     tick: u32,
     orders: u64,

@@ -53,10 +53,10 @@ pub(crate) async fn run(args: &ExportArgs, session: &mut Session) -> Result<(), 
 struct Gaps {
     /// Whether the oldest flows of any shard have been deleted.
     begins_late: bool,
-    /// The time from which the export is complete: the latest start time of any truncated shard.
+    /// The export is complete from this time on. Each truncated shard starts at or before it.
     complete_from: Option<Time>,
     missing: Vec<Missing>,
-    /// For each shard whose log has lost its end: the shard, and its last exported cursor.
+    /// The shards whose newest flows are lost, each with its last exported cursor.
     ends: Vec<(u16, u64)>,
     is_damaged: bool,
 }

@@ -1,4 +1,4 @@
-//! Prints what a comparison of counters and flows found, for `verify` and `rebuild` alike.
+//! Prints the result of comparing counters with flows. Used by both `verify` and `rebuild`.
 
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;

@@ -220,8 +220,8 @@ fn no_colour() -> bool {
 /// File descriptors reserved for peer connections, tables, logs and snapshots.
 const RESERVED_FILE_DESCRIPTORS: u64 = 2_048;
 
-/// Raises the open-file limit to its maximum, and lowers `http.connections_max` if needed to keep
-/// the reserve free. A node that cannot open its next log file stops.
+/// Raises the open-file limit to its maximum. If needed, lowers `http.connections_max` so that
+/// `RESERVED_FILE_DESCRIPTORS` stay free. A node stops if it cannot open its next log file.
 fn raise_file_limit(config: &mut NodeConfig) {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -246,8 +246,8 @@ fn raise_file_limit(config: &mut NodeConfig) {
     }
 }
 
-/// Disables transparent huge pages. The allocator requests them, which keeps megabytes of mostly
-/// unused memory resident. Call this before starting threads, so that it applies to all of them.
+/// Disables transparent huge pages. The allocator requests them, and they keep megabytes of mostly
+/// unused memory resident. Call this before starting threads, so that it applies to every thread.
 #[cfg(target_os = "linux")]
 fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {

@@ -18,8 +18,8 @@ use crate::cli::progress::{Progress, Stage};
 use crate::cli::stalls::Stalls;
 use crate::cli::values::Prompt;
 
-/// The time limit for counting the orders of one state, which the confirmation prompt shows. If the
-/// time runs out, the prompt shows the count as "at least".
+/// The confirmation prompt shows the number of orders in each state. Counting one state stops after
+/// this time, and the prompt then says "at least".
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]

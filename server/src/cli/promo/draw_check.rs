@@ -29,12 +29,12 @@ pub(super) struct DrawCheck {
     pub(super) is_drawn: bool,
     /// The rank and the quantity of each waiting order.
     waiting: HashMap<String, (Rank, u64)>,
-    /// The waiting orders of each quantity, in the order of their ranks.
+    /// The waiting orders, grouped by quantity and sorted by rank.
     by_quantity: BTreeMap<u64, BTreeSet<(Rank, String)>>,
     late_entries: u64,
     /// The ranks of all entries of the draw.
     entries: Vec<Rank>,
-    /// The entries of the draw that were served, in the sequence in which they were served.
+    /// The draw entries served so far, in the sequence of their grants.
     served: Vec<(Rank, String)>,
     /// The ids of the orders that were moved to the front, once for each move.
     pub(super) moved: Vec<String>,
@@ -151,8 +151,8 @@ impl DrawCheck {
         let Some((rank, quantity)) = self.leave(order_id) else {
             return;
         };
-        // Only entries of the same or a smaller quantity must be served first. A larger entry may
-        // have been skipped because too few units were free.
+        // Check only against entries that want at most as many units. A larger entry may rank
+        // higher and still be skipped, because too few units were free.
         let fitting = self.by_quantity.range(..=quantity);
         let first = fitting.filter_map(|(_, orders)| orders.first()).min();
         if let Some((_, skipped)) = first.filter(|(other, _)| *other < rank) {

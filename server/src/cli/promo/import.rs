@@ -1,8 +1,7 @@
 //! `qiang promo import`: creates or updates promotions from a spreadsheet or from JSON.
 //!
-//! Invariant: nothing from a spreadsheet is created before all its rows have been checked and
-//! shown. Without `--skip-bad`, one refused row holds back all of them. JSON lines are independent
-//! of each other.
+//! Invariant: all rows of a spreadsheet are checked and shown before any promotion is created. If a
+//! row is refused, no row is imported, unless `--skip-bad` is given. JSON lines are independent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -31,7 +30,7 @@ use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
 
-/// The maximum size of a file that is read into memory. Only JSON lines can be longer.
+/// The maximum size of a file that is read into memory. Only an NDJSON file may be larger.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The preview keeps all rows in memory.
@@ -116,8 +115,8 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     tally.end(mode, args.skip_bad)
 }
 
-/// Reads a file. Its rows may depend on the cluster's channels or on existing promotions. If so,
-/// fetches those and reads the file again.
+/// Parses a file. Some rows depend on the cluster's channels or on existing promotions. If the file
+/// has such rows, fetches that data and parses the file again.
 async fn read_file(
     file: &[u8],
     options: &SheetOptions,
@@ -138,8 +137,8 @@ async fn read_file(
     sheets::read(file, &informed)
 }
 
-/// The cluster's channels. `None` if the configuration cannot be read, which some roles may not do.
-/// The node then checks the channel names in its dry run.
+/// The cluster's channels. `None` if the configuration cannot be read, for example because the
+/// token's role forbids it. The node then checks the channel names in its dry run.
 async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     let config: Value = client.get("/v1/config").await.ok()?.json().ok()?;
     let names = config["channels"].as_array().into_iter().flatten();
@@ -147,8 +146,8 @@ async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     Some(channels.collect())
 }
 
-/// Fetches the existing promotions for rows that have a date without a year. Stops at the first
-/// failed request, and leaves it to the dry run to report the failure.
+/// Fetches the existing promotion of each row that has a date without a year. Stops silently at the
+/// first failed request, because the later dry run reports the failure.
 async fn existing(rows: &[Row], client: &Client) -> HashMap<String, Value> {
     let mut existing = HashMap::new();
     for id in rows.iter().filter_map(Row::id_if_year_is_assumed) {
@@ -261,8 +260,8 @@ async fn import_sheet(
     if sends && prompt.has_person() {
         prompt.confirm(&question(&tally, sheet.rows.len(), has_unread))?;
     }
-    // A saved mapping would ignore all content that was not read in this run. So the mapping is not
-    // saved if the import is refused.
+    // A saved mapping suppresses the warnings about content that this run did not read. So do not
+    // save it if the import is refused.
     if !is_held_back {
         args.save_mapping(sheet.mapping)?;
     }
@@ -313,7 +312,7 @@ async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Fa
         .collect::<Vec<_>>()
         .join("\n");
     let mut valid = valid.into_iter();
-    // The number of updates that the node accepts but `Row::record` refuses.
+    // Counts updates that pass the node's dry run, but that `Row::record` then refuses locally.
     let mut withheld = 0;
     let note = |result: &LineResult, _: &str| {
         let surplus =

@@ -109,8 +109,8 @@ pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone
     changes.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// Lists the parts of the file that are not imported, on stderr. Returns whether there is content
-/// that the user has not chosen to leave out.
+/// Lists the parts of the file that are not imported, on stderr. Returns whether any content was
+/// left out without the user asking for it.
 pub(super) fn print_left_out(sheet: &Sheet) -> bool {
     let columns = sheet.ignored.iter();
     let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));

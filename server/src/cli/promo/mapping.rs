@@ -76,8 +76,8 @@ impl MappingArgs {
         serde_json::from_str(&text).map_err(|error| invalid(format!("it is not valid: {error}")))
     }
 
-    /// Writes the file that `--save-mapping` names, if any. An existing file is replaced only if it
-    /// is a mapping or empty, so that swapped arguments cannot destroy the spreadsheet.
+    /// Writes the file that `--save-mapping` names, if any. Replaces an existing file only if it is
+    /// a mapping or empty. So naming the spreadsheet by mistake cannot destroy it.
     pub(super) fn save(&self, mapping: &Mapping) -> Result<(), Failure> {
         let Some(path) = &self.save_mapping else {
             return Ok(());

@@ -153,8 +153,8 @@ fn distance(seconds: i64) -> String {
     }
 }
 
-/// Asks an interactive user to confirm likely mistakes in a promotion. Skips warnings that already
-/// applied `before` the change.
+/// Asks an interactive user to confirm likely mistakes in a promotion. For an update, `before` is
+/// the old promotion, and warnings that already applied to it are skipped.
 pub(super) fn ask_about(
     promotion: &Value,
     before: Option<&Value>,

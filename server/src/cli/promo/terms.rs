@@ -22,7 +22,7 @@ use crate::cli::values::read_json;
 /// A payment timeout or a period below this value was probably meant in another unit.
 const PLAUSIBLE_MS_MIN: u64 = 1000;
 
-/// The flags of both commands that the table of fields does not declare.
+/// The flags that `create` and `update` share, apart from the generated `FieldFlags`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("prices").multiple(true)
     .args(["price", "original_price", "promotion_cents"]))]
@@ -62,8 +62,8 @@ pub(super) struct TermsArgs {
     currency: Option<String>,
 }
 
-/// The arguments that conflict with `--file`: all others of `promo create`. clap's `exclusive`
-/// would also reject the common options, even those from the environment.
+/// The arguments that conflict with `--file`: all other arguments of `promo create`. clap's
+/// `exclusive` is not used, because it also rejects the common options, even from the environment.
 fn in_the_file() -> Vec<Id> {
     let command = FieldFlags::<true>::augment_args(Command::new("create"));
     let command = TermsArgs::augment_args(command);
@@ -112,7 +112,7 @@ pub(crate) struct UpdateArgs {
 }
 
 impl TermsArgs {
-    /// Whether the flags give only a part of the price, or leave its currency open.
+    /// Whether the current price may be needed to fill in an omitted price or currency.
     pub(super) fn needs_current_price(&self) -> bool {
         self.has_amounts() || self.promotion_cents.is_some() && self.original_cents.is_none()
     }
@@ -122,8 +122,8 @@ impl TermsArgs {
         self.price.is_some() || self.original_price.is_some()
     }
 
-    /// The price fields from the flags. A price that is not given keeps its value from `before`.
-    /// The exception: if the original price equalled the sale price, it follows the new sale price.
+    /// Builds the price fields from the flags. An omitted price keeps its value from `before`.
+    /// However, if both prices were equal, an omitted original price is set to the new sale price.
     fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
         let mut price = json!({"currency": self.currency});
         let mut amounts = [self.promotion_cents, self.original_cents];
@@ -164,8 +164,8 @@ impl TermsArgs {
         Ok(Some(price))
     }
 
-    /// Adds these flags to `fields`, which holds the values of the `FieldFlags`. `before` is the
-    /// promotion that is changed or copied, or null.
+    /// Builds a request body from these flags and `fields`, the values of the `FieldFlags`.
+    /// `before` is the promotion that is changed or copied, or null.
     fn body(&self, fields: &Value, before: &Value) -> Result<Value, Failure> {
         warn_of_slips(fields);
         let mut body = fields.clone();
@@ -225,7 +225,7 @@ impl CreateArgs {
     }
 }
 
-/// Copies the terms of `model`. A new `start` shifts the end and the draw by the same duration.
+/// Copies the terms of `model`. If `start` is set, the end and the draw move with the start.
 fn duplicate(model: &Value, start: &Value) -> Value {
     let paths = Field::ALL.iter().map(|field| field.spec().path);
     let names = paths.filter_map(|path| path.split('.').next());

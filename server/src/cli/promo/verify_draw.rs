@@ -20,7 +20,7 @@ use super::path;
 use crate::cli::Session;
 use crate::cli::cells::{local_time, shown};
 
-/// The leader has reported the draw, but a follower's feed may lag. Wait this long for it.
+/// How long to wait for the draw to appear in the change feed, which may lag on a follower.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
 /// The binary search for the creation ends when its bounds are at most one log entry apart.
@@ -99,8 +99,8 @@ fn invalid(id: &PromotionId, fault: &str) -> Failure {
     Failure::Check(format!("the draw of promotion {id} is not valid: {fault}"))
 }
 
-/// Applies the promotion's changes to a check. `start` creates the check from the commitment that
-/// the promotion had at its creation.
+/// Replays the promotion's changes into a `DrawCheck`. `start` creates that check, and receives the
+/// commitment from the promotion's creation event.
 async fn replay(
     client: &Client,
     id: &PromotionId,
@@ -136,7 +136,7 @@ async fn replay(
             return Ok(check);
         }
         if check.is_none() && after > 0 {
-            // A clock went back, and the search by time has missed the creation.
+            // The search by time missed the creation, as a clock was set back. Read from the start.
             after = 0;
             reader = reader_after(after);
         } else if page.changes().len() > 0 || wait.is_zero() {

@@ -89,9 +89,9 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
     done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// Counts how many of its planned shards `node` already leads. Normally the plan gives it all
-/// shards. Only in an older cluster with several logs may it get fewer. Fails if `node` is no
-/// longer the planned leader of `shard`.
+/// Counts the shards that `node` should lead and already leads. Normally it should lead all shards;
+/// only an older cluster with several logs splits them. Fails if `node` is no longer the planned
+/// leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
@@ -113,8 +113,8 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
     let Session { client, out, .. } = session;
     let dc = &args.dc;
     let before = client.cluster(false).await?;
-    // If the command is run again, the desired state needs no change. The command may still have to
-    // wait for the move.
+    // An earlier run may already have changed the desired state. In that case, only wait for the
+    // move to finish.
     let revision = if is_move_planned(&before, dc) {
         before.revision
     } else {
@@ -187,8 +187,8 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
     )
 }
 
-/// Describes the planned moves and any current problems. Moves are computed from the desired state
-/// alone, which does not record which nodes are reachable or currently lead.
+/// Describes the planned moves and any current problems. The moves alone would hide problems: they
+/// come from the desired state, which does not record which nodes are reachable or leading.
 pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
     let away = view.nodes.iter().filter(|node| node.is_absent());
     let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
@@ -236,8 +236,8 @@ fn plan(moves: &[MoveJson]) -> String {
         ]
     };
     let mut rows: Vec<_> = moves.iter().map(row).collect();
-    // A node reports a move of the shared log once per shard. An older cluster may have several
-    // logs, which move independently.
+    // The node reports the same move for every shard of the shared log, so merge those rows. Keep
+    // them if they differ, which happens in an older cluster with several logs.
     let shards = usize::from(SHARDS);
     let alike = |rows: &[Vec<String>]| rows.iter().all(|row| row[1..] == rows[0][1..]);
     if rows.get(..shards).is_some_and(alike) {

@@ -177,8 +177,8 @@ async fn observer_of_removal(node: u64, client: &Client) -> Result<Client, Failu
     Ok(client)
 }
 
-/// Counts the groups that a node has left. The count is complete only once the desired state no
-/// longer lists the node.
+/// Counts the groups that a node has left. While the desired state still lists the node, the count
+/// stays below the total.
 pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
     let holds = |group: &&GroupView| group.voters.contains(&node) || group.learners.contains(&node);
     let total = view.groups_count();

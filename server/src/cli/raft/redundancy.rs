@@ -11,7 +11,7 @@ use qiang_raft::WITNESS_DC;
 
 use crate::cli::cells::local_time;
 
-/// A certificate is reported this long before it expires. Automatic renewals come earlier.
+/// Warn this long before a certificate expires. Automatic renewal would have replaced it by then.
 const EXPIRES_SOON: SignedDuration = SignedDuration::from_hours(14 * 24);
 
 /// A sink counts as stalled after this long without progress, as in the alert `QiangSinkStalled`.
@@ -64,9 +64,9 @@ fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
     })
 }
 
-/// The data centre that has a majority of the voters. Reported only if the cluster has two data
-/// centres, or has lost one. If `removed` is given, that node is left out, and an eligible learner
-/// in its data centre is assumed to replace it as a voter.
+/// The data centre that has a majority of the voters. Always `None` if the cluster has only one
+/// data centre and has never lost one. With `removed`, predicts the result after removing that
+/// node. An eligible learner in the same data centre is assumed to replace it as a voter.
 pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Option<String> {
     let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
     for node in &view.nodes {

@@ -2,7 +2,7 @@
 //! creates a new cluster from that file.
 //!
 //! Invariant: a backup gets its final name only after it is fully verified and synced to disk. A
-//! failure before that leaves no file behind. A backup never replaces that of another cluster.
+//! failure before that leaves no file behind. Another cluster's backup is never overwritten.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
@@ -160,9 +160,8 @@ async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
     ))
 }
 
-/// Renames `file` if it is a backup of a different cluster than the backup `new`. This protects
-/// against the loss of all disks: a scheduled backup of the new, empty cluster would otherwise
-/// replace the only copy of the orders.
+/// Renames `file` if it is a backup of a different cluster than `new`. After all disks are lost, a
+/// new, empty cluster may start. Its scheduled backup must not replace the only copy of the orders.
 fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
     let old = file.is_file().then(|| Reader::begin(File::open(file)?));
     let Some(Ok(old)) = old else {
@@ -231,9 +230,9 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     out.table(&columns, &shards.collect::<Vec<_>>())
 }
 
-/// Lists each log in the backup once, with its name and the first group that uses it. The log's
-/// position and size can be read from that group. An old backup may have several shard logs, which
-/// are named by number.
+/// Lists each log in the backup once, with its name and the first group that uses it. That group
+/// records the log's position and size. An old backup may have several shard logs, which are named
+/// by number.
 fn logs(contents: &Contents) -> impl Iterator<Item = (String, &GroupContents)> {
     let cuts = &contents.header.cuts;
     cuts.iter().filter_map(|cut| {

@@ -61,8 +61,8 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
             }
         }
     }
-    // Check for split brain before the quorum. Nodes that fenced themselves after a split brain
-    // also have no quorum, and that error would hide the cause.
+    // Check for split brain first. Nodes that fenced themselves after a split brain have no quorum
+    // either, and the quorum error would hide the real cause.
     check_split_brain(&view)?;
     check_not_diverged(&view)?;
     check_quorum(&view)

@@ -13,8 +13,8 @@ use crate::cli::progress::{Progress, Stage};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The wait fails after this long without progress. A failover takes about a second, and a snapshot
-/// transfer makes progress continuously.
+/// The wait fails after this long without progress. Normal pauses are much shorter: a failover
+/// takes about a second, and a snapshot transfer makes progress continuously.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Polls the cluster until `judge` reports completion, and returns the final view. `revision` is
