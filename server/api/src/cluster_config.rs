@@ -14,14 +14,14 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 
-/// Minimum retention: one minute, in milliseconds. With less, an order could be purged while a
+/// Minimum retention: one minute, in milliseconds. A shorter retention could purge an order while a
 /// client is still retrying its grab, confirmation or cancellation.
 pub const RETENTION_MS_MIN: u64 = 60_000;
 
 /// Longest retention, ten years of 365 days in milliseconds.
 pub const RETENTION_MS_MAX: u64 = 10 * 365 * DAY_MS;
 
-/// Most grabs in flight that can be configured; each holds a few kilobytes.
+/// The highest allowed `grab_concurrency`. Each grab in flight uses a few kilobytes.
 pub const GRAB_CONCURRENCY_MAX: u32 = 1_000_000;
 
 /// Maximum number of attempts per window: 2⁵³ − 1, the largest integer that every JSON parser
@@ -36,8 +36,8 @@ const DAY_MS: u64 = 24 * 3_600_000;
 pub struct ClusterConfig {
     /// Maximum number of grabs in flight per node. Further grabs are refused with `overloaded`.
     pub grab_concurrency: u32,
-    /// The rate limit of promotions that have none of their own. If absent, attempts are counted
-    /// but not limited.
+    /// The default rate limit, for promotions that set none. If it is absent, their grab attempts
+    /// are counted but not limited.
     #[serde(deserialize_with = "strict_rate")]
     pub rate: Option<Rate>,
     /// Load shedding: whether `grab_concurrency` and all rate limits are lowered to
@@ -50,8 +50,8 @@ pub struct ClusterConfig {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<String>,
     /// How long a closed order is retained, in milliseconds. For a paid order, this period starts
-    /// when its promotions have ended. If one of a returned order's promotions is still on sale,
-    /// that order is retained for at least a day.
+    /// when its promotions have ended. A returned order is retained for at least a day if any of
+    /// its promotions is still on sale.
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
@@ -178,8 +178,8 @@ impl ClusterConfig {
     }
 }
 
-/// Deserializes a rate strictly. The engine's `Rate` is a storage format that also accepts unknown
-/// fields and the array form, and a configuration must allow neither.
+/// Deserializes a rate strictly. The engine's `Rate` is a storage format, so it accepts unknown
+/// fields and JSON arrays. A configuration must reject both.
 fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -1,5 +1,5 @@
-//! The types of the public API, which the node, the programs and the command line share: routes,
-//! requests, responses and errors. Nothing here reads a node's state.
+//! The types of the public API: routes, requests, responses and errors. The node, the programs and
+//! the command line share them. Nothing here reads a node's state.
 
 pub mod cluster_config;
 pub mod fields;

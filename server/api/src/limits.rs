@@ -7,8 +7,8 @@ pub const BATCH_GRABS_MAX: usize = 8192;
 pub const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of lines in one import. This limit is part of the public API, and equals the
-/// limit for a batch of grabs. The body size limit alone would allow a much larger response,
-/// because the result of a short line is longer than the line itself.
+/// limit for a batch of grabs. It bounds the size of the response. The body size limit is not
+/// enough for that, because a short line produces a result that is longer than the line.
 pub const IMPORT_LINES_MAX: usize = 8192;
 
 /// The highest price in minor units: 2⁵³ − 1, which every JSON parser represents exactly.

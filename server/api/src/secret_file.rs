@@ -5,8 +5,9 @@ use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_8};
 
-/// Reads a text file without its byte-order mark. Windows editors put an invisible mark in front of
-/// UTF-8, and `>` in Windows PowerShell writes UTF-16. The mark must not become part of a secret.
+/// Reads a text file and removes its byte-order mark, so that the mark does not become part of a
+/// secret. Windows editors put this invisible mark in front of UTF-8 text. UTF-16 is accepted too,
+/// because `>` in Windows PowerShell writes it.
 pub fn read(path: &Path) -> io::Result<String> {
     let bytes = std::fs::read(path)?;
     let (encoding, start) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));

@@ -84,8 +84,8 @@ impl TokenSource {
         })
     }
 
-    /// Reads and validates a node's tokens. A file may be empty, so that its last token can be
-    /// revoked.
+    /// Reads and validates a node's tokens. An empty file is allowed, so that an operator can
+    /// revoke the last token in a file.
     fn load(&self) -> Result<Vec<String>, TokenError> {
         let tokens = self.read_all()?;
         for token in &tokens {
@@ -98,7 +98,7 @@ impl TokenSource {
     }
 }
 
-/// Reads the lines of a token file with their numbers, except empty lines and comments.
+/// Returns the lines of a token file, each with its line number. Skips empty lines and comments.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -231,7 +231,8 @@ impl From<UnparsedTokens> for TokenList {
     }
 }
 
-/// Serializes to one string that shows file paths, and a placeholder for each literal token.
+/// Serializes to one comma-separated string. File paths are shown, and each literal token is
+/// replaced by a placeholder.
 impl Serialize for TokenList {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let shown: Vec<String> = self.0.iter().map(ToString::to_string).collect();

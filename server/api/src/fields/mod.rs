@@ -23,22 +23,25 @@ pub use table::Field;
 pub struct Spec {
     /// The public name, as `--column` takes it.
     pub name: &'static str,
-    /// The path of the value in a promotion, such as `limits.per_pin`. It is empty for a
-    /// spreadsheet column that only completes another column.
+    /// The path of the value in a promotion's JSON, such as `limits.per_pin`. It is empty for a
+    /// spreadsheet column that only supplements another column, such as `start_date`.
     pub path: &'static str,
     pub form: Form,
     /// The label in the console, in English and in Chinese.
     pub labels: [&'static str; 2],
-    /// The text below a limit's input in the console, in English and in Chinese.
+    /// The hint that the console shows below a limit's input box, in English and in Chinese.
     pub hints: Option<[&'static str; 2]>,
     pub flag: Option<Flag>,
-    /// The Chinese heading in an export. The English one is the name.
+    /// The Chinese column heading in an export. The English heading is `name`.
     pub chinese_heading: &'static str,
-    /// The other headings that an import accepts: in lower case, without punctuation, and separated
-    /// by spaces. If two columns name one field, the import reads the one whose heading is listed
-    /// first. For example, it prefers 活动库存 to the warehouse's 库存. The export's headings rank first,
-    /// unless they also appear in this list. For a duration, the list must include the field's name
-    /// followed by `ms`, because an export uses that heading.
+    /// Further column headings that an import accepts for this field. They are in lower case, have
+    /// no punctuation, and are separated by spaces.
+    ///
+    /// If two columns name this field, the import reads the column whose heading is listed first.
+    /// For example, it prefers 活动库存 (sale stock) to 库存 (warehouse stock). `name` and
+    /// `chinese_heading` rank before the whole list, unless they are listed here too.
+    ///
+    /// A duration field must list its name followed by `ms`, because an export uses that heading.
     pub other_headings: &'static str,
 }
 
@@ -53,7 +56,8 @@ pub enum Form {
     Money,
     Currency,
     Channels,
-    /// A purchase limit. The string lists the words for its scope, such as 人 in `2件/人`.
+    /// A purchase limit. The string lists the words that can name the limit's scope, such as 人
+    /// (person) in `2件/人`.
     Limit(&'static str),
     /// A number between these inclusive bounds.
     Count(u64, u64),
@@ -114,7 +118,7 @@ impl Field {
         }
     }
 
-    /// Maps a time field to the column that can hold its date. Other fields stay the same.
+    /// Maps `Start` and `End` to their separate date columns. Returns any other field unchanged.
     #[must_use]
     pub fn day(self) -> Field {
         match self {
@@ -137,9 +141,9 @@ impl Field {
     }
 }
 
-/// If the price, the list size or the draw time is null, sets the whole enclosing object to null.
-/// If another field of that object has a value, the body is contradictory. It then stays unchanged,
-/// and the node rejects it.
+/// Turns `{"draw": {"at": null}}` into `{"draw": null}`, which removes the draw. It does the same
+/// for a null sale price or waiting list size. If another field of the same object still has a
+/// value, the request is contradictory. That object stays unchanged, so the node rejects it.
 pub fn collapse_removals(body: &mut Value) {
     for field in [Field::Price, Field::WaitingList, Field::DrawAt] {
         let (object, name) = field.spec().path.split_once('.').expect("these are nested");

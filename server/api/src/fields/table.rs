@@ -13,7 +13,7 @@ use crate::cluster_config::{ATTEMPTS_MAX, RETENTION_MS_MAX};
 /// Declares one variant of `Field` for each entry.
 macro_rules! fields {
     ($($field:ident: $spec:expr;)*) => {
-        /// A field of a promotion, or a spreadsheet column that completes one.
+        /// A field of a promotion, or a spreadsheet column that supplements such a field.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Field { $($field),* }
 
@@ -71,7 +71,7 @@ fields! {
     PerIp: field("per_ip", "limits.per_ip", Limit("ip"), ["Limit per IP address", "每 IP 限购"])
         .flag("per-ip", "UNITS", "Maximum units per IP address, over all its held and confirmed orders, or none")
         .column("每IP限购", "单ip限购 ip限购 限购每ip 每ip iplimit");
-    // The flags of a price depend on each other, so the command line declares them itself.
+    // The price flags depend on each other, so they are declared in the command line's own code.
     OriginalPrice: field("original_price", "price.original_cents", Money, ["Original price", "原价"])
         .column("原价", "商品原价 原價 日常价 划线价 市场价 吊牌价 零售价 日常售价 原售价 regularprice listprice \
             normalprice originalcents originalpricecents priceoriginalcents 常规售价 建议零售价 rrp msrp \

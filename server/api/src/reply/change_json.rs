@@ -1,8 +1,8 @@
 //! Serializes the events of `GET /v1/changes`.
 //!
-//! Invariant: an order event of one type always has the same fields. A fact that the log lacks is
-//! `null`. Only the fields about money, waiting lists, pools, keys and exchanges are omitted if
-//! unused.
+//! Invariant: all order events of one type have the same fields. A value that the log does not
+//! contain is written as `null`. The exceptions are the fields about money, waiting lists, pools,
+//! keys and exchanges, which are omitted if unused.
 
 use std::net::IpAddr;
 
@@ -30,7 +30,7 @@ pub struct FeedLineJson {
     #[serde(rename = "type")]
     pub kind: String,
     pub at: Time,
-    /// Only a flow has it.
+    /// The log index. Flows have this field, and changes do not.
     pub index: Option<u64>,
     pub promotion_id: Option<String>,
     pub order_id: Option<String>,
@@ -49,7 +49,7 @@ struct ChangeEventJson<'a> {
     #[serde(rename = "type")]
     kind: &'static str,
     at: Time,
-    /// The name of the token, if the change is audited.
+    /// The name of the token that made the change. Set only for audited changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<&'a str>,
     #[serde(flatten)]

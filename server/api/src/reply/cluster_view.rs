@@ -1,4 +1,4 @@
-//! The responses of `/v1/cluster` and its sub-routes, and the facts that follow from them.
+//! The responses of `/v1/cluster` and its sub-routes, with methods that interpret them.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +18,12 @@ pub struct ClusterView {
     /// The responding node.
     pub told_by: u64,
     pub nodes: Vec<NodeView>,
-    /// The numbers of removed nodes that have not been reused.
+    /// The numbers of removed nodes. A number that has been reused is not listed.
     pub removed: Vec<u64>,
     pub shards: Vec<GroupView>,
     pub meta: GroupView,
-    /// Set if the responding node has detected a split brain. It names a node of the other cluster,
-    /// which was recovered from the same data as this one.
+    /// Set if the responding node has detected a split brain: two clusters that were recovered from
+    /// the same data. It names a node of the other cluster.
     pub second_life: Option<SecondLifeView>,
     #[serde(default)]
     pub sinks: Vec<SinkView>,
@@ -192,7 +192,7 @@ impl ClusterView {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// A notice if node `id` is unavailable and therefore cannot take over the leadership.
+    /// Returns a warning message if node `id` is unavailable, because it cannot become leader then.
     pub fn absence_of_leader(&self, id: u64) -> Option<String> {
         let node = self.node(id).filter(|node| node.is_absent())?;
         Some(format!(
@@ -223,7 +223,7 @@ impl NodeView {
 }
 
 impl GroupView {
-    /// Whether both groups have the same members and leader, both actual and planned.
+    /// Whether the two groups have the same actual and planned members and leader.
     fn has_same_membership(&self, other: &Self) -> bool {
         (self.leader, self.planned_leader) == (other.leader, other.planned_leader)
             && (self.has_quorum, self.changing) == (other.has_quorum, other.changing)
@@ -236,7 +236,8 @@ impl GroupView {
         self.shard.is_none()
     }
 
-    /// Whether the leader has lost its quorum. Followers still connected to it cannot know this.
+    /// Whether the leader has lost its quorum. A follower that is still connected to the leader
+    /// cannot detect this.
     pub fn is_led_without_quorum(&self) -> bool {
         self.leader.is_some() && self.has_quorum == Some(false)
     }

@@ -160,9 +160,9 @@ pub(super) struct GrantedJson<'a> {
     cart: Option<CartJson<'a>>,
 }
 
-/// One shard's part of an order that spans several shards. The order's first promotion determines
-/// its first (`home`) shard. In logs of older versions, a sub-order was tentative until the first
-/// shard committed (`sealed`) the order.
+/// One shard's part (sub-order) of an order that spans several shards. The shard of the order's
+/// first promotion is its first (`home`) shard. In logs of older versions, a sub-order stayed
+/// tentative until the first shard committed the order with a `sealed` flow.
 #[derive(Debug, Serialize)]
 struct CartJson<'a> {
     try_id: Hex,
@@ -239,7 +239,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// If the record serves a waiting order, `served` is that order's grant.
+/// If `record` grants units to an order from a waiting list, `served` is that grant.
 fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowBody<'a> {
     match record {
         FlowRecord::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),

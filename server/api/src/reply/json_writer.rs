@@ -1,9 +1,10 @@
-//! A JSON serializer for the responses of a sale, which consist mostly of constant field names.
-//! serde_json scans each name for escapes on every call. Here a name is inlined into its view's
-//! `Serialize` code, so writing it takes only a few store instructions.
+//! A fast JSON serializer for the responses of a sale. These responses consist mostly of constant
+//! field names. serde_json scans each name for characters to escape on every call. This serializer
+//! is inlined into each view's `Serialize` code, so writing a name takes only a few store
+//! instructions.
 //!
-//! Invariant: the output equals that of serde_json. If a value contains a type that no view uses,
-//! such as a float, serde_json writes the whole value.
+//! Invariant: the output equals that of serde_json. Types that no view uses, such as floats, are
+//! not supported. If a value contains such a type, serde_json writes the whole value instead.
 
 #![expect(
     clippy::inline_always,
@@ -17,7 +18,7 @@ use serde::{Serialize, Serializer};
 
 const INFALLIBLE: &str = "writing to memory cannot fail, and all keys are strings";
 
-/// The longest field name that is written here.
+/// The longest field name that this serializer supports.
 const NAME_BYTES_MAX: usize = 32;
 
 /// Appends `value` as JSON.
@@ -80,8 +81,8 @@ impl Error for Unsupported {
 
 type Written = Result<(), Unsupported>;
 
-/// Writes one value. Each element of an array or object is followed by a comma, and the closing
-/// bracket replaces the last comma. So the writer needs no state.
+/// Writes one value. It puts a comma after each element of an array or object, and then replaces
+/// the last comma with the closing bracket. So it need not track which element is the first.
 struct JsonWriter<'a>(&'a mut Vec<u8>);
 
 impl JsonWriter<'_> {
@@ -107,7 +108,7 @@ impl JsonWriter<'_> {
     }
 }
 
-/// Defines methods of [`Serializer`] that convert a number and pass it on.
+/// Defines methods of [`Serializer`] that widen a number and call the method for the wider type.
 macro_rules! widened {
     ($($method:ident($from:ty) => $wider:ident;)*) => {$(
         #[inline]
@@ -126,7 +127,7 @@ macro_rules! unsupported {
     )*};
 }
 
-/// Serializes these shapes with serde_json, because no view uses them.
+/// Marks the data types that no view uses as unsupported, so that serde_json writes them.
 macro_rules! rare_shapes {
     () => {
         type SerializeTuple = Impossible<Self::Ok, Unsupported>;
@@ -244,7 +245,7 @@ impl Serializer for JsonWriter<'_> {
 
     #[inline]
     fn serialize_struct(self, name: &'static str, _: usize) -> Result<Self, Unsupported> {
-        // `RawValue` poses as a struct with a name that only serde_json understands.
+        // `RawValue` serializes as a struct with a special name that only serde_json understands.
         if name.starts_with('$') {
             return Err(Unsupported);
         }
@@ -324,9 +325,9 @@ impl SerializeStruct for JsonWriter<'_> {
     }
 }
 
-/// Copies a field name and returns its length. A view with a flattened part passes its field names
-/// as generic map keys. This serializer is small enough to be inlined, so those names remain
-/// compile-time constants.
+/// Copies a field name into a buffer and returns its length. A struct that uses `#[serde(flatten)]`
+/// passes its field names as generic map keys, which need a serializer. This serializer is small
+/// enough to be inlined, so the names remain compile-time constants.
 struct NameCopier<'a>(&'a mut [u8; NAME_BYTES_MAX]);
 
 impl Serializer for NameCopier<'_> {

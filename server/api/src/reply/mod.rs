@@ -1,8 +1,9 @@
 //! Responses, error documents and JSON views.
 //!
-//! The node writes these types, and the command line and the programs read them. A reader may run
-//! against an older or a newer node. So a field that the first release lacked is an `Option` or has
-//! `#[serde(default)]`, unknown fields are ignored, and states and reasons are strings, not enums.
+//! The node writes these types, and the command line and the programs read them. A reader may talk
+//! to an older or a newer node, so three rules apply. A field added after the first release is an
+//! `Option` or has `#[serde(default)]`. Unknown fields are ignored. States and reasons are strings,
+//! not enums.
 
 use std::borrow::Cow;
 

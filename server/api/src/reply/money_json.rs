@@ -25,7 +25,7 @@ pub struct TotalJson<'a> {
     pub refunded_cents: u64,
 }
 
-/// The amounts that one decision pays and refunds for one promotion.
+/// The amounts that one change records as paid and refunded for one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AmountJson<'a> {
     pub promotion_id: Text<'a>,
@@ -46,10 +46,12 @@ pub struct RefundJson<'a> {
 pub(super) struct FlowMoneyJson<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     amounts: Vec<AmountJson<'a>>,
-    /// If the flow changes or replaces refunds: the resulting refunds of this shard's order lines.
+    /// The refunds of the order's lines on this shard, after this flow. Present only if the flow
+    /// changes or replaces the refunds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refunds: Vec<RefundJson<'a>>,
-    /// The promotion's revenue at this flow. The amounts of later flows are added to it.
+    /// The promotion's total revenue as of this flow. To keep the total current, a consumer adds
+    /// the `amounts` of later flows.
     #[serde(flatten)]
     revenue: Option<RevenueJson<'a>>,
 }

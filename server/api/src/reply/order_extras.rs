@@ -46,19 +46,20 @@ impl<'a> PoolItemJson<'a> {
 pub struct LineJson<'a> {
     pub promotion_id: Text<'a>,
     pub quantity: u32,
-    /// Only the order's first shard knows it.
+    /// The quantity of the original grant. Only the order's first shard stores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub granted_quantity: Option<u32>,
     pub remaining: u64,
     pub price_cents: Option<u64>,
     pub currency: Option<Text<'a>>,
-    /// Only a priced item has it.
+    /// Set only for an item that has a price.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refunded_cents: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub added: Vec<AdditionJson<'a>>,
-    /// Whether the line counts towards `unpaid_per_pin`. True if it counts although it did not
-    /// expire with units. False if it does not count even after an expiry.
+    /// Overrides the default rule for `unpaid_per_pin`: a line counts if it still has units when
+    /// its order expires. `true` means that the line counts anyway, for example after a cancel.
+    /// `false` means that it never counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counts_as_unpaid: Option<bool>,
 }
@@ -81,7 +82,7 @@ impl<'a> LineJson<'a> {
         }
     }
 
-    /// One of the buyer's items.
+    /// Builds the view of an item that the buyer ordered, as opposed to a pool's line.
     pub(super) fn of_item(item: &'a OrderLine, order: &'a Order) -> Self {
         LineJson {
             added: order.additions_to(item).map(AdditionJson::from).collect(),

@@ -1,6 +1,7 @@
 //! The flows of orders that use waiting lists, pools, keys or exchanges.
 //!
-//! Invariant: they hold enough to restore the order. A key is shown only as its salted hash.
+//! Invariant: these flows contain enough data to restore the order. A key is shown only as its
+//! salted hash.
 
 use qiang_engine::order::{OrderExtras, OrderLine, OrderState};
 use qiang_engine::record::{GrantRecord, OrderReplaced, PlacedOrder};
@@ -19,11 +20,12 @@ pub(super) struct PlacedJson<'a> {
     grant: GrantedJson<'a>,
     #[serde(flatten)]
     entry: Option<ListEntryJson>,
-    /// The quantity that the grab requested, if the order was reduced while it waited. Only the
-    /// first shard has it.
+    /// The quantity that the grab originally requested. Set only if the order was reduced while it
+    /// waited, and only on the order's first shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     requested_quantity: Option<u32>,
-    /// False if the order was served as an offer, which never counts as unpaid. Otherwise absent.
+    /// `false` if the order never counts as unpaid, and absent otherwise. This applies to an offer:
+    /// an order that a waiting list has served with the list's own payment timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     counts_as_unpaid: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -95,15 +97,15 @@ pub(super) struct ExchangedJson<'a> {
     taken: Vec<FlowItemJson<'a>>,
     pin: Option<&'a Pin>,
     granted_at: Time,
-    /// A waiting order has a ticket instead.
+    /// The payment deadline. A waiting order has none, and has a `ticket` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pay_by: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ticket: Option<HexBytes<8>>,
     /// The lines on this shard afterwards.
     lines: Vec<LineJson<'a>>,
-    /// The order's lines on all shards. Only the first shard of a multi-shard order lists them, and
-    /// only its own lines have prices.
+    /// The order's lines on all shards. Only the first shard of a multi-shard order lists them. The
+    /// lines of the other shards have no prices here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     order_lines: Vec<LineJson<'a>>,
     /// The keys that the exchange added.

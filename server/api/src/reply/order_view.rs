@@ -31,7 +31,8 @@ pub struct OrderJson<'a> {
     pub closed_at: Option<Time>,
     pub reason: Option<Text<'a>>,
     pub confirmed_at: Option<Time>,
-    /// All refunds, including those in other currencies and those of items that were removed.
+    /// All refunds of the order. Unlike `items`, this also covers refunds in other currencies and
+    /// refunds for removed items.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
     #[serde(flatten)]

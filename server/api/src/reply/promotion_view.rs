@@ -1,7 +1,7 @@
 //! The JSON view of a promotion.
 //!
-//! Invariant: absent values are written as null. Terms that were added after the first release are
-//! omitted instead. The seed of a draw is shown only after the draw.
+//! Invariant: an unset value is written as null. The exception is a term that was added after the
+//! first release: it is omitted if unset. The seed of a draw is shown only after the draw.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -43,7 +43,8 @@ pub struct TermsJson<'a> {
     pub imported_quantity: Option<u64>,
 }
 
-/// The terms with which a promotion was created. A retried create request is compared with them.
+/// The original terms of a promotion. A repeated create request is compared with these terms to
+/// detect a retry.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CreatedTermsJson<'a> {
     #[serde(flatten)]
@@ -97,7 +98,8 @@ impl From<&Draw> for DrawJson {
     }
 }
 
-/// The limit that all callers share, and the limits for each caller. They have the same window.
+/// A promotion's rate limits. All callers share `attempts`, while `per_pin` and `per_ip` apply to
+/// each caller. All three use the same window.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RateJson {
     pub window_ms: u64,
@@ -149,8 +151,8 @@ pub struct LimitsJson<'a> {
     pub per_order: Option<u32>,
     pub per_pin: Option<u32>,
     pub per_ip: Option<u32>,
-    // Omitted when unset, for compatibility. Older clients know only the three limits above, and
-    // expect to read back exactly the `limits` object that they sent.
+    // The fields below are omitted when unset, for compatibility. Older clients know only the three
+    // limits above, and expect to read back exactly the `limits` object that they sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unpaid_per_pin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -282,8 +284,8 @@ impl<'a> PromotionJson<'a> {
     }
 }
 
-/// What a product page shows of a promotion. It may be public, so it omits limits, sales figures
-/// and the price of a sale that has not started.
+/// The view of a promotion for a product page. This view may be public, so it omits limits and
+/// sales figures. It also omits the sale price until the sale starts.
 #[derive(Debug, Serialize)]
 pub struct AvailabilityJson<'a> {
     promotion_id: &'a PromotionId,

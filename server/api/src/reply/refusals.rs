@@ -6,7 +6,8 @@ use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::Problem;
 
-/// Memory is freed by retention or by an operator, so a quick retry would only add load.
+/// The retry delay for `memory_full`. Only retention or an operator can free memory, so a quick
+/// retry would only add load.
 const MEMORY_FULL_RETRY_AFTER_MS: u64 = 10_000;
 
 impl From<Refusal> for Problem {
@@ -51,7 +52,7 @@ impl From<Rejection> for Problem {
     }
 }
 
-/// Puts the promotion, if there is one, in front of a detail.
+/// Prefixes the message `what` with the promotion id, unless that id is empty.
 fn detail_about(promotion: &str, what: &str) -> String {
     match promotion {
         "" => what.to_owned(),

@@ -1,6 +1,6 @@
 //! HTTP responses: status, body and the headers that the API defines.
 //!
-//! Invariant: every response that is not streamed has its complete body in memory, and therefore a
+//! Invariant: unless a response is streamed, its complete body is in memory, so it has a
 //! `Content-Length`.
 
 use http_body_util::Full;
@@ -20,7 +20,7 @@ use crate::Problem;
 /// restore.
 pub const HISTORY: &str = "qiang-history";
 
-/// The header that is set when a scan of flows reaches its limit. It has the cursor to resume from.
+/// The header with the cursor to resume from. It is set when a scan of flows reaches its limit.
 pub const NEXT: &str = "qiang-next";
 
 /// The header with the leader's address, set when the responding node is not the leader.

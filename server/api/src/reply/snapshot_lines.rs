@@ -43,7 +43,8 @@ pub struct SnapshotPromotionJson<'a> {
     pub closed: Option<Text<'a>>,
     pub closed_at: Option<Time>,
     pub created_terms: CreatedTermsJson<'a>,
-    /// False for a promotion from an earlier version, until it gets its `revenue_counted` flow.
+    /// False if an earlier qiang version created the promotion, and its `revenue_counted` flow has
+    /// not been written yet.
     #[serde(default)]
     pub revenue_counted: bool,
 }
@@ -65,7 +66,8 @@ pub struct SnapshotOrderJson<'a> {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
     pub items: Vec<LineJson<'a>>,
-    /// The stored lines of the items and of their pools. Omitted if `items` has all their facts.
+    /// The order's lines as the engine stores them, including the lines of pools. Omitted if they
+    /// would add no information to `items`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<LineJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -27,8 +27,8 @@ pub type Block = io::Result<Bytes>;
 pub enum ReplyBody {
     /// In memory.
     Buffered(Full<Bytes>),
-    /// Still being produced. An empty block marks the end. If the channel closes without one, the
-    /// body has failed.
+    /// Streamed while it is produced. An empty block marks the end. If the channel closes before
+    /// that block arrives, the body has failed.
     Streamed(mpsc::Receiver<Block>),
 }
 
@@ -93,8 +93,8 @@ pub fn stream(
     body
 }
 
-/// Forwards `body` until `stop` completes. The returned body then fails, and the producer of `body`
-/// stops as if the client had disconnected.
+/// Forwards the blocks of `body` to the returned channel. If `stop` completes first, the response
+/// is aborted, and the producer of `body` stops as if the client had disconnected.
 pub fn abort_on(
     stop: impl Future + Send + 'static,
     mut body: mpsc::Receiver<Block>,
@@ -118,7 +118,7 @@ pub fn abort_on(
     passed_on
 }
 
-/// Writes a streamed body in blocks. Writes block while the queue is full.
+/// Writes a streamed body in blocks. A write waits while the queue is full.
 pub struct BlockWriter {
     blocks: mpsc::Sender<Block>,
     runtime: Handle,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub(crate) const TIME_BYTES: usize = 24;
 
-/// The last millisecond of the year 9999. The engine accepts no time that comes near it.
+/// The last millisecond of the year 9999. All times that the engine accepts are much earlier.
 const LAST_MS: u64 = 253_402_300_799_999;
 
 const MS_PER_DAY: u64 = 86_400_000;
@@ -44,8 +44,8 @@ impl fmt::Display for Time {
     }
 }
 
-/// Unlike [`parse_time`], this accepts times after the year 2500. A node can write such times,
-/// because a certificate may expire as late as the year 9999.
+/// Unlike [`parse_time`], this accepts times after the year 2500. A response can contain such a
+/// time, because a certificate may expire as late as the year 9999.
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
@@ -124,7 +124,8 @@ pub fn parse_time(text: &str) -> Result<UnixMs, String> {
     Ok(UnixMs(ms))
 }
 
-/// Whether the text after the seconds is an optional fraction and an offset of less than a day.
+/// Checks the text that follows the seconds. It must be an optional fraction, and then a UTC offset
+/// of less than 24 hours.
 fn is_fraction_and_offset(text: &[u8]) -> bool {
     let offset = match text {
         [b'.' | b',', rest @ ..] => {
@@ -143,7 +144,7 @@ fn is_fraction_and_offset(text: &[u8]) -> bool {
 /// Converts days since 1970 to year, month and day. The algorithm is from Neri and Schneider,
 /// "Euclidean affine functions and their application to calendar algorithms".
 fn civil_from_days(days: u32) -> (u32, u32, u32) {
-    // Years start in March here, and the count starts in the year 0.
+    // In this calculation, a year starts on 1 March, and days are counted from the year 0.
     let quarter_days = 4 * (days + 719_468) + 3;
     let (century, in_century) = (quarter_days / 146_097, (quarter_days % 146_097) | 3);
     let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);

@@ -1,4 +1,4 @@
-//! Parses the body of `POST /v1/batch`, and holds the elements of any batch.
+//! Parses the body of `POST /v1/batch`. Also defines `ParsedBatch`, which all batch routes use.
 //!
 //! Invariant: each element is parsed separately, so an invalid element does not fail the others.
 
@@ -34,7 +34,8 @@ struct ElementBody<'a> {
 /// One element of `requests`.
 #[derive(Debug)]
 pub struct Element {
-    /// Whether the element is a grab, valid or not. The metrics count invalid grabs too.
+    /// Whether the element is a grab. It is also true for an invalid grab, because the metrics
+    /// count those too.
     pub is_grab: bool,
     pub request: Result<BatchRequest, Problem>,
 }
@@ -63,7 +64,7 @@ impl<T> ParsedBatch<T> {
         batch
     }
 
-    /// Also treats the elements that fail `check` as invalid.
+    /// Runs `check` on each valid element, and moves the elements that fail to `invalid`.
     pub fn checked(self, check: impl Fn(&T) -> Result<(), Problem>) -> Self {
         let positions = 0..self.count();
         let (mut valid, mut invalid) =

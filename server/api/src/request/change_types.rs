@@ -1,6 +1,7 @@
 //! Parses the type filter of the change feed, for the route and for the command line.
 //!
-//! Invariant: a name that matches no type is rejected, so a typo cannot silence a feed.
+//! Invariant: a name that matches no type is rejected. Otherwise a typo would filter out all events
+//! without any error.
 
 use qiang_engine::change::ChangeEvent;
 

@@ -13,7 +13,8 @@ use serde::de::{Deserializer, Error, Visitor};
 use super::json::List;
 use crate::Problem;
 
-/// The source of the declared channels. A grab on a built-in channel never reads it.
+/// Provides the channels that the cluster configuration declares. It is never called for a grab on
+/// a built-in channel.
 pub trait DeclaredChannels {
     fn declared_channels(&self) -> Vec<Channel>;
 }
@@ -101,7 +102,8 @@ impl ChannelList {
         Ok(self.unchecked())
     }
 
-    /// Skips the check, for stored terms. Their channels stay valid when the configuration changes.
+    /// Returns the channels without checking that they are declared. This is for stored terms,
+    /// whose channels stay valid even if the configuration no longer declares them.
     pub(super) fn unchecked(self) -> Channels {
         self.0.into_iter().collect()
     }

@@ -19,8 +19,8 @@ use crate::reply::time::parse_time;
 /// # Errors
 /// 400 `invalid_request`, with the invalid field or the position of the syntax error.
 pub fn parse<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Problem> {
-    // Tracking the field path costs more than parsing, so it is done in a second pass, only after
-    // an error.
+    // Tracking the field path costs more than the parsing itself. So the path is found in a second
+    // pass, which runs only after an error.
     serde_json::from_slice(bytes).map_err(|error| explain::<T>(bytes, error))
 }
 
@@ -65,8 +65,7 @@ fn split_error(path: &str, message: &str) -> (String, String) {
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split_once("`, "))
     {
-        // If the parser had already read the field's key, the path ends with that key. Do not
-        // repeat it.
+        // The path may already end with the unknown field's name. Do not append the name twice.
         let before = path.strip_suffix(name);
         let field = if before.is_some_and(|before| before.is_empty() || before.ends_with('.')) {
             path.to_owned()

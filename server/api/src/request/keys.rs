@@ -30,8 +30,8 @@ impl<T, const MAX: usize> ByKeyName<T, MAX> {
 
     /// Adds a field. The error says what is wrong with its name.
     pub fn insert(&mut self, name: &str, value: T) -> Result<(), String> {
-        // A name must start with a letter. Otherwise, in the Redis protocol, `KEY name` could be
-        // mistaken for a promotion id and its quantity.
+        // A name must start with a letter. In the Redis protocol, `KEY` followed by a numeric name
+        // could be mistaken for a promotion id followed by a quantity.
         if check_name(name).is_err() || !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             return Err(format!(
                 "the name of a key is a letter followed by up to {} of the characters A-Z a-z 0-9 . _ : -",
@@ -100,8 +100,8 @@ pub(super) struct KeyLimits(pub(super) Vec<KeyLimit>);
 
 impl<'de> Deserialize<'de> for KeyLimits {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // A merge patch that replaces all keys also lists the old keys, as null. So twice as many
-        // fields are allowed.
+        // To replace all keys, a merge patch lists the new keys and also sets the old keys to null.
+        // So the object may have up to twice `KEYS_MAX` fields.
         type Given = ByKeyName<Option<BoundedUint<1, QUANTITY_MAX>>, { 2 * KEYS_MAX }>;
         let given = Given::deserialize(deserializer)?.0.into_iter();
         let limits = given.filter_map(|(name, units)| {

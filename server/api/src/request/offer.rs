@@ -30,7 +30,7 @@ impl Offer {
         }
     }
 
-    /// Whether creating this offer after `earlier` would be a retry.
+    /// Whether this offer has the same quantity and terms as `earlier`, and so counts as a retry.
     pub fn repeats(&self, earlier: &Offer) -> bool {
         // The draw's seed differs in every request, so it is not compared.
         let without_seed = |offer: &Offer| {

@@ -1,7 +1,7 @@
 //! Parses confirms and cancels.
 //!
-//! The single routes take `order_id` from the path and `promotion_id` from the query. In a batch,
-//! both are fields of the request.
+//! The routes for a single order take `order_id` from the path and `promotion_id` from the query.
+//! In a batch, both are JSON fields of each element.
 
 use qiang_engine::limits::ITEMS_MAX;
 use qiang_engine::{OrderId, PromotionId};
@@ -76,7 +76,8 @@ pub fn parse_order_target(
     Ok((order_id, promotion_id))
 }
 
-/// Parses a query that is only a valid `promotion_id` without escapes. It needs no allocation.
+/// A shortcut without allocation for the query `promotion_id=ID`. Returns `None` if the query has
+/// other parameters, escapes or an invalid id.
 fn plain_promotion_id(query: &str) -> Option<PromotionId> {
     let value = query.strip_prefix("promotion_id=")?;
     let is_special = |byte| matches!(byte, b'%' | b'+' | b'&');

@@ -48,7 +48,7 @@ struct KeptBody {
     quantity: BoundedUint<0, QUANTITY_MAX>,
 }
 
-/// Whether the body, valid or not, is an object with the field `take`.
+/// Whether the body is a JSON object with the field `take`. The fields are not validated.
 pub fn is_exchange(body: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct AnyChange {
@@ -68,8 +68,8 @@ pub fn parse_order_change(
     body: &[u8],
 ) -> Result<OrderChange, Problem> {
     let Object(body) = parse::<Object<ChangeOrderBody>>(body)?;
-    // Without quantities no units are returned, so the request would succeed without the intended
-    // effect.
+    // `refund` and `restock` apply only to the units that the change releases. Without `items` or
+    // `take`, no units are released, so both options would be silently ignored.
     if body.items.is_none() && body.take.is_none() && (body.refund || body.restock.is_some()) {
         let what = "is missing: refund and restock need the quantities that the order keeps";
         return Err(Problem::invalid("items", what));

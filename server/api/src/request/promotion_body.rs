@@ -1,4 +1,4 @@
-//! Parses JSON requests that create or change a promotion into the engine's commands.
+//! Parses the JSON requests that create or change a promotion, and builds the engine's commands.
 //!
 //! Invariant: a promotion that reaches the engine is within the engine's limits and ends after it
 //! starts. In a change, only removable fields may be null.
@@ -300,8 +300,8 @@ fn parse_offer(
     })
 }
 
-/// Like [`parse_create`], for stored terms. Their channels need not be declared, and the error is a
-/// plain message.
+/// Like [`parse_create`], but for stored terms. It accepts undeclared channels, and returns an
+/// error as a plain string.
 pub fn read_offer(body: &[u8]) -> Result<Offer, String> {
     let channels = |list: Option<_>| Ok(list.map_or(Channels::ALL, ChannelList::unchecked));
     parse_offer(body, channels).map_err(|problem| problem.detail().to_owned())

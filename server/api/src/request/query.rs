@@ -14,7 +14,7 @@ use crate::Problem;
 /// Maximum number of query parameters. No route has this many.
 const PARAMETERS_MAX: usize = 16;
 
-/// Maximum number of values of all repeatable parameters together.
+/// Maximum total number of values, across all repeatable parameters.
 const REPEATED_MAX: usize = 512;
 
 /// Maximum number of ids in one repeatable parameter. This many ids fit within the request header
@@ -239,7 +239,7 @@ pub(crate) fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
 
 /// Decodes percent escapes. Returns `None` if an escape is invalid or the result is not UTF-8.
 fn decode(text: &str) -> Option<String> {
-    // The library would keep an invalid escape as it is.
+    // `percent_decode_str` leaves an invalid escape unchanged, so the escapes are checked here.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
     text.split('%')

@@ -1,4 +1,4 @@
-//! The requests of a sale, as every protocol hands them to the node.
+//! The requests of a sale, in the protocol-independent form that the node executes.
 
 use qiang_engine::command::Grab;
 use qiang_engine::order::ReturnReason;
@@ -13,7 +13,8 @@ pub enum BatchRequest {
     Confirm {
         /// The order that was paid.
         order_id: OrderId,
-        /// One of the order's promotions. In old data, it distinguishes orders with the same id.
+        /// One of the order's promotions. It is needed only for data from older versions, in which
+        /// several orders can have the same id.
         promotion_id: Option<PromotionId>,
     },
     /// Releases an order's units.

@@ -10,8 +10,8 @@ use crate::reply::order_view::OrderJson;
 use crate::reply::response::{Media, Reply};
 
 impl Problem {
-    /// Appends the problem document. Serialized by hand, because most responses in a traffic spike
-    /// are refusals. Titles and codes need no escaping.
+    /// Appends the problem document. It is serialized by hand for speed, because most responses in
+    /// a traffic spike are refusals. Titles and codes need no escaping.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.push(b'{');
         self.write_fields(out);

@@ -121,7 +121,8 @@ impl Problem {
         Self::new(401, "unauthorised", "Authentication required", detail)
     }
 
-    /// 403: the token is valid, but it has the roles `held` and needs one of `needed`.
+    /// 403: the token is valid, but lacks a required role. `held` lists the token's roles. Any role
+    /// in `needed` would be enough.
     pub fn forbidden(needed: &[&str], held: &[&str]) -> Self {
         let detail = format!(
             "a token with the role `{}` is needed; this one has `{}`",
@@ -239,7 +240,7 @@ impl Problem {
         problem
     }
 
-    /// 409: the cursor belongs to a different change feed than the current one, `history`.
+    /// 409: the cursor belongs to a different change feed. `history` is the id of the current feed.
     pub fn other_history(detail: String, history: String) -> Self {
         let mut problem = Self::new(409, "other_history", "Feed history mismatch", detail);
         problem.0.history = Some(history);
@@ -291,7 +292,8 @@ impl Problem {
         self
     }
 
-    /// Removes the ids of the orders that came from the same IP address. Only admins may see them.
+    /// Removes the order ids from an `ip_limit` error. They name other orders from the same IP
+    /// address, so only admins may see them.
     #[must_use]
     pub fn without_orders_of_ip(mut self) -> Self {
         if self.0.code == "ip_limit" {

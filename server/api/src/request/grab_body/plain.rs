@@ -156,7 +156,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Consumes this field name and its colon if they come next. Returns whether they did.
+    /// Consumes the field `name` and its colon if they come next in the input. Returns true if so.
     #[inline]
     fn field(&mut self, name: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(name) else {
@@ -179,8 +179,9 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// Reads a string up to the next quotation mark: an IP address, a channel or a key's name. The
-    /// caller's parsing rejects escapes and forbidden characters, so they are not checked here.
+    /// Reads a string up to the next quotation mark. It is used for IP addresses, channels and key
+    /// names. It does not check for escapes or forbidden characters, because the caller rejects
+    /// them when it parses the value.
     #[inline]
     fn word(&mut self) -> Option<&'a str> {
         self.take("\"")?;
