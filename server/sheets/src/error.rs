@@ -19,10 +19,12 @@ pub enum SheetError {
     HeadingsMissing(Box<Layout>, u32, String),
     #[error("the headings in {1} and {2} mean the same")]
     HeadingTwice(Box<Layout>, String, String),
-    /// A heading or note states a unit that is not applied, or a column is hidden or struck out.
+    /// The user must decide how to read the table. Either a heading or note states a unit that the
+    /// import would ignore, or a column is hidden or struck out.
     #[error("{}", .0.problems().join("; "))]
     MappingNeeded(Box<Layout>),
-    /// The user's mapping does not fit the file: the parameter of the HTTP API, and the reason.
+    /// The user's mapping does not fit the file. Holds the name of the HTTP parameter, and the
+    /// reason.
     #[error("{1}")]
     InvalidMapping(&'static str, String),
     #[error("the time {text:?} in cell {cell} has no time zone")]

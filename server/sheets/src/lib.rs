@@ -1,12 +1,13 @@
 //! Imports promotions from spreadsheets, and exports promotions and orders as CSV. The command line
 //! and the HTTP routes both use this module. It does not talk to a node.
 //!
-//! An import goes through three steps: `file` turns bytes into cells, `headings` works out what
-//! each column means, and `row` turns each row into a promotion. `cell` parses numbers, money and
-//! times. `preview` and `warnings` are what the user sees of a row. `write` is the export.
+//! An import has three steps. `file` turns bytes into cells, `headings` works out what each column
+//! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
+//! `preview` and `warnings` report each row to the user. `write` implements the export.
 //!
-//! Invariant: a cell that is read is understood completely, or its row is refused. Content that is
-//! not read gets a warning with a sample, and is not interpreted.
+//! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
+//! that it does not read never affects a promotion. Such content causes a warning that quotes a
+//! sample.
 
 pub mod cell;
 mod error;
@@ -45,22 +46,23 @@ pub struct SheetOptions {
     pub currency: Option<String>,
     /// The sheet of a workbook to import.
     pub sheet: Option<String>,
-    /// The decisions for this file. They override the `saved` ones.
+    /// The user's mapping for this file. It overrides the `saved` mapping.
     pub mapping: Mapping,
     pub saved: Mapping,
     /// Refuse the rows that have unread content.
     pub strict: bool,
-    /// Existing promotions are updated, so an empty cell removes its term.
+    /// Whether to update existing promotions. In an update, an empty cell removes that setting from
+    /// the promotion.
     pub update: bool,
     /// A date without a year means its next occurrence after this time.
     pub now: Timestamp,
-    /// The `created_at` and `starts_at` of existing promotions, by id. With them, a date without a
-    /// year gets the same year as in the first import. [`Row::id_if_year_is_assumed`] gives the ids
-    /// to look up.
+    /// The `created_at` and `starts_at` of existing promotions, by id. They ensure that a date
+    /// without a year gets the same year as in the first import. [`Row::id_if_year_is_assumed`]
+    /// gives the ids to look up.
     pub existing: HashMap<String, Value>,
     pub bounds: FileBounds,
-    /// The channels that the cluster declares. `None` if they are unknown, so that the node must
-    /// check the names.
+    /// The channels that the cluster declares, or `None` if they are unknown. With `None`, only the
+    /// node checks whether a channel exists.
     pub channels: Option<Vec<Channel>>,
 }
 
@@ -91,7 +93,8 @@ pub struct Sheet {
     pub layout: Layout,
     /// Sorted by row number.
     pub rows: Vec<Row>,
-    /// The mapping to save. With it, the next file with these headings causes no warning.
+    /// The mapping to save. If a later file has the same headings, this mapping suppresses the
+    /// warnings about its unread columns and notes.
     #[serde(skip)]
     pub mapping: Mapping,
 }
@@ -121,8 +124,8 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     shared.extend(unchosen.map(|name| Unread::new(Warning::UnreadSheet, None, None, name)));
     for row in &mut rows {
         row.add_unread(&shared, options.strict);
-        // The first row lists everything outside the table. The other rows list one sample of each
-        // kind.
+        // The first row reports all unread notes and sheets. Each later row reports only one sample
+        // per kind of warning.
         shared.dedup_by_key(|unread| unread.code);
     }
     let unread = layout.columns.iter().filter(|own| own.field.is_none());

@@ -27,13 +27,13 @@ pub struct Row {
     pub warnings: Vec<Warning>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Unread>,
-    /// The `field` and the `old` and `new` value of everything that an update changes.
+    /// The changes that an update makes. Each is an object with `field`, `old` and `new`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Value>,
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub cell_warnings: Vec<Warning>,
-    /// Neither the file nor the user states the currency of its price.
+    /// The price uses the default currency, because neither the file nor the user states one.
     #[serde(skip)]
     pub has_default_currency: bool,
 }
@@ -101,8 +101,9 @@ impl fmt::Display for Unread {
 }
 
 impl Row {
-    /// Records a node's result. For a dry run, it also fills in the warnings, and refuses to
-    /// replace a promotion's currency with the default one.
+    /// Records the node's result for this row. For a dry run, it also computes the warnings. The
+    /// dry run refuses the row if the row states no currency, and the default currency would
+    /// replace the promotion's current one.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         (self.outcome, self.changes) = (outcome, changes);
         let mut fields = self.changes.iter();
@@ -127,7 +128,8 @@ impl Row {
         });
     }
 
-    /// Refuses the row for the `text` of its cell under `heading`.
+    /// Refuses the row because its cell in the column `heading` is invalid. `text` is that cell's
+    /// text.
     pub(super) fn refuse_cell(&mut self, heading: &Heading, text: &str, error: &CellError) {
         let (cell, text) = (cell_name(heading.at, self.number), shortened(text));
         let (heading, reason) = (heading.text.clone(), &error.reason);
@@ -159,8 +161,9 @@ impl Row {
         }
     }
 
-    /// Adds the unread content that all rows share. Each piece of unread content then causes a
-    /// warning. If the import is `strict`, the row is also refused.
+    /// Adds `shared`, the unread content that concerns all rows, to the row's own unread content.
+    /// Then adds a warning for each kind of unread content. If `strict` is set, any unread content
+    /// also causes the row to be refused.
     pub(super) fn add_unread(&mut self, shared: &[Unread], strict: bool) {
         let all = [&self.unread, shared].concat();
         for unread in &all {

@@ -1,4 +1,5 @@
-//! Likely mistakes in valid promotions. A person is asked to confirm them, and a script is not.
+//! Warnings about likely mistakes in valid promotions. An interactive user is asked to confirm
+//! them, but a script is not.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -9,7 +10,7 @@ use super::cell::time::time_of;
 /// A sale price is implausible if the original price is more than this many times as high.
 const DISCOUNT_FACTOR_MAX: u64 = 20;
 
-/// A likely mistake. Its message omits the subject, which is "the promotion".
+/// A likely mistake. Each message completes a sentence that starts with "the promotion".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Warning {

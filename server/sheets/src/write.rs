@@ -13,8 +13,8 @@ use super::file::BYTE_ORDER_MARK;
 
 use Source::{Item, ItemMoney, Own, Term, Time, Totals};
 
-/// Where a cell gets its value. The JSON field is named like the English heading, unless the
-/// variant holds another name.
+/// The source of a cell's value. By default, the JSON field has the same name as the column's
+/// English heading. Some variants name a different field.
 #[derive(Debug, Clone, Copy)]
 enum Source {
     Term(Field),
@@ -24,15 +24,16 @@ enum Source {
     /// A field of the order's item.
     Item,
     ItemMoney(&'static str),
-    /// This field of each of a promotion's revenues. Several currencies are separated by ` | `.
+    /// The named field of a promotion's `revenue`, which has one entry per currency. The values are
+    /// joined with ` | `.
     Totals(&'static str),
 }
 
 /// The English heading, the Chinese heading, and the source of the cells.
 type ExportColumn = (&'static str, &'static str, Source);
 
-/// The columns that an import ignores. Each group follows the column of the given field, so no
-/// column moves when a new field is added.
+/// The report columns, which an export writes and an import ignores. Each group is placed after the
+/// column of the given field. So adding a new field moves no existing column.
 const REPORTS: [(Field, &[ExportColumn]); 2] = [(Field::Kind, COUNTERS), (Field::RatePerIp, SALES)];
 
 const COUNTERS: &[ExportColumn] = &[
@@ -90,8 +91,8 @@ pub enum Language {
 #[derive(Debug)]
 pub enum CsvTable {
     Promotions,
-    /// One row per order item and purchase. If a promotion id is given, only the items that take
-    /// its units are listed.
+    /// One row per purchase: the grab of an item, or units that an exchange added to it. If a
+    /// promotion id is given, only the items that take units from that promotion are listed.
     Orders(Option<String>),
 }
 
@@ -140,8 +141,9 @@ impl CsvTable {
     }
 }
 
-/// If a later import corrected the quantity, moves that correction from `added` to `quantity`.
-/// Importing the export then changes nothing.
+/// Prepares a promotion for export. If an import has changed the quantity since creation, the
+/// difference is stored in `added`. This moves it to `quantity`, so that importing the exported
+/// file changes nothing.
 fn as_imported(promotion: &Value) -> Value {
     let mut promotion = promotion.clone();
     let units = ["imported_quantity", "quantity", "added"].map(|name| promotion[name].as_i64());
@@ -183,8 +185,8 @@ fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
     }
 }
 
-/// Splits an item into the units of its grab and those that each exchange added, because their
-/// prices may differ.
+/// Splits an item into its purchases: the original grab, and each addition by an exchange. They
+/// need separate rows because their prices may differ.
 fn by_purchase(item: &Value) -> Vec<Value> {
     let quantity = |of: &Value| of["quantity"].as_u64().unwrap_or_default();
     let mut parts = item["added"].as_array().cloned().unwrap_or_default();

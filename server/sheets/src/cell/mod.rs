@@ -20,7 +20,8 @@ use qiang_engine::promotion::Channel;
 /// The characters that separate the items of a list.
 pub const COMMAS: [char; 6] = [',', '，', '、', ';', '；', '\n'];
 
-/// A spreadsheet shows and saves a number with this many digits as `1.00012E+11`.
+/// A spreadsheet shows and saves a number with at least this many digits in scientific notation,
+/// such as `1.00012E+11`.
 const MANGLED_DIGITS: usize = 12;
 
 /// Labels of total rows, without spaces.
@@ -104,8 +105,8 @@ pub(super) fn is_total(cell: &str) -> bool {
     is_one_of(label.trim_end_matches(':'), TOTALS)
 }
 
-/// Whether the cell contains the label of a total row: `手机 汇总` or `Total units`, but not the id
-/// `total-care`.
+/// Whether the cell contains the label of a total row. For example, `手机 汇总` and `Total units`
+/// do, but the id `total-care` does not.
 pub(super) fn mentions_total(cell: &str) -> bool {
     let text = normalized(cell);
     let mut chinese = TOTALS.split('|').filter(|word| !word.is_ascii());
@@ -132,8 +133,8 @@ fn is_mangled(text: &str) -> bool {
     })
 }
 
-/// Whether a spreadsheet would convert the text to a number, date, time or boolean, and save it
-/// differently: `007`, `1111.10`, `1E5`, `3/4`, `MAR1`, `5%`, `true`.
+/// Whether a spreadsheet would change the text by converting it to a number, date, time or boolean.
+/// Examples: `007`, `1111.10`, `1E5`, `3/4`, `MAR1`, `5%`, `true`.
 fn is_converted(text: &str) -> bool {
     if is_digits(text) {
         return text.len() >= MANGLED_DIGITS || text.len() > 1 && text.starts_with('0');
@@ -149,7 +150,8 @@ fn is_converted(text: &str) -> bool {
             && text.parse::<IpAddr>().is_err()
 }
 
-/// Whether a spreadsheet or this importer would take the text for something other than text.
+/// Whether the text needs a leading apostrophe, because a spreadsheet or this importer would not
+/// read it literally.
 fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
     let is_formula = text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
@@ -157,13 +159,15 @@ fn needs_guard(text: &str) -> bool {
     is_formula || trimmed(text) != text || tests.iter().any(|is| is(text))
 }
 
-/// Prepares a string for export. Prefixes an apostrophe if it could be read as anything but text.
+/// Prepares a string for export. If the string might not be read back literally, adds a leading
+/// apostrophe, which marks a cell as text.
 pub(super) fn guarded(text: &str) -> String {
     let guard = if needs_guard(text) { "'" } else { "" };
     [guard, text].concat()
 }
 
-/// The text of a cell that is marked as text: `'007`, or `="007"` as other programs write it.
+/// Removes the marker from a cell that is marked as text. An export writes `'007`, and other
+/// programs write `="007"`. Returns `None` if the cell has no marker.
 pub(super) fn unguarded(cell: &str) -> Option<&str> {
     let marked = cell.strip_prefix('\'').filter(|text| needs_guard(text));
     marked.or_else(|| cell.strip_prefix("=\"")?.strip_suffix('"'))
@@ -197,8 +201,8 @@ pub(super) fn id(cell: &str) -> Parsed<String> {
     }
 }
 
-/// Parses at most `max` ids: separated by any of the [`COMMAS`], or a JSON array if an id contains
-/// a comma.
+/// Parses a list of at most `max` ids, separated by any of the [`COMMAS`]. The list can also be a
+/// JSON array, which allows ids that contain a comma.
 pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
     let list = unguarded(cell).unwrap_or(trimmed(cell));
     // 100,012,043,978 is one number with thousands separators, not four ids.
@@ -214,8 +218,9 @@ pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
     Some(ids?).filter(|ids| ids.len() <= max).ok_or(too_long)
 }
 
-/// Parses a list of channels into their API names. If `declared` is `None`, any well-formed name is
-/// accepted, and the word `all` returns `None`, which selects the node's default.
+/// Parses a list of channels into their API names. If the `declared` channels are unknown (`None`),
+/// any well-formed name is accepted. In that case the word `all` gives `None`, so that the node
+/// applies its default channels.
 pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Option<Vec<String>>> {
     let (is_known, declared) = (declared.is_some(), declared.unwrap_or_default());
     let all = || Channel::ALL.iter().chain(declared);

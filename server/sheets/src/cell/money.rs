@@ -1,6 +1,7 @@
 //! Converts between money as people write it (`¥4,999.00`) and the API's minor units (499900 CNY).
 //!
-//! Invariant: an amount is never rounded, and never read in a currency other than the one it names.
+//! Invariant: an amount is never rounded. If it names a currency, it is never read in another
+//! currency.
 
 use qiang_api::limits::CENTS_MAX;
 
@@ -10,8 +11,8 @@ use super::{CellError, Parsed, Unit, is_one_of, normalized};
 /// The currency of prices that do not name one.
 pub const CURRENCY_DEFAULT: &str = "CNY";
 
-/// Currency signs and names, each with the codes that it can stand for. The first code is the
-/// default. `$` has no default.
+/// Maps currency signs and names to the currency codes that they can stand for. The first code is
+/// the default. `$` has no default, so its list starts with an empty entry.
 #[rustfmt::skip]
 const SIGNS: [(&str, &str); 20] = [
     ("¥", "CNY|JPY"), ("元", "CNY|HKD|TWD|MOP"), ("rmb|yuan|人民币|人民币元", "CNY"),
@@ -21,8 +22,8 @@ const SIGNS: [(&str, &str); 20] = [
     ("₱", "PHP"), ("$|dollar|dollars", "|USD|AUD|CAD|HKD|MXN|NZD|SGD|TWD"),
 ];
 
-/// The codes that are recognised next to an amount or in a heading. Other three-letter words are
-/// not treated as codes, because words such as `net` and `VAT` appear in the same places.
+/// The currency codes that are recognised next to an amount or in a heading. Not every three-letter
+/// word can count as a code, because words such as `net` and `VAT` also appear there.
 const CODES: &str = "AED|AUD|BRL|CAD|CHF|CNY|CZK|DKK|EUR|GBP|HKD|IDR|INR|JPY|KRW|KWD|MOP|MXN|MYR|\
                      NOK|NZD|PHP|PLN|RUB|SAR|SEK|SGD|THB|TRY|TWD|USD|VND|ZAR";
 
@@ -75,7 +76,8 @@ fn parts(text: &str) -> (&str, &str, &str) {
     (before.trim(), number, after)
 }
 
-/// The possible currency codes of an amount's currency sign. `None` if the amount has no such sign.
+/// The currency codes that the sign in an amount can stand for. `None` if the amount has no
+/// currency sign.
 pub(crate) fn codes_in(cell: &str) -> Option<&'static str> {
     let text = normalized(cell);
     let (before, number, after) = parts(&text);

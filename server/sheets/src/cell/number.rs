@@ -9,7 +9,8 @@ use qiang_engine::limits::QUANTITY_MAX;
 
 use super::{CellError, Parsed, Unit, is_digits, is_one_of, normalized};
 
-/// Measure words that may follow a count. Words that multiply it, such as 打 (dozen), are absent.
+/// Unit words that may follow a count, such as 件 or `pcs`. Words that multiply the count, such as
+/// 打 (dozen), are deliberately not listed.
 pub(super) const PIECES: &str = "|件|个|台|份|张|套|盒|箱|瓶|部|双|次|单|包|条|袋|支|本|只|罐|桶|\
     片|卷|把|枚|颗|粒|组|对|副|块|提|听|杯|册|辆|顶|根|串|扎|束|盆|款|名|位|個|張|雙|條|隻|組|\
     pc|pcs|piece|pieces|unit|units|item|items|pack|packs|box|boxes|bottle|bottles|set|sets|\
@@ -42,8 +43,8 @@ pub fn count(cell: &str, column: &Unit, range: RangeInclusive<u64>) -> Parsed<u6
     within(multiply(number, factor).ok_or_else(invalid)?, range, "")
 }
 
-/// Parses a purchase limit. The cell may repeat one of the column's `scopes`: `每人限购2件`,
-/// `2件/人`.
+/// Parses a purchase limit. The cell may name the limit's scope, such as 人 (person) in
+/// `每人限购2件` or `2件/人`. That scope must be one of the column's `scopes`.
 pub fn limit(cell: &str, column: &Unit, scopes: &str) -> Parsed<u64> {
     let text = normalized(cell);
     let without_scope = |scope: &str| {
@@ -103,7 +104,7 @@ pub(super) fn split_unit(text: &str) -> (&str, &str) {
     (number, text[number.len()..].trim())
 }
 
-/// Like [`split_factor`], but a number without any suffix takes the factor of its column.
+/// Like [`split_factor`], but returns the column's factor if `suffix` is empty.
 pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a str) {
     match suffix {
         "" => (column.factor.unwrap_or(1), ""),
@@ -111,16 +112,18 @@ pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a 
     }
 }
 
-/// The whitespace between two digits, which may separate two numbers.
+/// Finds whitespace between two digits. Such a gap may mean that the cell holds two numbers.
 pub fn gap(cell: &str) -> Option<&str> {
     let inner = cell.trim_matches(|c: char| !c.is_numeric());
     let gaps = inner.split(char::is_numeric);
-    // If there are several gaps, prefer a line break to a space that may only group digits.
+    // If there are several gaps, prefer a line break, because a single space could just be a
+    // thousands separator.
     let gaps = gaps.filter(|gap| !gap.is_empty() && gap.trim().is_empty());
     gaps.min_by_key(|gap| is_one_of(gap, " |\u{a0}|\u{202f}|\u{2009}"))
 }
 
-/// Splits `万件` into 10,000 and `件`. The factor is 1 if the word does not start with one.
+/// Splits a leading multiplier from a word: `万件` gives 10,000 and `件`. If the word has no
+/// multiplier, the factor is 1.
 pub(crate) fn split_factor(word: &str) -> (u64, &str) {
     let split = |(sign, factor): (&str, u64)| {
         let rest = word.strip_prefix(sign)?;
@@ -140,8 +143,8 @@ pub(super) fn is_grouped(number: &str, mark: char) -> bool {
     })
 }
 
-/// Refuses a number whose separator could be a decimal point or a thousands separator. `mark` is
-/// the character that counts as ambiguous when exactly three digits follow it.
+/// Refuses a number whose separator could be either a decimal point or a thousands separator. That
+/// is the case if `mark` occurs once and exactly three digits follow it, as in `1.200`.
 pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
     // These are ambiguous too: 10,0000 (Chinese groups of four) and 1000,000 (partly grouped).
     let is_long_group = number.rsplit_once(',').is_some_and(|(whole, last)| {
@@ -157,8 +160,8 @@ pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
     Ok(())
 }
 
-/// Parses a number and multiplies it by `factor`. Returns `None` unless the result is a whole
-/// number. A single point is a decimal point.
+/// Parses a number and multiplies it by `factor`. Returns `None` unless the result is an integer.
+/// If the number has exactly one `.`, that is read as the decimal point.
 pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     let (sign, number) = match number.strip_prefix(['-', '−']) {
         Some(number) => (-1, number),

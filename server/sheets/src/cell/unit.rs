@@ -21,7 +21,7 @@ pub(crate) const OTHER_UNITS: &str = "打|角|亿|美分|欧分|韩元|dozen|doz
 /// Words in a heading that scale its numbers.
 const OTHER_SCALES: &str = "%|折|折扣|倍|百分比|percent|hundred|m|mn";
 
-/// Words in a heading that make a quantity or limit apply to a person or a period.
+/// Heading words that make a quantity or a limit apply per person or per period.
 const OTHER_SCOPES: &str = "人|天|日|周|月|per|daily|weekly";
 
 /// Words that introduce a unit, as in `金额单位：分`.
@@ -35,17 +35,18 @@ pub struct Unit {
     pub(crate) factor: Option<u64>,
     /// Bare amounts are in minor units, such as cents.
     pub(crate) is_minor: bool,
-    /// For each currency sign, the codes that it can stand for, separated by `|`.
+    /// One entry for each currency sign in the heading. It lists the sign's possible currency
+    /// codes, separated by `|`.
     pub(crate) currencies: Vec<&'static str>,
     pub duration_ms: Option<u64>,
     pub zone: Option<TimeZone>,
-    /// A currency or time zone that the heading names but qiang does not know. Every cell that
-    /// depends on it is refused.
+    /// The name of an unknown currency or time zone in the heading. Every cell that needs this
+    /// currency or zone is refused.
     pub(crate) unknown_name: Option<String>,
 }
 
 impl Unit {
-    /// Adds what a normalized phrase states. Returns false if a part of it is not understood.
+    /// Updates the unit from a normalized phrase. Returns false if any word is not understood.
     pub(crate) fn add_phrase(&mut self, measure: Measure, phrase: &str) -> bool {
         let joined = phrase.replace(" +", "+").replace(" -", "-");
         let mut trial = self.clone();
@@ -57,9 +58,10 @@ impl Unit {
         words.filter(|word| !self.add_word(measure, word)).count() == 0
     }
 
-    /// Adds what one normalized word states. Returns false if the word is not understood.
+    /// Updates the unit from one normalized word. Returns false if the word is not understood.
     pub(crate) fn add_word(&mut self, measure: Measure, word: &str) -> bool {
-        // Try a time zone first, because the colon in +08:00 would be read as introducing a unit.
+        // Try a time zone first. Otherwise the colon in +08:00 would be mistaken for the colon in a
+        // label such as "unit:".
         if measure == Measure::Time && self.add_zone(word) {
             return true;
         }
@@ -117,7 +119,7 @@ impl Unit {
         if is_pattern || is_local || self.add_zone(word) {
             return true;
         }
-        // PST, JST, 美东时间, Eastern Time
+        // Detect the names of unsupported zones, such as PST, JST, 美东时间 or Eastern Time.
         let endings = ["st", "dt", "pt", "et"];
         let is_abbreviation = word.len() <= 4 && endings.iter().any(|end| word.ends_with(end));
         let is_zone = is_abbreviation || word.ends_with("时间") || word.ends_with(" time");
@@ -132,13 +134,13 @@ impl Unit {
         !self.scales() && self.currencies.is_empty() && !names
     }
 
-    /// Whether it changes the value of a bare number.
+    /// Whether this unit scales a bare number, as `万` and cents do.
     pub(crate) fn scales(&self) -> bool {
         self.factor.is_some() || self.is_minor
     }
 }
 
-/// Whether an unrecognised phrase states a unit. Otherwise it is only a remark.
+/// Whether a phrase that was not understood looks like a unit. If not, it is only a remark.
 pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
     let is_unit = |word: &str| {
         let is_scope = word.starts_with('每') || is_one_of(word, OTHER_SCOPES);
@@ -165,7 +167,8 @@ fn is_piece(word: &str) -> bool {
     is_one_of(word, number::PIECES) || is_one_of(word, WEIGHTS)
 }
 
-/// Reduces `单位为分`, `以分为单位` and `in cents` to the unit.
+/// Strips the words around a unit: `in cents` becomes `cents`, and `单位为分` and `以分为单位`
+/// become `分`.
 pub(crate) fn without_introduction(phrase: &str) -> &str {
     let endings = ["为单位", "为准", "计价", "结算", "计算", "填写", "计"];
     let phrase = phrase.trim_matches([':', '*', ' ']);

@@ -1,7 +1,7 @@
 //! Reads CSV with commas, semicolons or tabs.
 //!
-//! Invariant: rows have the numbers that a spreadsheet shows. Empty lines count, and line breaks
-//! inside a cell do not.
+//! Invariant: rows are numbered as in a spreadsheet. An empty line counts as a row. A line break
+//! inside a cell does not start a new row.
 
 use csv::{Position, ReaderBuilder, StringRecord};
 
@@ -42,7 +42,8 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid
     Ok(grid)
 }
 
-/// Detects two stray quotation marks that have joined several rows into one. That is valid CSV.
+/// Detects a record in which two stray quotation marks have joined several rows into one. Such a
+/// record is valid CSV, so the parser reports no error.
 fn quoted_rows(record: &StringRecord, separator: u8) -> Option<Oddity> {
     let separator = char::from(separator).to_string();
     let unquoted = record.iter().collect::<Vec<_>>().join(&separator);

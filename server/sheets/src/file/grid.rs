@@ -1,4 +1,4 @@
-//! The cells of one table, with the formatting that changes what a person reads in them.
+//! The cells of one table, and any formatting that changes their meaning for a human reader.
 //!
 //! Rows are numbered from 1, as a spreadsheet shows them. Columns are numbered from 0.
 
@@ -23,7 +23,7 @@ pub(crate) struct Grid {
     pub encoding: Confidence,
     /// The comments on cells.
     pub(crate) comments: BTreeMap<Position, String>,
-    /// Plain cells have no entry.
+    /// The style of each cell. Cells with the default style have no entry.
     pub(super) styles: HashMap<Position, Style>,
     pub hidden_columns: Vec<RangeInclusive<u32>>,
 }
@@ -75,9 +75,9 @@ pub(crate) enum Oddity {
     Hidden,
     /// A quoted cell spans several lines, and each line has as many fields as a whole row.
     QuotedRows,
-    /// A quoted cell spans several lines, and one of them has enough fields to be a row.
+    /// A quoted cell spans several lines, and one of those lines has enough fields to be a row.
     QuotedLine,
-    /// It is the last line of the file and has no line break.
+    /// The row is the last line of the file, and does not end with a line break.
     Unterminated,
 }
 
@@ -86,13 +86,13 @@ pub(crate) enum Oddity {
 pub(crate) struct Style {
     pub shown: Shown,
     pub(crate) strike: Option<Strike>,
-    /// The rows that the cell is merged over, if it is merged.
+    /// The rows that a merged cell spans. `None` if the cell is not merged.
     pub(crate) merged_rows: Option<RangeInclusive<u32>>,
-    /// The last column that the cell is merged over, or 0.
+    /// The last column that a merged cell spans. 0 if the cell is not merged.
     pub(crate) merged_to_column: u32,
     /// The number format hides some decimals.
     pub(crate) is_rounded: bool,
-    /// The date is stored with a `Z`, which spreadsheets ignore.
+    /// The stored time ends with `Z` (UTC). Spreadsheets ignore this suffix.
     pub(crate) is_marked_utc: bool,
 }
 
@@ -124,7 +124,8 @@ pub(crate) enum Strike {
     Part,
 }
 
-/// Limits the memory of all cells. A small workbook can repeat one long string in many cells.
+/// Limits the total memory of all cells. The file size does not bound it, because a small workbook
+/// can reference one long string from many cells.
 pub(crate) struct Budget {
     used: usize,
     bytes_max: usize,

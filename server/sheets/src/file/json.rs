@@ -1,7 +1,8 @@
 //! Reads promotions as JSON: one per line, indented, or in an array.
 //!
-//! Invariant: each promotion keeps its text. It also keeps the number of the line where it starts,
-//! unless an earlier promotion has taken that number.
+//! Invariant: each promotion keeps its original text, apart from line breaks. In the output, it
+//! stays on the line where it starts in the input. If an earlier promotion already occupies that
+//! line, it goes on the next free line.
 
 use serde::de::{Error as _, IgnoredAny};
 use serde_json::value::RawValue;
@@ -11,7 +12,8 @@ use serde_json::{Deserializer, Error};
 pub fn has_lines(bytes: &[u8]) -> bool {
     let mut lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let is_json = |line: &[u8]| serde_json::from_slice::<IgnoredAny>(line).is_ok();
-    // The last line of an array has no comma, so it is valid JSON. It must not be imported alone.
+    // Rule out a multi-line array. Its last element has no trailing comma, so that line is valid
+    // JSON by itself. Reading the file line by line would import only that element.
     let opens_array = |line: &[u8]| line.starts_with(b"[") && !is_json(line);
     let first = lines.clone().find(|line| !line.is_empty());
     !first.is_some_and(opens_array) && lines.any(|line| line.starts_with(b"{") && is_json(line))
@@ -20,7 +22,7 @@ pub fn has_lines(bytes: &[u8]) -> bool {
 /// Converts JSON text to one object per line. The whole text must be JSON.
 pub(super) fn to_lines(text: &str) -> Result<Vec<u8>, Error> {
     let mut lines = Vec::new();
-    // `text[..seen]` contains `breaks` line breaks, and `lines` contains `written` of them.
+    // `breaks` counts the line breaks in `text[..seen]`, and `written` counts those in `lines`.
     let (mut seen, mut breaks, mut written) = (0, 0, 0);
     for value in Deserializer::from_str(text).into_iter::<&RawValue>() {
         let value = value?;

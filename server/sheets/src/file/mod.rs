@@ -38,7 +38,8 @@ const OTHER_KINDS: [(&[u8], &str); 10] = [
 pub struct FileBounds {
     /// The maximum number of promotions.
     pub rows: usize,
-    /// The maximum size of an unpacked workbook, and of all cells together.
+    /// The maximum size in bytes. It applies to the unpacked workbook, and separately to the total
+    /// size of all cells.
     pub bytes: usize,
 }
 
@@ -52,8 +53,8 @@ impl FileBounds {
 /// The content of a file.
 pub(super) enum Opened {
     Lines(Vec<u8>),
-    /// First, the visible sheets of a workbook or the one table of a CSV file. Second, the names of
-    /// the hidden sheets, which are not read.
+    /// The tables, and the names of the hidden sheets. A workbook has one table for each visible
+    /// sheet, and a CSV file has a single table. Hidden sheets are not read.
     Tables(Vec<Grid>, Vec<String>),
 }
 
@@ -67,7 +68,8 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
     }
     let (text, encoding) = match text::decode_with_confidence(bytes) {
         Ok((text, encoding)) => (text.replace("\r\n", "\n").replace('\r', "\n"), encoding),
-        // Only the lines with invalid bytes fail.
+        // Accept JSON lines despite the decoding error. Only the lines with invalid bytes fail
+        // later.
         Err(_) if json::has_lines(bytes) => return Ok(Opened::Lines(bytes.to_vec())),
         Err(error) => return Err(error),
     };

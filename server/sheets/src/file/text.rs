@@ -1,8 +1,8 @@
 //! Decodes text in the encodings that Windows, Excel and WPS save: UTF-8, UTF-16 and GB18030, which
 //! includes GBK.
 //!
-//! Invariant: no byte is replaced or dropped. Almost any bytes are valid GB18030, so every guess
-//! comes with a [`Confidence`].
+//! Invariant: no byte is replaced or dropped. Almost any byte sequence is valid GB18030, so
+//! successful decoding does not prove the encoding. Every guess therefore has a [`Confidence`].
 
 use std::borrow::Cow;
 
@@ -17,11 +17,11 @@ pub const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 pub(crate) const OTHER_ENCODING: SheetError =
     SheetError::OtherKind("text in an encoding other than UTF-8, UTF-16 or GB18030");
 
-/// A text with fewer non-ASCII characters than this is too short to prove that it is GB18030.
+/// The minimum number of non-ASCII characters that is needed to be sure that a text is GB18030.
 const CERTAIN_CHARS_MIN: usize = 8;
 
-/// Frequent Korean syllables. EUC-KR uses the same bytes as the most common Chinese characters, so
-/// only the frequency of the characters tells the two apart.
+/// Frequent Korean syllables. EUC-KR encodes Korean with the same bytes that GBK uses for common
+/// Chinese characters. So only character frequency can distinguish the two encodings.
 const COMMON_HANGUL: &str = "가각간감갑강개거건검것게겨격결경계고곡공과관광교구국군권귀그극근글금급기길김\
     까나난날남내냉너넘네녀년노농높누는늘능니님다단달담당대더던데도독동되된될두드든들등디따때또라락란람랑래\
     량러런럼레려력련렴령로록론료루류르른를름리린림립마만많말맛망매머메면명모목몰무문물미민및바박반받발밤방\
@@ -67,7 +67,8 @@ fn decode_strictly<'a>(encoding: &'static Encoding, bytes: &'a [u8]) -> Option<C
 
 /// Guesses the encoding of a text that has no byte-order mark.
 fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
-    // In UTF-16, each ASCII character has a zero byte, either always first or always second.
+    // In UTF-16, each ASCII character has one zero byte. The byte order decides whether these zeros
+    // are at even or at odd positions.
     let zeros = |first| {
         let every_other = bytes.iter().skip(first).step_by(2);
         every_other.filter(|byte| **byte == 0).count()
@@ -93,8 +94,8 @@ fn could_be_gbk(text: &str) -> bool {
     !text.is_ascii() && others.all(|c| c.len_utf8() == 2 && u32::from(c) & 0x3F > 0x20)
 }
 
-/// Decides between UTF-8 and GBK for bytes that are valid in both. For example, the GBK bytes of 茅台
-/// are also valid UTF-8, where they mean `é` and a combining mark.
+/// Decides between UTF-8 and GBK for bytes that are valid in both. For example, the GBK bytes of
+/// 茅台 decode in UTF-8 as `é` and a combining mark.
 fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
     // The first code points of: Latin, rare Latin and marks, Greek, Cyrillic, Armenian, Hebrew,
     // Arabic, and the rare scripts after it.
@@ -120,8 +121,9 @@ fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
     (UTF_8, confidence)
 }
 
-/// Whether bytes that are invalid as UTF-8 are in a double-byte encoding. False for UTF-8 with a
-/// few damaged lines. Also false for western code pages, where most non-ASCII bytes stand alone.
+/// Whether a text that is not valid UTF-8 looks like a double-byte encoding. Returns false for
+/// UTF-8 with a few damaged lines. Also returns false for western code pages, in which most
+/// non-ASCII bytes have ASCII on both sides.
 fn is_double_byte(bytes: &[u8]) -> bool {
     let (mut valid, mut invalid) = (0, 0);
     for line in bytes.split(|byte| *byte == b'\n') {
@@ -131,7 +133,8 @@ fn is_double_byte(bytes: &[u8]) -> bool {
             Err(_) => invalid += 1,
         }
     }
-    // The four-byte characters of GB18030 contain digits.
+    // Digits do not end a run of non-ASCII bytes, because four-byte GB18030 characters contain
+    // them.
     let runs = bytes.split(|byte| byte.is_ascii() && !byte.is_ascii_digit());
     let runs = runs.filter(|run| !run.is_ascii());
     let alone = runs.clone().filter(|run| run.len() == 1).count();

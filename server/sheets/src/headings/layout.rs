@@ -1,8 +1,8 @@
 //! The report on how a table is read, and the checks that stop an import.
 //!
-//! Invariant: an import stops only if a required column is missing, if two columns claim one field,
-//! if a heading or note states a unit that is not applied, or if a column that is read is hidden or
-//! struck out.
+//! Invariant: an import stops for only four reasons. A required column is missing. Two columns map
+//! to the same field. A heading or note states a unit that the import would ignore. An imported
+//! column is hidden or struck out.
 
 use qiang_api::fields::Field;
 use serde::Serialize;
@@ -17,15 +17,15 @@ use crate::{Result, Row, SheetError, Unread, Warning};
 /// The maximum number of notes in a report.
 pub(super) const NOTES_MAX: usize = 50;
 
-/// Per-household limits. qiang has no such field, so they are read as the limit per account, with a
-/// warning.
+/// Phrases that mean "per household". qiang has no such limit, so the column is read as the limit
+/// per account, with a warning.
 const HOUSEHOLDS: &str = "per household|per family|每户|每家|每个家庭";
 
 /// How the columns of a table are read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Layout {
     pub columns: Vec<ColumnReport>,
-    /// Notes that state a unit that is not applied.
+    /// Notes that stop the import, because they state a unit that it would ignore.
     #[serde(skip)]
     pub notes: Vec<Unread>,
     /// The other notes, which are not read.
@@ -50,7 +50,7 @@ pub struct ColumnReport {
     /// The field that the column is read as, if any.
     pub field: Option<&'static str>,
     pub problem: Option<ColumnProblem>,
-    /// For [`ColumnProblem::UnknownWords`], the words.
+    /// The words that were not understood, if the problem is [`ColumnProblem::UnknownWords`].
     pub(crate) unknown_words: Option<String>,
 }
 
@@ -103,7 +103,8 @@ impl Table<'_> {
         })
     }
 
-    /// Reports the columns and notes. Fails if one of them contradicts how the `rows` were read.
+    /// Builds the report on the columns and notes. Fails if a column or note contradicts the way
+    /// that the `rows` were read.
     pub fn layout(&self, rows: &[Row]) -> Result<Layout> {
         let applied = Applied::new(self, rows);
         let mut layout = self.report(|heading| {
@@ -167,8 +168,9 @@ impl Table<'_> {
         }
     }
 
-    /// The text outside the promotions, each with its cell: titles, category rows, footnotes,
-    /// comments, and headings with words that are not understood.
+    /// Lists the notes, each with its cell name. A note is any text outside the promotion rows: a
+    /// title, category row, footnote or comment. A heading also counts if some of its words are not
+    /// understood.
     pub(super) fn notes(&self) -> impl Iterator<Item = (Warning, String, &str)> {
         let is_outside = |row: u32| {
             let mut lists = [&self.rows, &self.filtered_rows].into_iter();
@@ -190,7 +192,8 @@ impl Table<'_> {
         if row < self.first_row {
             !trimmed(text).is_empty() && !is_heading
         } else if row > self.heading_row {
-            // The unused rows of a template keep their row numbers and formulas.
+            // Row numbers and formula errors are not notes. The unused rows of a template often
+            // contain them.
             let is_leftover = !text.contains(char::is_alphabetic) || is_error(text);
             // In a shop's export, a product may have extra rows that fill only ignored columns.
             let is_ignored = self.ignored.contains(&at) && self.grid.rows[&row].filled.len() > 1;

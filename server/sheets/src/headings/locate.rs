@@ -21,12 +21,13 @@ const COLUMNS_MAX: usize = 256;
 pub(crate) enum Fit {
     /// The id or the quantity is missing.
     Incomplete,
-    /// It has a quantity and a product id, which can serve as the promotion id.
+    /// The row names a quantity column and a product id column. The product id can serve as the
+    /// promotion id.
     ProductId,
     Complete,
 }
 
-/// How well a heading row fits, how many of its headings are known, and how many cells it has.
+/// The score of a heading row: its `Fit`, its number of known headings, and its number of cells.
 pub(crate) type Score = (Fit, usize, usize);
 
 /// A function that calls [`score`] with the user's column assignments.
@@ -83,7 +84,8 @@ impl Candidate {
         Candidate { row, score, id }
     }
 
-    /// Whether a row continues these headings, as in the CSV export of merged headings.
+    /// Whether `cells` is a further heading row. Such rows appear when a sheet with merged headings
+    /// is saved as CSV.
     fn is_continued_by(&self, cells: &Cells, grid: &Grid) -> bool {
         let is_heading = |(_, text): &(u32, String)| {
             let phrase = normalized(&shortened(text));
@@ -96,14 +98,16 @@ impl Candidate {
             && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
     }
 
-    /// The last heading row, and a heading for each column that has a heading or a value.
+    /// Returns the number of the last heading row, and one `Heading` per column. Entirely empty
+    /// columns are left out.
     pub fn headings(&self, grid: &Grid, mapped: &[Assignment]) -> Result<(u32, Vec<Heading>)> {
         let below = grid.rows.range(self.row + 1..).take(ROWS_SEARCHED);
         let continued = below.take_while(|(row, cells)| {
             let (fit, ..) = Candidate::of(**row, cells, mapped).score;
             fit >= self.score.0.max(Fit::ProductId) || self.is_continued_by(cells, grid)
         });
-        // The row directly above groups the headings, unless it is a title.
+        // The row directly above may hold group headings, which span several columns. A title does
+        // not count as such a row.
         let first_column = |cells: &Cells| cells.filled.first().map(|(at, _)| *at);
         let group = grid.rows.get(&(self.row - 1)).filter(|cells| {
             let is_indented = first_column(cells) > first_column(&grid.rows[&self.row]);
@@ -112,8 +116,8 @@ impl Candidate {
         let mut rows: Vec<u32> = (self.row - u32::from(group.is_some())..=self.row).collect();
         rows.extend(continued.map(|(row, _)| *row));
         let last = rows[rows.len() - 1];
-        // A cell that is alone in its row is a note, and adds no column. Extra fields in a CSV line
-        // add no column either. They are reported as a problem of that row.
+        // Two kinds of cell create no column. A cell that is alone in its row is a note. An extra
+        // field in a CSV line is reported as a problem of that row.
         let width = grid.rows[&last].fields;
         let mut columns = BTreeSet::new();
         for (row, cells) in grid.rows.range(self.row..) {
@@ -127,7 +131,7 @@ impl Candidate {
     }
 }
 
-/// Whether a row contains a number or a date, which headings do not.
+/// Whether a row contains a number or a date. A heading row contains neither.
 fn has_values(cells: &Cells) -> bool {
     let is_value = |text| number::is_numeric(text) || Written::is_day(text);
     cells.filled.iter().any(|(_, text)| is_value(text))
@@ -145,8 +149,8 @@ pub(crate) struct Heading {
 }
 
 impl Heading {
-    /// Combines the cells of `rows` that stand above the column `at`. An upper cell that is not
-    /// understood, such as 基本信息, is left out and counts as a note.
+    /// Builds the heading of column `at` from its cells in the heading `rows`. If an upper cell is
+    /// not understood, such as 基本信息 ("basic information"), it is left out and counts as a note.
     fn read(grid: &Grid, rows: &[u32], at: u32) -> Self {
         let mut texts: Vec<String> = Vec::new();
         for row in rows.iter().rev() {
@@ -183,8 +187,8 @@ impl Heading {
     }
 }
 
-/// The text of a cell to the left, if that cell is merged across the column `at`. CSV has no merged
-/// cells, so a known heading also covers the empty cells after it.
+/// The text of the merged cell that extends from the left into column `at`, or an empty string. CSV
+/// has no merged cells, so there a known heading is assumed to span the empty cells to its right.
 fn spanning(grid: &Grid, row: u32, at: u32) -> &str {
     let Some((left, text)) = grid.rows[&row].filled.iter().rfind(|(left, _)| *left < at) else {
         return "";

@@ -1,5 +1,5 @@
-//! The user's decisions about the columns, notes and rows of a table. They come from flags or
-//! parameters, or from a mapping file, which has the same syntax.
+//! The user's instructions for reading the columns, notes and rows of a table. They come from
+//! command-line flags, HTTP parameters or a mapping file. All three use the same syntax.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub struct Mapping {
     pub filters: Vec<String>,
     /// Columns in which an empty cell has the value of the cell above it.
     pub fill_down: Vec<String>,
-    /// The time zone and the currency. The command line uses them unless a flag is given.
+    /// The default time zone and currency. Command-line flags override them.
     pub time_zone: Option<String>,
     pub currency: Option<String>,
 }
@@ -72,14 +72,14 @@ impl Assignment {
     }
 }
 
-/// Whether a text equals what the user wrote. Case, spaces and the width of characters do not
-/// matter.
+/// Whether `text` equals the user's input `written`. Ignores case, spaces and the difference
+/// between full-width and ASCII characters.
 pub(super) fn is_same(written: &str, text: &str) -> bool {
     key(written) == key(text)
 }
 
-/// Like [`is_same`], but ` *` at the end of the pattern matches any further text. The space
-/// distinguishes this from the `*` that marks a required column.
+/// Like [`is_same`], but a pattern that ends with ` *` matches by prefix. The space is required,
+/// because headings often end with `*` to mark a required column.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     let start = pattern.strip_suffix(" *");
     is_same(pattern, text) || start.is_some_and(|start| key(text).starts_with(&key(start)))

@@ -13,11 +13,13 @@ pub(super) const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',
 pub(super) const GENERIC: &str = "库存|库存数量|库存数|总库存|庫存|stock|inventory|售价|价格|price|销售价|\
     销售价格|sellingprice|上架时间|下架时间|时间|time|日期|date";
 
-/// Headings that describe a product. Such a column is read only if it fits the other columns.
+/// Headings that describe the product and not the sale, such as its recommended price. Whether such
+/// a column is read depends on the other columns; see `Table::detect`.
 pub(super) const PRODUCT_FACTS: &str = "建议零售价|rrp|msrp|retailprice|compareatprice|releasedate|\
     launchdate|发售时间|发售日期";
 
-/// Headings for the start time that lack the word "start". Their cells may hold a whole period.
+/// General time headings, which say neither "start" nor "end". They are read as the start time, but
+/// their cells may also hold a period with a start and an end.
 pub(crate) const PERIODS: &str = "活动时间|秒杀时间|抢购时间|起止时间|活动时段|活动周期|场次时间|秒杀场次|\
     活动场次|场次|时间段|时段|时间|period|time|活动日期|秒杀日期|抢购日期";
 
@@ -26,7 +28,9 @@ const NAMED_UNITS: [&str; 3] = ["cents", "ms", "minutes"];
 
 const LIMITS: &str = "限购|purchaselimit|limit";
 
-/// General names. Another word in the heading selects the field, as in `限购数量（每单）`.
+/// Words that narrow a general heading to one field. Each entry has the general names, the
+/// qualifying words and the resulting field. For example, 每单 ("per order") in `限购数量（每单）`
+/// selects `PerOrder`.
 #[rustfmt::skip]
 const QUALIFIERS: [(&str, &str, Field); 6] = [
     (LIMITS, "每单|单笔|单次|每次|每笔|单|笔|次|order", Field::PerOrder),
@@ -45,7 +49,7 @@ pub(crate) struct Meaning {
     pub unit: Unit,
     /// The phrases that are not understood.
     pub(super) unknown: Vec<String>,
-    /// The field and unit as the user wrote them, if the user has chosen them.
+    /// If the user assigned this column: the field and unit from that assignment, as written.
     pub(super) assigned: Option<String>,
 }
 
@@ -79,14 +83,14 @@ impl Meaning {
         Some(meaning)
     }
 
-    /// Adds a note, or the text of a heading cell above or below.
+    /// Refines the meaning with more text: a note in the heading, or a heading cell above or below.
     pub(super) fn add(&mut self, note: &str) {
         for phrase in normalized(note).split(PUNCTUATION).map(str::trim) {
             let is_name = phrase.contains(char::is_alphanumeric) && self.add_name(phrase);
             let Some(measure) = self.field.measure().filter(|_| !is_name) else {
                 continue;
             };
-            // 件/单, per order
+            // Apply and remove qualifiers, such as 单 in `件/单` or "order" in "per order".
             let qualifiers = phrase.split([' ', '/']).filter(|word| self.qualify(word));
             let rest = qualifiers.fold(phrase.to_owned(), |rest, word| rest.replacen(word, "", 1));
             if !self.unit.add_phrase(measure, &rest) {
@@ -95,7 +99,8 @@ impl Meaning {
         }
     }
 
-    /// Handles a phrase that completes the name, as in `时间（结束）`, or that repeats it.
+    /// Handles a phrase that completes or repeats the heading's name, such as 结束 ("end") in
+    /// `时间（结束）`. Returns false for any other phrase.
     fn add_name(&mut self, phrase: &str) -> bool {
         let joined = [[phrase, self.name.text], [self.name.text, phrase]];
         let completed = joined.iter().find_map(|parts| Name::find(&parts.concat()));
@@ -116,8 +121,8 @@ impl Meaning {
         is_name
     }
 
-    /// Applies `word` if it is one of the [`QUALIFIERS`], and returns whether it is. A qualifier
-    /// that only confirms the current field counts too.
+    /// If `word` is one of the [`QUALIFIERS`], sets the field that it selects and returns true. It
+    /// also returns true if the qualifier selects the field that is already set.
     fn qualify(&mut self, word: &str) -> bool {
         let found = QUALIFIERS.iter().find(|(names, words, field)| {
             is_one_of(word, words) && (self.is_among(names) || *field == self.field)
@@ -136,7 +141,7 @@ impl Meaning {
     }
 }
 
-/// The currency and percent signs in a name, which [`Name::find`] ignores.
+/// Extracts the currency and percent signs from a name, because [`Name::find`] ignores them.
 fn symbols(name: &str) -> String {
     name.matches(is_sign).collect()
 }

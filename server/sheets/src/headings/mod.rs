@@ -1,11 +1,11 @@
 //! Works out what each column and row of a table is.
 //!
-//! `locate` finds the heading rows, `meaning` parses a heading with the help of `name`, and
+//! `locate` finds the heading rows. `meaning` parses a heading, and `name` looks up its field.
 //! `select` chooses a column for each field, following the user's `mapping`. `notes` searches the
-//! unread text for units that the import would ignore. `layout` is the report.
+//! unread text for units that the import would ignore. `layout` builds the report.
 //!
-//! Invariant: every cell with content is read, or is reported as unread, or is left out because the
-//! user said so.
+//! Invariant: every non-empty cell is either read or reported as unread, unless the user has
+//! excluded it.
 
 mod layout;
 mod locate;
@@ -54,9 +54,9 @@ pub(super) struct Table<'a> {
     ignored: Vec<u32>,
     pub(super) filter_heading_cells: Vec<String>,
     fill_down: Vec<u32>,
-    /// The numbers of the rows to import, and the numbers of the rows that a filter leaves out, in
-    /// order.
+    /// The numbers of the rows to import, in ascending order.
     pub(super) rows: Vec<u32>,
+    /// The numbers of the rows that a filter leaves out, in ascending order.
     pub(super) filtered_rows: Vec<u32>,
     pub(super) encoding: Confidence,
 }
@@ -81,7 +81,7 @@ impl<'a> Table<'a> {
         if has("order_id|订单号") {
             return Err(SheetError::OtherKind("a list of orders"));
         }
-        // The counters in an export of promotions are only a report.
+        // An export of promotions has counter columns such as `remaining`. An import ignores them.
         let is_export = has("added|追加数") && has("remaining|剩余数");
         let is_report = |own: &&Heading| own.meaning.is_none() && write::is_report(&own.text);
         let reports = headings.iter().filter(|own| is_export && is_report(own));
@@ -135,8 +135,8 @@ impl<'a> Table<'a> {
             })
         };
         let holds = |row: &u32| self.holds_promotion(*row, &self.grid.rows[row]);
-        // If no row holds a promotion, keep the rows that have an id. They look like categories,
-        // but are probably promotions without a quantity.
+        // If no row looks like a promotion, keep the rows that have an id. Such rows resemble
+        // category rows, but are probably promotions whose quantity is missing.
         let has_any = self.rows.iter().any(holds);
         let id = self.column(Field::Id).map_or(0, |column| column.at);
         let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();
@@ -146,7 +146,7 @@ impl<'a> Table<'a> {
         Ok(())
     }
 
-    /// Whether a row is a promotion, rather than a category, a footnote or the headings again.
+    /// Whether a row is a promotion, and not a category row, a footnote or a repeated heading row.
     fn holds_promotion(&self, row: u32, cells: &Cells) -> bool {
         let mut read = cells.filled.iter().filter(|(at, text)| {
             let is_ignored = self.ignores_note(&cell_name(*at, row), text);
@@ -156,7 +156,8 @@ impl<'a> Table<'a> {
             return false;
         };
         let text = normalized(first);
-        // A code such as A-1 is not prose. It is the id of a row whose other cells are missing.
+        // Do not treat a code such as A-1 as a note. It is a promotion id, even if the rest of its
+        // row is empty.
         let is_code = text.is_ascii() && !text.contains(' ') && text.contains(char::is_numeric);
         let is_prose = text.contains(char::is_alphabetic) && !is_code && unguarded(first).is_none();
         let quantity = self.column(Field::Quantity).map(|own| cells.at(own.at));
@@ -182,7 +183,7 @@ impl<'a> Table<'a> {
         self.columns.iter().any(|column| column.at == at)
     }
 
-    /// Whether a column is neither read nor left out by the user.
+    /// Whether a column is not read, although the user has not excluded it.
     pub(super) fn is_unread(&self, at: u32) -> bool {
         !self.reads(at) && !self.ignored.contains(&at)
     }
@@ -207,9 +208,9 @@ impl<'a> Table<'a> {
         cells.filter(|text| !trimmed(text).is_empty() && !is_none(text))
     }
 
-    /// Builds a mapping that reads later files with these headings in the same way. It ignores
-    /// everything that is unread now. Notes are identified by their text, not their cell, because
-    /// in another file that cell may state a unit.
+    /// Builds a mapping for saving, so that later files with these headings are read in the same
+    /// way. The mapping ignores all columns and notes that are unread now. It identifies each note
+    /// by its text and not by its cell, because in another file the same cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
         let (flags, saved) = (&self.options.mapping, &self.options.saved);
         let name = |at: u32| {

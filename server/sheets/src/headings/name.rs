@@ -1,4 +1,5 @@
-//! Finds the field that a heading names, among the headings in the table of promotion fields.
+//! Finds the field for a column heading. The known headings come from the table of promotion
+//! fields.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -10,8 +11,8 @@ use qiang_api::fields::Field;
 pub(super) struct Name {
     pub(super) text: &'static str,
     pub(super) field: Field,
-    /// Its position among the headings of its field. If several columns name the field, the one
-    /// with the lowest rank is read.
+    /// The position of this heading in its field's list of headings. If several columns name the
+    /// same field, the column with the lowest rank is read.
     pub(super) rank: usize,
 }
 
@@ -29,11 +30,12 @@ impl Name {
             ranked.collect()
         });
         let name: String = heading.chars().filter(|c| c.is_alphanumeric()).collect();
-        // limits.per_pin, limit per person, max per order, per person limit
+        // Match variants such as "limits.per_pin", "limit per person", "max per order" and "per
+        // person limit".
         let without = |word| name.strip_prefix(word).or(name.strip_suffix(word));
         let limits = ["limits", "limit", "max"].into_iter().filter_map(without);
         let limits = limits.filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
-        // 每人限购数量
+        // Match variants with a suffix that means "count", such as 每人限购数量.
         let counted = ["数量", "件数", "数"].into_iter().filter_map(without);
         let counted = counted.filter(|rest| rest.ends_with("限购") && name.starts_with(rest));
         let mut names = [name.as_str()].into_iter().chain(limits).chain(counted);

@@ -1,8 +1,9 @@
-//! Checks unread text for a unit, currency, discount or time zone that differs from those that the
-//! import uses.
+//! Checks whether unread text states a unit, currency, discount or time zone that the import does
+//! not use.
 //!
-//! Free text never changes how the table is read. It stops an import only if a whole phrase in it
-//! is a unit. The rows are scanned once, because every row can be a note.
+//! Free text never changes how the table is read. It can only stop the import, and only if an
+//! entire phrase of the text is a unit. Any row can be a note, so the prices are collected once in
+//! advance instead of once per note.
 
 use std::collections::HashSet;
 
@@ -22,7 +23,7 @@ const MARKERS: &str = "单位|币种|货币|时区|为|以|按|是|!| in | are |
 /// The endings of headings whose cells state a unit.
 const UNIT_HEADINGS: &str = "单位|币种|币别|货币|时区|折扣|unit|currency|time zone|discount";
 
-/// Headings that have such an ending, but name a department of a company.
+/// Headings that end like the `UNIT_HEADINGS`, but refer to a company's department.
 const DEPARTMENTS: &str = "business unit|operating unit|org unit|业务单位|填报单位|供货单位";
 
 /// Names of time zones that qiang cannot apply.
@@ -32,8 +33,8 @@ const OTHER_ZONES: &str = "pst|pdt|est|edt|cdt|mst|cet|cest|bst|jst|kst|ist|aest
 /// Words that show that a note is about times.
 const TIME_WORDS: &str = "time|timezone|zone|date|hour|start|end|schedule|all|everything|时";
 
-/// Words that mark a discount as a bound or as conditional. Such a discount cannot be compared with
-/// one price.
+/// Words that make a discount a range or conditional, such as "up to". Such a discount cannot be
+/// checked against a single price.
 const CONDITIONS: &str = "起|低至|最高|满|第|高于|低于|up to|from|second";
 
 /// The units, currencies and discounts that the import uses for a table.
@@ -78,7 +79,8 @@ impl<'a> Applied<'a> {
             || discount(&text).is_some_and(|figure| self.lacks_discount(figure))
     }
 
-    /// Whether an unread column, such as 结算货币 or 折扣, states something that is not applied.
+    /// Whether an unread column, such as 结算货币 (currency) or 折扣 (discount), states a unit,
+    /// currency, discount or time zone that the import does not use.
     pub(super) fn lacks_column(&self, heading: &Heading, example: Option<&str>) -> bool {
         let name = normalized(&heading.text);
         match example {
@@ -87,7 +89,7 @@ impl<'a> Applied<'a> {
             Some(value) if UNIT_HEADINGS.split('|').any(|word| name.ends_with(word)) => {
                 self.lacks(&format!("{name}:{value}"))
             }
-            // This may be a note beside the headings.
+            // The column has no values, so its heading may really be a note.
             None => !name.contains(PUNCTUATION) && self.lacks(&name),
             Some(_) => false,
         }
@@ -117,7 +119,8 @@ impl<'a> Applied<'a> {
             || is_money && !self.currencies.is_empty() && money.currencies.iter().any(is_absent)
     }
 
-    /// Whether times are read in the default zone although the `stated` zone differs.
+    /// Whether some times are read in the default zone, although a note states a different zone.
+    /// `stated` is `None` if the note names an unsupported zone.
     fn lacks_zone(&self, stated: Option<&TimeZone>) -> bool {
         let mut columns = self.table.columns.iter().map(|column| &column.meaning);
         let needs_default = self.table.column(Field::Zone).is_none()
@@ -129,8 +132,8 @@ impl<'a> Applied<'a> {
         needs_default && default.is_some() && default != stated.map(offsets)
     }
 
-    /// Whether the discount matches no row's prices. `8折`, `0.8` and `20%` all describe a fall from
-    /// 10 to 8.
+    /// Whether no row's prices match the stated discount. `figure` is tried in each notation:
+    /// `8折`, `0.8` and `20%` all describe a price cut from 10 to 8.
     #[expect(clippy::cast_sign_loss, reason = "negative figures are ruled out")]
     fn lacks_discount(&self, figure: f64) -> bool {
         let paid = [figure * 100.0, figure * 10.0, figure];

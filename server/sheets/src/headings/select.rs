@@ -1,8 +1,8 @@
 //! Chooses the column that each field is read from: first by the user's flags, then by the saved
 //! mapping, and then by the headings.
 //!
-//! It is an error if a flag names a column that does not exist. A saved mapping may name such
-//! columns, so that it also works for files that lack them.
+//! It is an error if a flag names a column that does not exist. For a saved mapping it is not an
+//! error, so one mapping also works for files that lack some of its columns.
 
 use qiang_api::fields::Field;
 
@@ -36,7 +36,8 @@ impl Table<'_> {
         }
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
         for assignment in others {
-            // A new cell above the heading may state another unit, so the whole text must match.
+            // Match the full heading, including its upper cells. A cell that was added above the
+            // heading since the mapping was saved may state another unit.
             let found = self.find(&assignment.column, |name, own| is_same(name, &own.text));
             if let [at] = found[..]
                 && !taken.contains(&at)
@@ -52,8 +53,8 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Reads the other columns by their headings. Returns the pairs of columns that fit one field
-    /// equally well.
+    /// Assigns the remaining columns to fields by their headings. Returns the ties: pairs of
+    /// columns that fit the same field equally well.
     pub(super) fn detect(&mut self) -> Vec<[u32; 2]> {
         let free = self.headings.iter().filter(|own| self.is_unread(own.at));
         let known = free.filter_map(|own| Some((own.at, own.meaning.clone()?)));
@@ -90,7 +91,8 @@ impl Table<'_> {
                 && column.meaning.is_among(GENERIC)
                 && (is_chosen || !read.meaning.is_among(GENERIC))
             {
-                // If there is a 秒杀价 column, 售价 is the regular price, even if there is also a
+                // If a column such as 秒杀价 ("flash sale price") gives the sale price, then a
+                // generic 售价 ("price") column is the original price. 售价 is preferred to a
                 // recommended price.
                 let original = self.column(Field::OriginalPrice);
                 if original.is_none_or(|own| is_fact(&own.meaning)) {
@@ -110,10 +112,10 @@ impl Table<'_> {
         ties
     }
 
-    /// Handles a time that is split over two columns, if the headings do not say which column has
-    /// the date. One column has only dates, and the other only times of day. The second column
-    /// either names the same field, as 场次 next to 活动时间 does, or has no heading and is directly to
-    /// the right.
+    /// Pairs a column of dates with a column of times of day, if the headings do not say which is
+    /// which. The cell values decide that instead. The second column must name the same field as
+    /// the first, as 场次 and 活动时间 do. It may also have no heading, if it is directly to the
+    /// right of the first.
     fn pair_date_and_clock(&mut self, time: Field) {
         let (Some(first), None) = (self.column(time), self.column(time.day())) else {
             return;
@@ -143,7 +145,8 @@ impl Table<'_> {
         }
     }
 
-    /// The columns whose headings pass `test`, or else the column with that letter or heading cell.
+    /// Finds the columns whose headings match `name` according to `test`. If there are none, `name`
+    /// is read as a column letter or a cell name, such as `C` or `C1`.
     pub(super) fn find(&self, name: &str, test: fn(&str, &Heading) -> bool) -> Vec<u32> {
         let all = self.headings.iter();
         let found = (all.clone()).filter(|own| !own.text.is_empty() && test(name, own));
@@ -154,7 +157,7 @@ impl Table<'_> {
         found
     }
 
-    /// The columns that a flag names. There is at least one.
+    /// The columns that a flag names. Fails if there are none.
     pub(super) fn named(&self, name: &str, flag: &'static str) -> Result<Vec<u32>> {
         let test =
             |name: &str, own: &Heading| matches(name, &own.text) || is_same(name, &own.own_text);

@@ -74,7 +74,8 @@ impl RowReader<'_> {
             shown if measure == Measure::Time || *shown == Shown::Value => false,
             // The money parser refuses a currency sign in a column of cents.
             Shown::Text(text) if unit.is_minor && money::codes_in(text).is_some() => false,
-            // A sign from the format must not override the 分 or 万 of the heading.
+            // The heading may state a scale, such as 分 (cents) or 万 (10,000). A sign or unit that
+            // the number format adds must not override that scale.
             Shown::Text(text) => {
                 let suffix = text.rsplit(|c: char| c.is_ascii_digit()).next();
                 let factor = number::split_factor(suffix.unwrap_or_default()).0;

@@ -22,7 +22,8 @@ use super::headings::{Column, Table};
 use super::{Result, Row, SheetError, Unread, Warning, check_count};
 use totals::Totals;
 
-/// Approximate memory of one parsed SKU, in bytes. In the cell, a SKU may take only two bytes.
+/// Approximate memory of one parsed SKU, in bytes. The file size limit is not enough to bound this
+/// memory, because a SKU may take only two bytes in the file.
 const SKU_BYTES: usize = 128;
 
 /// The maximum number of unread cells that a row lists. The layout lists all columns.
@@ -125,7 +126,8 @@ impl<'a> RowReader<'a> {
         self.row.unread = unread.take(UNREAD_MAX).collect();
     }
 
-    /// The cell of a field and the unit of its column, unless the cell is empty or says "none".
+    /// Returns a field's cell and its column's unit. Returns `None` if the cell is empty or says
+    /// "none".
     fn given(&self, field: Field) -> Option<(&'a str, &'a Unit)> {
         let column = self.table.column(field)?;
         let cell = self.text(column);
@@ -171,8 +173,8 @@ impl<'a> RowReader<'a> {
         self.row.refuse_cell(heading, text, error);
     }
 
-    /// Sets a term. In an update, null removes the term, and a term without a column stays as it
-    /// is.
+    /// Sets a field of the promotion. In an update, a null value removes the field's current value.
+    /// But if the table has no column for the field, the current value is kept.
     fn set(&mut self, field: Field, value: impl Serialize) {
         let mut value = json!(value);
         if value.is_null() {

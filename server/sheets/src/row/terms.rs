@@ -1,4 +1,4 @@
-//! Reads the price of a row, and the terms that are each one cell.
+//! Reads a row's price, and the promotion fields that each come from a single cell.
 
 use qiang_api::fields::{Field, Form, collapse_removals};
 use qiang_engine::limits::QUANTITY_MAX;
@@ -10,7 +10,7 @@ use crate::cell::number::{count, duration, limit};
 use crate::cell::{self, COMMAS, CellError, Parsed, Unit, money, trimmed};
 
 impl RowReader<'_> {
-    /// Sets `price`. A sale price alone is the promotion's one price.
+    /// Sets `price`. If the row has only a sale price, that also serves as the original price.
     pub(super) fn price(&mut self) {
         let both = [Field::OriginalPrice, Field::Price];
         let given = both.map(|field| self.given(field));
@@ -33,7 +33,7 @@ impl RowReader<'_> {
         self.set(Field::Currency, currency);
     }
 
-    /// Sets the terms that are one cell each, except the quantity.
+    /// Sets the fields that each come from a single cell, except the quantity.
     pub(super) fn other_terms(&mut self) {
         let declared = self.table.options.channels.as_deref();
         for &field in Field::ALL.iter().filter(|own| **own != Field::Quantity) {
@@ -52,7 +52,7 @@ impl RowReader<'_> {
             }
         }
         collapse_removals(&mut self.promotion);
-        // An update removes the rate limit as a whole.
+        // If all rate limit cells are empty, an update removes the whole `rate` object.
         let rate = self.promotion["rate"].as_object();
         if rate.is_some_and(|parts| parts.values().all(Value::is_null)) {
             self.promotion["rate"] = Value::Null;

@@ -1,7 +1,8 @@
-//! Reads the start and end of a row. They can be in one column or two, and their dates can be in
-//! separate columns.
+//! Reads a promotion's start and end time from its row. The two times can share one column or have
+//! one each. Their dates can be in further columns.
 //!
-//! Invariant: a time is read only in a zone that its cell, its row, its heading or the user names.
+//! Invariant: the time zone is never guessed. It comes from the cell, the row, the column heading
+//! or the user's options.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -50,8 +51,8 @@ impl RowReader<'_> {
         Ok(())
     }
 
-    /// Reads the time from the column `clock`, and its date from the matching date column. With
-    /// `may_end`, the cell may hold a period, whose end is the second result.
+    /// Reads a time from the column `clock` and the matching date column. If `may_end` is set, the
+    /// cell may hold a period. Returns the time, and the end of the period if there is one.
     fn written(&mut self, clock: Field, may_end: bool) -> (FieldAndTime, FieldAndTime) {
         let field = self.given(clock).map_or(clock.day(), |_| clock);
         let day = self.given(clock.day()).filter(|_| field != clock.day());
@@ -61,7 +62,9 @@ impl RowReader<'_> {
                 Some((from, until)) => (from, Some(until)),
                 None => (Written::parse(cell)?, None),
             };
-            // No inhabited zone is 12 or more hours behind UTC, so such an offset may be an end.
+            // A suffix such as -12:00 may be the end of a period, because no inhabited zone is 12
+            // or more hours behind UTC. Under a `PERIODS` heading, smaller offsets are ambiguous
+            // too.
             if may_end && Written::end_or_offset(cell).is_some_and(|hour| is_wide || hour >= 12) {
                 let reason = "could be a period or a time with an offset: write 10:00-12:00 for a \
                               period, or 2027-11-11T10:00:00-05:00 for an offset";
@@ -73,9 +76,10 @@ impl RowReader<'_> {
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    /// A date without a year means its next occurrence after the returned time. For an existing
-    /// promotion, that is the time of its first import, so a repeated import reads the same date.
-    /// An update counts from the current start, or from now if that start is still in the future.
+    /// The reference time for a date without a year. Such a date means its next occurrence after
+    /// this time. For a new promotion, the reference is now. For an existing promotion, it is the
+    /// creation time, so a repeated import gives the same date. An update uses the promotion's
+    /// current start instead, or now if that start is in the future.
     fn today(&self) -> Timestamp {
         let options = self.table.options;
         let known = (self.row.promotion_id.as_ref()).and_then(|id| options.existing.get(id));
@@ -85,8 +89,8 @@ impl RowReader<'_> {
         from.min(options.now)
     }
 
-    /// The instant of a time. A date without a year means its next occurrence, counted from `start`
-    /// or from today.
+    /// Converts a written time to an instant. A date without a year means its next occurrence,
+    /// counted from `start` if that is given, and otherwise from `today()`.
     fn moment(&mut self, time: FieldAndTime, start: Option<&Zoned>) -> Result<Option<Zoned>> {
         let Some((field, written)) = time else {
             return Ok(None);

@@ -12,19 +12,21 @@ pub(super) struct Totals {
     /// The sum since the last subtotal row.
     group: u64,
     promotions: usize,
-    /// The fewest filled cells of any promotion.
+    /// The smallest number of filled cells in any promotion row so far.
     cells_min: Option<usize>,
 }
 
 impl Totals {
-    /// Whether the row is a total that can be skipped: its label says so, and its quantity is the
-    /// sum of all promotions or of those since the last subtotal.
+    /// Whether the row is a total row, which is skipped. It must have a label such as "Total". Its
+    /// quantity must also equal the sum of all promotions so far, or of those since the last
+    /// subtotal.
     pub(super) fn skip(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let id = row.given(Field::Id).map(|(text, _)| text);
         let start = row.given(Field::Start).or(row.given(Field::StartDay));
         let has_label = match id {
             Some(id) if cell::is_total(id) => true,
-            // 爆款汇总 with a start time is a promotion.
+            // An id such as 爆款汇总 merely contains a total label. If the row has a start time, it
+            // is a promotion.
             Some(id) => is_label(id) && start.is_none(),
             None => row.cells.filled.iter().any(|(_, text)| is_label(text)),
         };
@@ -35,9 +37,10 @@ impl Totals {
         is_total
     }
 
-    /// Counts a promotion, and returns whether it might be a total. That is so if its id contains a
-    /// total's label. It is also so if its quantity equals the sum, and it has fewer filled cells
-    /// than every promotion above it.
+    /// Adds a promotion row to the sums, and returns whether the row might really be a total. There
+    /// are two signs of that. One is an id that contains a label such as "Total". The other is a
+    /// quantity that equals a running sum, in a row with fewer filled cells than any promotion
+    /// above it.
     pub(super) fn add(&mut self, row: &RowReader<'_>, quantity: Option<u64>) -> bool {
         let cells = row.cells.filled.len();
         let is_suspect = row.given(Field::Id).is_some_and(|(id, _)| is_label(id))

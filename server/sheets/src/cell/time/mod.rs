@@ -1,5 +1,5 @@
-//! Time zones, and the conversion of times in cells and in the API to timestamps. `parse` reads a
-//! date and a time of day, and `shape` combines them.
+//! Parses time zones, and converts the times in cells and in API responses to timestamps. `parse`
+//! reads a date and a time of day, and `shape` combines them.
 //!
 //! Invariant: the time zone is never guessed.
 
@@ -50,7 +50,7 @@ pub fn written(at: Timestamp, zone: &TimeZone) -> String {
     at.display_with_offset(zone.to_offset(at)).to_string()
 }
 
-/// Parses the instant in a text, which must have a year. A text without an offset is in `zone`.
+/// Parses a time, which must include a year. If it has no UTC offset, it is read in `zone`.
 pub fn moment(text: &str, zone: &TimeZone) -> Parsed<Timestamp> {
     let written = Written::parse(text)?;
     let zone = written.offset.map_or(zone.clone(), TimeZone::fixed);

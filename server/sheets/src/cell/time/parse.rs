@@ -28,10 +28,10 @@ static PARTS_OF_DAY: [(&str, Range<i8>); 6] = [
     ("晚上|傍晚|晚", 17..25),
 ];
 
-/// Longer than any valid way to write a time, in bytes.
+/// The maximum length of a time, in bytes. Every valid format is shorter.
 pub(super) const TIME_BYTES_MAX: usize = 80;
 
-/// A number and the text between it and the next number.
+/// A number, and the text that follows it up to the next number.
 type Part<'a> = (&'a str, &'a str);
 
 pub(super) fn not_a_time() -> CellError {
@@ -51,7 +51,8 @@ impl Written {
             let reason = "may be noon or midnight: write 12:00 or 0:00";
             return Err(CellError::new("unclear_time", reason));
         }
-        // 8点半, 20点整, 20点场
+        // Handle Chinese forms such as 8点半 (8:30), 20点整 (20:00 sharp) and 20点场 (the 20:00
+        // sale).
         let mut text = text.trim_end_matches(['整', '场']).replace("点半", "点30");
         let weekday = WEEKDAYS.split(' ').position(|names| take(&mut text, names));
         let part = PARTS_OF_DAY.iter().find(|part| take(&mut text, part.0));
@@ -137,7 +138,8 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, &'a [Part<'a>])>
         let mut pairs = parts.iter().zip(marks);
         parts.len() >= marks.len() && pairs.all(|((_, mark), marks)| is_one_of(mark, marks))
     };
-    // Without a time of day, 10-14 and 11.30 may be something other than dates.
+    // 10-14 and 11.30 count as dates only if a time of day follows. Alone, they could be a range of
+    // hours or a time.
     let short = parts.get(2).map_or("/|月", |_| "-|/|.|月");
     let has_year = starts_with(&["-|/|.|年", "-|/|.|月", "|t|,|日|号"]);
     if !has_year && !starts_with(&[short, "|,|日|号"]) {
@@ -162,7 +164,8 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, &'a [Part<'a>])>
     }
 }
 
-/// The time since midnight, up to 24:00. If the text names a part of the day, `hours` is its range.
+/// Parses a time of day into the time since midnight, up to 24:00. If the cell names a part of the
+/// day, such as the evening, `hours` is the range of hours in that part.
 fn clock(parts: &[Part<'_>], hours: Option<&Range<i8>>) -> Option<SignedDuration> {
     let ((_, last), others) = parts.split_last()?;
     let between = [":|时|点", ":|分", "."];

@@ -1,5 +1,5 @@
-//! A time as a cell states it, which may lack its date, year, time of day or zone. The missing
-//! parts come from other cells.
+//! A time as it is written in a cell. It may lack the date, the year, the time of day or the zone.
+//! The missing parts come from other cells.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to
 /// The most years between two leap days.
 const LEAP_YEARS_MAX: i16 = 8;
 
-/// A year, if there is one, a month and a day.
+/// A date as (optional year, month, day).
 pub(crate) type Day = (Option<i16>, i16, i16);
 
 /// The parts of a time that a cell states.
@@ -28,7 +28,7 @@ pub(crate) struct Written {
     pub(super) weekday: Option<i8>,
     /// The time since midnight.
     pub clock: Option<SignedDuration>,
-    /// If the cell names a part of the day, such as the evening: its range of hours.
+    /// The range of hours, if the cell names a part of the day such as the evening.
     pub(super) hours: Option<&'static Range<i8>>,
     pub offset: Option<Offset>,
 }
@@ -44,22 +44,23 @@ impl Written {
         marks.find_map(|(at, mark)| {
             let (start, end) = (&text[..at], &text[at + mark.len()..]);
             let until = Self::parse(end).ok()?;
-            // In 8-10pm, the bare hour takes the PM of the end.
+            // In 8-10pm, the "pm" applies to the start too.
             let half = ["am", "pm"].into_iter().find(|half| end.ends_with(half));
             let hour = start.trim_end().rsplit(' ').next()?.parse::<u8>();
             if let (Some(half), Ok(..=12), None) = (half, hour, until.day) {
                 let from = Self::parse(&format!("{start} {half}")).ok()?;
                 return (from.clock < until.clock).then_some((from, until));
             }
-            // A PM or an offset at the end, as in 8:00-10:00 PM, may or may not apply to both.
+            // Reject a period in which only the end has a PM or an offset, such as 8:00-10:00 PM.
+            // It is unclear whether the PM or offset applies to the start too.
             let from = Self::parse(start).ok()?;
             let is_pm_once = end.contains("pm") && !start.contains('m');
             (from.offset == until.offset && !is_pm_once).then_some((from, until))
         })
     }
 
-    /// Detects a cell such as `2027-11-11 10:00:00-12:00`, which is either a period or a time with
-    /// an offset. Returns the hour after the hyphen.
+    /// Detects an ambiguous cell such as `2027-11-11 10:00:00-12:00`. Its `-12:00` could be the end
+    /// of a period or a UTC offset. Returns the hour after the hyphen.
     pub(crate) fn end_or_offset(cell: &str) -> Option<i64> {
         let start = Self::parse(cell).ok().filter(|own| own.offset.is_some())?;
         let text = normalized(cell);
@@ -74,7 +75,7 @@ impl Written {
         Self::parse(cell).is_ok_and(|written| written.clock.is_none())
     }
 
-    /// Whether the cell is a time of day, or a period between two, without a date.
+    /// Whether the cell is a time such as `20:00` or a period such as `20:00-22:00`, with no date.
     pub(crate) fn is_clock(cell: &str) -> bool {
         let start = Self::period(cell).map_or_else(|| Self::parse(cell), |(start, _)| Ok(start));
         start.is_ok_and(|start| start.day.is_none())
@@ -98,9 +99,10 @@ impl Written {
         Ok(self)
     }
 
-    /// Completes an end that is only a time of day. If `start` has the same offset, the end gets
-    /// `date`, the start's date. In `晚上8点-10点`, the end is also in the evening, like the start. In
-    /// `晚上10点-2点`, the end is on the next day.
+    /// Gives a date to an end time that has none. `date` is the date of `start`. Does nothing if
+    /// the two times have different offsets. The start's part of the day matters too:
+    /// `晚上8点-10点` ("evening 8 to 10") ends at 22:00, and `晚上10点-2点` ends at 2:00 on the
+    /// next day.
     pub fn follow(&mut self, start: &Self, date: Date) {
         let (None, Some(clock), true) = (self.day, self.clock, self.offset == start.offset) else {
             return;
@@ -117,8 +119,8 @@ impl Written {
         }
     }
 
-    /// The instant in `zone`. A date without a year means its next occurrence on or after `today`.
-    /// Such a date is an error if `today` is `None`. The time of day defaults to 0:00.
+    /// Converts the time to an instant in `zone`. The time of day defaults to 0:00. A date without
+    /// a year means its next occurrence on or after `today`, and is an error if `today` is `None`.
     pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<Zoned> {
         let date = self.date(today).ok_or_else(not_a_time)?;
         if (self.weekday).is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {

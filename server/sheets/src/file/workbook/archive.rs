@@ -38,7 +38,7 @@ pub(super) struct Element<'a> {
 }
 
 impl Archive {
-    /// Unpacks every part, because the sizes that an archive declares may be false.
+    /// Unpacks every part and counts its actual bytes, because the declared sizes may be false.
     pub(super) fn unpack(bytes: &[u8], bytes_max: usize) -> Result<Self> {
         let mut archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
         let has = |name| archive.index_for_name(name).is_some();
@@ -75,7 +75,8 @@ impl Archive {
         let mut reader = Reader::from_reader(xml.as_slice());
         reader.config_mut().check_end_names = false;
         reader.config_mut().expand_empty_elements = true;
-        // The names of the open elements, and the open record with its depth.
+        // `open` is the stack of unclosed element names. `record` is the unclosed element of
+        // `RECORDS`, if any, with its depth.
         let (mut open, mut record) = (Vec::<String>::new(), None::<(usize, Element<'_>)>);
         loop {
             let is_content = matches!(&open[..], [.., parent, name]

@@ -1,6 +1,6 @@
-//! Reads the visible sheets of an XLSX workbook. Each cell becomes the text that a person would
-//! have typed, with the formatting that changes its meaning. This file reads what all sheets share,
-//! and `sheet` reads their cells.
+//! Reads the visible sheets of an XLSX workbook. Each cell is converted to the text that a person
+//! would have typed. Formatting is kept if it changes the cell's meaning. This file reads the data
+//! that all sheets share, and `sheet` reads their cells.
 //!
 //! Invariant: all retained data counts against a memory budget, whatever sizes the file declares.
 
@@ -17,7 +17,8 @@ use jiff::civil::{Date, date};
 use super::grid::Budget;
 use super::{FileBounds, Opened, Result, SheetError, check_count};
 
-/// The maximum number of visible sheets: one for each day of two months. All of them are read.
+/// The maximum number of visible sheets. A limit is needed because every visible sheet is read. It
+/// allows one sheet per day for two months.
 const SHEETS_MAX: usize = 64;
 
 const SHARED_PARTS: &str = "workbook.xml workbook.xml.rels styles.xml sharedStrings.xml";
@@ -34,7 +35,7 @@ struct Book {
     /// The file requests a recalculation when it is opened. Libraries that write workbooks set
     /// this.
     is_calculated_on_load: bool,
-    /// The day from which dates count, if it is not the usual one.
+    /// Dates are stored as days since an epoch. This is set if the epoch is not the default one.
     epoch: Option<Date>,
     /// Custom number formats, by id.
     formats: HashMap<u32, String>,
@@ -42,7 +43,7 @@ struct Book {
     styles: Vec<[u32; 2]>,
     /// For each font, whether it is struck out.
     struck_fonts: Vec<bool>,
-    /// The shared strings, each with whether a part of it is struck out.
+    /// The shared strings. The flag is true if part of the string is struck out.
     strings: Vec<(String, bool)>,
 }
 
@@ -90,7 +91,7 @@ impl Book {
         match section {
             "Relationship" => _ = self.targets.insert(text("Id"), text("Target")),
             "sheets" if element.is("sheet") => self.sheets.push(["name", "state", "id"].map(text)),
-            // Old versions of Excel for Mac.
+            // Old versions of Excel for Mac count days from 1904.
             "workbookPr" if is_on("date1904") => self.epoch = Some(date(1904, 1, 1)),
             "calcPr" => {
                 let is_manual = text("calcMode") == "manual" && is_off("calcOnSave");

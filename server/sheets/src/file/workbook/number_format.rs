@@ -1,6 +1,7 @@
 //! Works out what a number format adds to a number: a currency sign, a unit or a percent sign.
 //!
-//! The result is parsed like a CSV cell, so a workbook and its CSV export mean the same.
+//! The resulting text is parsed like a CSV cell. So a workbook and its CSV export give the same
+//! values.
 
 use std::str::Chars;
 
@@ -10,10 +11,12 @@ use crate::file::Shown;
 /// Excel allows 255 characters in a format.
 const CODE_BYTES_MAX: usize = 1024;
 
-/// Suffixes that undo a format's division by a power of ten, as in `#,##0,"k"`.
+/// A format can divide a number and add a suffix that compensates for it: `#,##0,"k"` shows 5000 as
+/// 5k. Each entry is a power of ten and the suffixes that stand for it.
 const SCALES: [(usize, [&str; 2]); 3] = [(3, ["k", "千"]), (4, ["w", "万"]), (6, ["m", "百万"])];
 
-/// The format code for a built-in format id, reduced to what rounds a number or alters its meaning.
+/// The format code for a built-in format id. The code is simplified: it keeps only the parts that
+/// round a number or change its meaning.
 pub(super) fn built_in(id: u32) -> &'static str {
     match id {
         1 | 3 | 37 | 38 => "0",
@@ -50,7 +53,8 @@ pub(super) fn show(code: &str, number: f64) -> (Shown, bool) {
     }
     let code = simplified(code);
     let mut chars = code.chars();
-    // Zero and negative numbers have their own checks and warnings.
+    // The format is ignored for zero and negative numbers, which have their own checks and
+    // warnings.
     while number > 0.0 && !chars.as_str().is_empty() && !mentions(&code, "0e+|?/") {
         let section = Section::parse(&mut chars);
         if section.applies_to(number) {
@@ -60,7 +64,7 @@ pub(super) fn show(code: &str, number: f64) -> (Shown, bool) {
     (Shown::Value, false)
 }
 
-/// One of the parts of a format that semicolons separate.
+/// One section of a format code. Semicolons separate the sections.
 #[derive(Debug, Default)]
 struct Section {
     /// A comparison such as `>=10000`.
@@ -98,7 +102,7 @@ impl Section {
                 ';' => break,
                 '"' => section.literal().extend(chars.take_while(|c| *c != '"')),
                 '\\' | '!' => section.literal().extend(chars.next()),
-                // Padding.
+                // These add padding, using the next character.
                 '_' | '*' => drop(chars.next()),
                 '[' => section.bracket(chars.take_while(|c| *c != ']').collect()),
                 '0' | '#' | '?' => section.digit(),

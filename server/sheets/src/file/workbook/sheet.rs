@@ -85,7 +85,8 @@ impl Book {
         let code = code.map_or(number_format::built_in(format), String::as_str);
         let (kind, value) = (cell.text("t"), cell.content.trim());
         let (mut style, mut is_partly_struck) = (Style::default(), cell.is_struck);
-        // Libraries that write workbooks cannot calculate, so they store no result, "" or 0.
+        // Libraries that write workbooks cannot evaluate formulas. In place of the result, they
+        // store nothing, an empty string or 0.
         let is_placeholder = self.is_calculated_on_load && ["", "0"].contains(&value);
         let is_missing = self.is_stale || is_placeholder || value.is_empty() && kind != "str";
         let text = match (kind.as_str(), value.parse::<f64>()) {
@@ -137,7 +138,8 @@ fn position(name: &str) -> Option<Position> {
     parse_cell_name(name).and_then(|(column, row)| Some((row?, column)))
 }
 
-/// Copies a merged cell into each row that it spans, and removes the values that it covers.
+/// Copies the value of a merged cell into each row that it spans. Removes any other values inside
+/// the merged range.
 fn fill_merged(corners: (Position, Position), grid: &mut Grid, budget: &mut Budget) -> Result<()> {
     let ((top, left), (bottom, right)) = corners;
     let (text, mut style) = (grid.at(top, left).to_owned(), grid.style(top, left).clone());
