@@ -70,7 +70,8 @@ pub struct Header {
 /// The cut of a group: the last log entry whose effect is in the backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
-    /// The group's number. Shard logs use their log number, and the meta group has the highest.
+    /// The Raft group's number: 0 for sales, 16 for `meta`. Old backups have several sales groups,
+    /// numbered from 0.
     pub group: u16,
     /// The entry's index.
     pub index: u64,

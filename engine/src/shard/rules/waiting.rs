@@ -155,10 +155,12 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The ticket for a grab that joins a waiting list. Rejects the grab if the list is full. If
-    /// the limits of the promotion or of a pool ignore waiting orders, each pin may have only one
-    /// entry. A strict list also rejects a grab that wants more than the total stock of the
-    /// promotion or of a pool, unless that promotion or pool is sold out.
+    /// The ticket for a grab that joins a waiting list. A *source* is the promotion or one of its
+    /// pools. The grab is rejected in three cases:
+    ///
+    /// - The list is strict, and the grab exceeds the total stock of a source that is not sold out.
+    /// - The pin already has an entry, and the limits of a source ignore waiting orders.
+    /// - The list is full.
     pub(crate) fn next_ticket(
         &self,
         shard: &'a Shard,

@@ -82,8 +82,8 @@ impl Shard {
         }
     }
 
-    /// The usage slot of this address. If the promotion groups the address into a network, the
-    /// slots of all addresses in that network are returned.
+    /// Returns slots in the IP usage table: this address's slot, or those of its whole network if
+    /// the promotion groups it by `ipv6_prefix`.
     pub(crate) fn entries_from(&self, promotion: u32, ip: IpAddr) -> impl Iterator<Item = u32> {
         let network = self.network_from(promotion, ip);
         let alone = match network {
