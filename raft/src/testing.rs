@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use openraft::Config;
 use openraft::impls::leader_id_adv::LeaderId;
+use qiang_engine::protocol;
 use qiang_storage::{Identity, Options, Store};
 use tempfile::TempDir;
 
@@ -16,6 +17,7 @@ use crate::mailbox::Mailbox;
 use crate::options::Timing;
 use crate::peer::{Credentials, Peers, Tcp};
 use crate::shard_threads::ShardThreads;
+use crate::{DiscoveryOptions, Environment, Node, NodeOptions, Policy, StartMode};
 
 /// An empty store in a directory of its own.
 pub fn empty_store() -> (TempDir, Store) {
@@ -55,4 +57,41 @@ pub fn groups() -> (TempDir, Arc<Groups>) {
     let (info, lease) = (NodeInfo::default(), Lease::of(timing));
     let groups = Groups::new(1, info, store, peers, shards, config, lease);
     (dir, Arc::new(groups))
+}
+
+/// Starts a single node that uses the protocol `newest`.
+pub async fn start_node(dir: &TempDir, newest: u16) -> Node {
+    let options = NodeOptions {
+        node_id: 1,
+        info: NodeInfo {
+            peer_address: "unused:1".to_owned(),
+            http_address: "unused:2".to_owned(),
+            dc: "a".to_owned(),
+            name: "node-1".to_owned(),
+        },
+        data_dir: dir.path().join(newest.to_string()),
+        start_mode: StartMode::Bootstrap,
+        discovery: DiscoveryOptions::default(),
+        snapshot_entries: 1_000,
+        entries_kept: 100,
+        shard_threads: 1,
+        timing: Timing {
+            election_ms_min: 2_000,
+        },
+        version: "test".to_owned(),
+        holds_upgrade: false,
+        protocols: protocol::OLDEST..=newest,
+        storage: qiang_storage::Options {
+            wal_warm_bytes: 0,
+            ..qiang_storage::Options::default()
+        },
+    };
+    let policy = Policy {
+        default_rate: None,
+        rate_percent: 100,
+        order_retention_ms: u64::MAX / 2,
+        flow_retention_ms: u64::MAX / 2,
+    };
+    let node = Node::start(options, policy, Environment::default());
+    node.await.expect("the node starts")
 }

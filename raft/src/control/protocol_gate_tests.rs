@@ -3,58 +3,18 @@
 use std::time::Duration;
 
 use qiang_engine::protocol;
-use tempfile::TempDir;
 
 use crate::cluster::state::MetaCommand;
 use crate::log::group_id::META_GROUP;
 use crate::node::messages::MetaRequest;
-use crate::{
-    DiscoveryOptions, Environment, MemoryReading, Node, NodeInfo, NodeOptions, Policy, StartMode,
-    Timing,
-};
-
-/// Starts a single node that uses the protocol `newest`.
-async fn start(dir: &TempDir, newest: u16) -> Node {
-    let options = NodeOptions {
-        node_id: 1,
-        info: NodeInfo {
-            peer_address: "unused:1".to_owned(),
-            http_address: "unused:2".to_owned(),
-            dc: "a".to_owned(),
-            name: "node-1".to_owned(),
-        },
-        data_dir: dir.path().join(newest.to_string()),
-        start_mode: StartMode::Bootstrap,
-        discovery: DiscoveryOptions::default(),
-        snapshot_entries: 1_000,
-        entries_kept: 100,
-        shard_threads: 1,
-        timing: Timing {
-            election_ms_min: 2_000,
-        },
-        version: "test".to_owned(),
-        holds_upgrade: false,
-        protocols: protocol::OLDEST..=newest,
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..qiang_storage::Options::default()
-        },
-    };
-    let policy = Policy {
-        default_rate: None,
-        rate_percent: 100,
-        order_retention_ms: u64::MAX / 2,
-        flow_retention_ms: u64::MAX / 2,
-    };
-    let node = Node::start(options, policy, Environment::default());
-    node.await.unwrap()
-}
+use crate::testing::start_node;
+use crate::{MemoryReading, Node};
 
 /// Asserts that `uses_it` is false with protocol 13 and true with protocol 14.
 async fn assert_needs_14(uses_it: impl AsyncFn(&Node) -> bool) {
     let dir = tempfile::tempdir().unwrap();
     for newest in [13, 14] {
-        let node = start(&dir, newest).await;
+        let node = start_node(&dir, newest).await;
         let is_used = uses_it(&node).await;
         node.stop().await;
         assert_eq!(is_used, newest == 14, "protocol {newest}");
@@ -97,7 +57,7 @@ async fn a_meta_entry_names_its_token_only_after_the_switch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
     let dir = tempfile::tempdir().unwrap();
-    let node = start(&dir, 15).await;
+    let node = start_node(&dir, 15).await;
     let (name, at) = ("peer".to_owned(), node.now());
     let expiry = crate::CertificateExpiry { name, at };
     node.report_certificates(move || vec![expiry.clone()]);

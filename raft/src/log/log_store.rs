@@ -274,23 +274,42 @@ mod tests {
     use std::sync::mpsc::channel;
     use std::thread;
 
+    use openraft::type_config::TypeConfigExt;
     use qiang_storage::{GroupId, Identity, Options, SimulatedDisk, Store};
     use tokio::task::yield_now;
 
     use super::*;
+    use crate::testing::log_id;
+
+    fn store_on_a_full_disk() -> (tempfile::TempDir, Store) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disk, identity) = (SimulatedDisk::new(), Identity::new("tested", 1, 16));
+        let store = Store::open_simulated(dir.path(), &disk, &identity, &Options::default());
+        let store = store.expect("a new store");
+        store.log(GroupId(0)).expect("a log");
+        disk.set_full(true);
+        (dir, store)
+    }
+
+    #[tokio::test]
+    async fn an_append_that_a_full_disk_refused_is_not_acknowledged() {
+        let (_dir, store) = store_on_a_full_disk();
+        let mut log = LogStore::new(store.log(GroupId(0)).expect("a log"));
+        let (sender, outcome) = TypeConfig::oneshot();
+        let queued = log.append([Entry::new_blank(log_id(0))], IOFlushed::signal(sender));
+        queued.await.expect("the append is queued");
+        store.simulated_sync(&store.simulated_write().expect("a batch"));
+
+        let outcome = outcome.await.expect("the callback has run");
+        let error = outcome.expect_err("nothing was stored").to_string();
+        assert!(error.contains("No space left on device"), "{error}");
+    }
 
     #[tokio::test]
     async fn entries_that_a_full_disk_refused_are_an_error_and_not_an_empty_result() {
-        let (dir, disk) = (
-            tempfile::tempdir().expect("a directory"),
-            SimulatedDisk::new(),
-        );
-        let identity = Identity::new("tested", 1, 16);
-        let store = Store::open_simulated(dir.path(), &disk, &identity, &Options::default());
-        let store = store.expect("a new store");
+        let (_dir, store) = store_on_a_full_disk();
         let log = store.log(GroupId(0)).expect("a log");
         let append = |index| log.append(index, vec![Bytes::from_static(b"x")], Box::new(drop));
-        disk.set_full(true);
         append(0);
         store.simulated_sync(&store.simulated_write().expect("a batch"));
         append(1);

@@ -238,3 +238,28 @@ fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
         .map(|(id, raft)| (id.0, voters(raft)))
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::start_node;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_attempt_whose_fence_holds_can_resume_the_groups() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = start_node(&dir, protocol::NEWEST).await;
+        let is_refused = async |attempt| {
+            let resumed = node.resume(attempt, Vec::new()).await;
+            resumed.is_err_and(|why| why.contains("restarted, or fenced by another recovery"))
+        };
+        assert!(is_refused(7).await, "a restarted node has no fence");
+        let incarnation = node.groups().store.identity().incarnation;
+        for (incarnation, attempt) in [(incarnation + 1, 7), (incarnation + 2, 8)] {
+            let fenced = node.fence(incarnation, attempt, None).await;
+            fenced.expect("the incarnation is new");
+        }
+        assert!(is_refused(7).await, "attempt 8 has replaced the fence");
+        assert_eq!(node.resume(8, Vec::new()).await, Ok(()));
+        node.stop().await;
+    }
+}
