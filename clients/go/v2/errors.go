@@ -1,6 +1,7 @@
 package qiang
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -25,7 +26,9 @@ type requestError struct {
 }
 
 func (e *requestError) Error() string { return withRequestID(e.error.Error(), e.requestID) }
-func (e *requestError) Unwrap() error { return e.error }
+
+// Unwrap adds no layer, so that errors.Unwrap returns ErrUnavailable or ErrOutcomeUnknown itself.
+func (e *requestError) Unwrap() error { return cmp.Or(errors.Unwrap(e.error), e.error) }
 
 func withRequestID(message, requestID string) string {
 	if requestID == "" {
