@@ -16,6 +16,7 @@ mod store;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchSender;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use qiang_engine::routing::SHARDS;
@@ -64,7 +65,17 @@ const PAYLOAD_ENTRIES_MAX: u64 = 1024;
 impl Node {
     /// Opens the data directory and starts every group that has data in it. Returns when the groups
     /// are running. Each accepts writes once it has a leader.
-    pub async fn start(
+    pub fn start(
+        options: NodeOptions,
+        policy: Policy,
+        environment: Environment,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // A future is compiled in the crate that polls it, with all the tasks that it spawns.
+        // Without the box, each caller would compile its own copy of Raft, with its own profile.
+        Box::pin(Self::open_and_start(options, policy, environment))
+    }
+
+    async fn open_and_start(
         options: NodeOptions,
         policy: Policy,
         environment: Environment,
