@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::commands::messages::ForwardResponse;
 use crate::flows::compactor::LOG_RESERVE_BYTES;
+use crate::flows::reader::ScanLimit;
 use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
 use crate::lease::liveness::NodeHeartbeat;
 use crate::log::types::TypeConfig;
@@ -389,7 +390,14 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::LastCommitted { group, index_max } => {
             reply(&Ok(node.last_committed(GroupId(group), index_max)))
         }
-        ShardRequest::Flows { query } => reply(&Ok(node.local_flows(query).await)),
+        ShardRequest::Flows { query } => {
+            let page = node.local_flows(query, ScanLimit::Continue).await;
+            reply(&Ok(page.map(|page| page.flows)))
+        }
+        ShardRequest::PartialFlows { query } => {
+            let page = node.local_flows(query, ScanLimit::Stop).await;
+            reply(&Ok(page.map(|page| (page.flows, page.scanned_to))))
+        }
         ShardRequest::LogRanges { group } => reply(&node.log_ranges(GroupId(group)).await),
         ShardRequest::Entries { group, range } => {
             reply(&node.local_entries(GroupId(group), range).await)

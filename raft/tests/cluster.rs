@@ -6,6 +6,7 @@ mod divergence;
 mod erasure;
 mod protocol_gate;
 mod quiet;
+mod scan_limit;
 mod upgrade;
 
 use std::collections::BTreeMap;

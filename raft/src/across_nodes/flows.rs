@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use qiang_engine::Flow;
+use qiang_engine::{Flow, protocol};
+use serde::de::DeserializeOwned;
 
 use crate::flows::cursor::{FIRST_ENTRY, before};
 use crate::flows::error::FlowError;
@@ -110,13 +111,13 @@ impl Node {
     ) -> Result<Page, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         if !self.groups().shards.is_alive() {
-            return self.remote_flows(query).await.map(Page::from);
+            return self.remote_flows(query, scan_limit).await;
         }
         self.wait_for_replay().await?;
         let mut page = match reader.query(&query, scan_limit, stop).await {
             Err(own @ FlowError::Forgotten { .. }) => {
-                let elsewhere = self.remote_flows(query).await;
-                return elsewhere.map(Page::from).map_err(|other| own.or(other));
+                let elsewhere = self.remote_flows(query, scan_limit).await;
+                return elsewhere.map_err(|other| own.or(other));
             }
             page => page?,
         };
@@ -135,21 +136,29 @@ impl Node {
         };
         // Read the rest from another node. If the page were short, the client would assume that it
         // has reached the end of the feed.
-        let later = self.remote_flows(rest).await;
+        let later = self.remote_flows(rest, scan_limit).await;
         // Retention trims the legacy log and the current log separately, which can also leave a
         // gap. In that case, this node's own error is `Forgotten`.
         let own = || reader.start(before(gap)).err();
         let failed = |other| own().unwrap_or(FlowError::Unavailable).or(other);
-        page.flows.extend(later.map_err(failed)?);
+        let later = later.map_err(failed)?;
+        page.flows.extend(later.flows);
+        page.scanned_to = later.scanned_to;
         Ok(page)
     }
 
     /// Handles a peer's request for flows. Fails unless the local log has the first entry to read.
-    pub(crate) async fn local_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
+    pub(crate) async fn local_flows(
+        &self,
+        query: FlowQuery,
+        scan_limit: ScanLimit,
+    ) -> Result<Page, FlowError> {
         let reader = self.flow_reader(query.shard)?;
         let hosted = self.groups().shards.is_alive() && self.is_log_readable();
         if hosted && reader.has_entry_after(query.after)? {
-            return self.flows(query, || self.is_draining()).await;
+            return self
+                .read_flows(query, scan_limit, || self.is_draining())
+                .await;
         }
         // A node that has just started may have entries that it has not applied yet. The peer must
         // not conclude that they were deleted.
@@ -176,20 +185,32 @@ impl Node {
     }
 
     /// Reads a shard's flows from other nodes, because the local log lacks the next entry.
-    async fn remote_flows(&self, query: FlowQuery) -> Result<Vec<Flow>, FlowError> {
+    async fn remote_flows(
+        &self,
+        query: FlowQuery,
+        scan_limit: ScanLimit,
+    ) -> Result<Page, FlowError> {
         let timeout = query.wait + REQUEST_TIMEOUT;
+        if scan_limit == ScanLimit::Stop && self.protocol_version() >= protocol::SCAN_LIMITS {
+            let request = ShardRequest::PartialFlows { query };
+            let (flows, scanned_to) = self.call_candidates(&request, timeout).await?;
+            return Ok(Page::remote(flows, scanned_to));
+        }
+        let request = ShardRequest::Flows { query };
+        let flows = self.call_candidates(&request, timeout).await?;
+        Ok(Page::remote(flows, None))
+    }
+
+    /// Sends a request for flows to one node after the other, until one serves it.
+    async fn call_candidates<T: DeserializeOwned>(
+        &self,
+        request: &ShardRequest,
+        timeout: Duration,
+    ) -> Result<T, FlowError> {
         let mut failure = FlowError::Unavailable;
         for node in self.candidate_nodes() {
-            let request = ShardRequest::Flows {
-                query: query.clone(),
-            };
             let response = self
-                .call_node::<Result<Vec<Flow>, FlowError>>(
-                    node,
-                    MessageKind::Shard,
-                    &request,
-                    timeout,
-                )
+                .call_node::<Result<T, FlowError>>(node, MessageKind::Shard, request, timeout)
                 .await;
             let oldest = None;
             failure = match response {

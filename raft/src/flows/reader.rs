@@ -88,10 +88,12 @@ pub struct Page {
     bytes: usize,
 }
 
-impl From<Vec<Flow>> for Page {
-    fn from(flows: Vec<Flow>) -> Self {
+impl Page {
+    /// The page that another node has returned.
+    pub(crate) fn remote(flows: Vec<Flow>, scanned_to: Option<u64>) -> Self {
         Page {
             flows,
+            scanned_to,
             ..Page::default()
         }
     }

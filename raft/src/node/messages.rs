@@ -91,6 +91,9 @@ pub enum ShardRequest {
         /// The highest index to return.
         index_max: u64,
     },
+    /// Like [`ShardRequest::Flows`], up to the scan limit. The response has the flows, and the
+    /// cursor from which to continue if that limit has ended them. Since protocol 15.
+    PartialFlows { query: FlowQuery },
 }
 
 /// An entry that a node has committed.
