@@ -159,7 +159,9 @@ impl Replica {
             while let Some(block) = blocks.next(input)? {
                 wave_bytes += block.len();
                 wave.entry(shard).or_default().push(block);
-                if wave_bytes >= wave_bytes_max(executor) {
+                // A single thread gains nothing from a buffer, and decodes a block best while it is
+                // still in the CPU cache.
+                if executor.threads() == 1 || wave_bytes >= wave_bytes_max(executor) {
                     replica.load_wave(std::mem::take(&mut wave), executor)?;
                     wave_bytes = 0;
                 }

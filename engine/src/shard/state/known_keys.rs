@@ -82,8 +82,7 @@ impl Shard {
                     self.add_buyer_keys(slot, buyers, &mut buyer_keys);
                 }
             }
-            prefetch_keys(orders, &order_keys);
-            prefetch_keys(buyers, &buyer_keys);
+            prefetch_keys([(orders, &order_keys), (buyers, &buyer_keys)]);
             for key in order_keys.drain(..) {
                 orders.insert_concurrently(key, *shard);
             }

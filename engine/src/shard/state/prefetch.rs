@@ -145,10 +145,14 @@ impl<'a> Prefetcher<'a> {
     }
 }
 
-/// Loads the memory that `filter` will read to insert these keys.
-pub(super) fn prefetch_keys(filter: &KeyFilter, keys: &[Key]) {
-    let words = keys.iter().filter_map(|key| filter.word_for(*key));
-    load_all(words.map(|word| word.load(Ordering::Relaxed)));
+/// Loads the memory that each filter will read to insert its keys. All words are located first, so
+/// that the loads follow each other closely and more of their cache misses overlap.
+pub(super) fn prefetch_keys(filters: [(&KeyFilter, &[Key]); 2]) {
+    let mut words = Vec::with_capacity(filters.iter().map(|(_, keys)| keys.len()).sum());
+    for (filter, keys) in filters {
+        words.extend(keys.iter().filter_map(|key| filter.word_for(*key)));
+    }
+    load_all(words.iter().map(|word| word.load(Ordering::Relaxed)));
 }
 
 /// Reads the fields that a grab reads. They span several cache lines.
