@@ -101,6 +101,10 @@ pub const HOLDERS_MAX: usize = 1_024;
 /// Orders that one search command scans. This delays grabs by about a hundred microseconds.
 pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 
+/// Open promotions that one command examines to list those in a state. This delays grabs by about
+/// as long as an order search.
+pub const PROMOTIONS_SCAN_BUDGET: usize = 1_024;
+
 /// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 

@@ -65,6 +65,12 @@ pub enum Answer {
     Waiting(Waiting),
     /// One step of an erasure was done.
     Erased(ErasureStep),
+    /// Like [`Answer::Promotions`], if the scan limit has ended the page. Since protocol 15.
+    PromotionsUpTo {
+        views: Vec<PromotionView>,
+        /// The id after which to continue.
+        scanned_to: PromotionId,
+    },
 }
 
 /// A command was refused by a business rule.

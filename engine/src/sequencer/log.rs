@@ -5,6 +5,8 @@
 //! this node proposed as leader. All earlier entries are applied by then. The session ends when an
 //! entry or a snapshot from another node takes effect.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
@@ -12,7 +14,7 @@ use crate::change_set::{ChangeSet, ChangeSetId};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
-use crate::shard::Shard;
+use crate::shard::{Discarded, Shard};
 
 impl<R> Sequencer<R> {
     /// Handles committed change sets, each with its log index. Change sets that other nodes
@@ -92,11 +94,20 @@ impl<R> Sequencer<R> {
         let mut updates: Vec<_> = shards.flat_map(Shard::publish_all).collect();
         // The snapshot may no longer contain some published promotions, so remove those from the
         // read view.
-        for (old, new) in old.into_shards().zip(self.replica.shards()) {
+        for (old, new) in old.shards().zip(self.replica.shards()) {
             updates.extend(old.unpublish_missing(new));
         }
         self.actions.push(SequencerAction::Publish(updates));
+        self.discarded.push(Arc::new(old));
         Ok(())
+    }
+
+    /// Takes the tables and the replicas that are no longer needed. They may be large, so drop
+    /// them on another thread.
+    pub fn take_discarded(&mut self) -> Discarded {
+        let mut discarded = std::mem::take(&mut self.discarded);
+        discarded.extend(self.replica.shards_mut().flat_map(Shard::take_discarded));
+        discarded
     }
 
     /// Handles a change set that Raft refused to append, or that the replicas skip. Each change set

@@ -35,7 +35,7 @@ use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, Replica, Updates};
-use crate::shard::{DecisionContext, ListRef, ViewUpdate};
+use crate::shard::{DecisionContext, Discarded, ListRef, ViewUpdate};
 
 /// An action that the caller must perform. Actions must be performed in queue order. `R` is the
 /// caller's handle for replying to one chunk.
@@ -136,6 +136,8 @@ pub struct Sequencer<R> {
     first_to_expire: usize,
     /// The waiting lists that the next batch must visit, even if that batch does not change them.
     lists_to_visit: Vec<ListRef>,
+    /// Replicas that a snapshot has replaced.
+    discarded: Discarded,
 }
 
 impl<R> Sequencer<R> {
@@ -176,6 +178,7 @@ impl<R> Sequencer<R> {
             legacy_orders_from: None,
             first_to_expire: 0,
             lists_to_visit: Vec::new(),
+            discarded: Discarded::new(),
         };
         sequencer.register_keys();
         sequencer

@@ -330,7 +330,7 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
                 format_promotion(view, now)
             )
         }
-        Answer::Promotions(views) => {
+        Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
             let views: Vec<String> = views
                 .iter()
                 .map(|view| format_promotion(view, now))

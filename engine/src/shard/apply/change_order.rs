@@ -109,7 +109,7 @@ impl Shard {
             self.pins.release(&self.hasher, &mut self.texts, line.pin);
             let changed = self.line_mut(slot, line.promotion);
             changed.expect("the order has this line").pin = new;
-            self.chain(slot, line.promotion, UsageKind::Pin);
+            self.chain_to_pin(slot, line.promotion);
         }
     }
 

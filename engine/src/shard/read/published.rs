@@ -242,12 +242,15 @@ impl Shard {
 
     /// The updates that remove this shard's promotions from the read view, except those that
     /// `replacement` also has.
-    pub(crate) fn unpublish_missing(self, replacement: &Shard) -> impl Iterator<Item = ViewUpdate> {
+    pub(crate) fn unpublish_missing(
+        &self,
+        replacement: &Shard,
+    ) -> impl Iterator<Item = ViewUpdate> {
         let published = (0..)
-            .zip(self.published)
-            .filter_map(|(number, one)| Some((number, one?)));
+            .zip(&self.published)
+            .filter_map(|(number, one)| Some((number, one.as_ref()?)));
         let missing = published.filter(|(_, one)| replacement.promotion(one.id()).is_none());
-        missing.map(|(number, one)| ViewUpdate::remove(number, one, false))
+        missing.map(|(number, one)| ViewUpdate::remove(number, one.clone(), false))
     }
 
     /// `None` if no promotion has this number.

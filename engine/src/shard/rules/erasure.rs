@@ -5,7 +5,6 @@
 //! found no order that refers to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::{once_with, successors};
 
 use smallvec::smallvec;
 
@@ -19,8 +18,7 @@ use crate::erasure::{
 use crate::ids::{Pin, ShardIndex};
 use crate::limits::ERASURE_ITEMS_MAX;
 use crate::record::FlowRecord;
-use crate::shard::state::holders::LISTED_MAX;
-use crate::shard::state::orders::NONE;
+use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
@@ -159,46 +157,13 @@ impl ShardSet<'_> {
 impl Shard {
     /// The slots of the account's current orders. They are followed by the orders that were
     /// originally granted to the account and changed later.
-    ///
-    /// The account's chains (see `holders`) normally list all its orders. A purge can truncate a
-    /// long chain. Only then are all slots of the shard scanned.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let entries: BTreeMap<u32, u32> = self.usages_of_pin(pin).collect();
-        let chained = entries.clone().into_iter();
-        let chained = chained.flat_map(|(entry, promotion)| self.chain_of_pin(entry, promotion));
-        let scanned = once_with(move || {
-            let is_complete = entries.iter().all(|(entry, promotion)| {
-                self.chain_of_pin(*entry, *promotion).count() == self.pins.order_count(*entry)
-            });
-            let end = if is_complete { 0 } else { self.orders.end() };
-            (0..end).filter(move |slot| {
-                let order = self.orders.get(*slot);
-                order.taken() && entries.contains_key(&order.line.pin)
-            })
-        });
-        let granted = self.as_granted.iter();
-        let granted = granted.filter(move |(_, granted)| granted.pin == *pin);
-        chained
-            .chain(scanned.flatten())
-            .chain(granted.map(|(slot, _)| slot))
-    }
-
-    /// For each promotion that the account has ordered, its usage slot and the promotion's number.
-    fn usages_of_pin(&self, pin: &Pin) -> impl Iterator<Item = (u32, u32)> {
-        let promotions = self.may_have_pin(pin).then(|| self.promotions.iter());
-        promotions.into_iter().flatten().filter_map(|(number, _)| {
-            let (hasher, texts) = (&self.hasher, &self.texts);
-            let entry = self.pins.entry(hasher, texts, number, pin.as_bytes())?;
-            Some((entry, number))
-        })
-    }
-
-    fn chain_of_pin(&self, entry: u32, promotion: u32) -> impl Iterator<Item = u32> {
-        let existing = |slot: u32| (slot != NONE).then_some(slot);
-        successors(existing(self.pins.latest(entry)), move |slot| {
-            let line = self.lines(*slot).find(|line| line.promotion == promotion)?;
-            existing(line.earlier_of_pin)
-        })
+        let (hasher, texts, end) = (&self.hasher, &self.texts, self.promotions.end());
+        let usages = || self.pins.entries_of(hasher, texts, pin.as_bytes(), end);
+        let usages = self.may_have_pin(pin).then(usages).unwrap_or_default();
+        let chained = |(usage, promotion)| self.chained(usage, promotion, UsageKind::Pin);
+        let current = usages.into_iter().flat_map(chained);
+        current.chain(self.as_granted.slots_of(pin))
     }
 
     /// The original buyer of the order whose first sub-order is at `slot`.

@@ -7,11 +7,13 @@ use super::shard_set::ShardSet;
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
-    HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, ORDERS_INDEXED_MAX, QUANTITY_MAX,
+    HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, ORDERS_INDEXED_MAX,
+    PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
 use crate::money::Revenue;
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
+use crate::protocol;
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
 use crate::shard::state::orders::Line;
 use crate::shard::state::promotions::PromotionStage;
@@ -205,6 +207,7 @@ impl Shard {
         })
     }
 
+    /// One page of the promotions in a state, sorted by id.
     pub(crate) fn list_promotions(
         &self,
         shards: &ShardSet<'_>,
@@ -219,17 +222,29 @@ impl Shard {
                 promotion.state_with_pools(shards.pool_remaining(promotion), context.now) == state
             })
         };
+        let id_of = |number: u32| &self.promotion_at(number).id;
+        let stages = PromotionStage::of_state(state);
+        // Only open promotions may be in another state, so only their scan needs a limit.
+        let is_limited = state.is_some()
+            && stages.contains(&PromotionStage::Open)
+            && context.protocol_version >= protocol::SCAN_LIMITS;
+        let mut open = self.promotions.after(PromotionStage::Open, after);
+        let last = is_limited.then(|| open.nth(PROMOTIONS_SCAN_BUDGET - 1));
+        let last = last.flatten().map(id_of);
         let first_of = |stage: &PromotionStage| {
             let numbers = self.promotions.after(*stage, after);
+            let numbers =
+                numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
             numbers.filter(in_state).take(limit)
         };
-        let mut numbers: Vec<u32> = PromotionStage::of_state(state)
-            .iter()
-            .flat_map(first_of)
-            .collect();
-        numbers.sort_by_key(|number| &self.promotion_at(*number).id);
+        let mut numbers: Vec<u32> = stages.iter().flat_map(first_of).collect();
+        numbers.sort_by_key(|number| id_of(*number));
         let first = numbers.into_iter().take(limit);
-        Answer::Promotions(first.map(|number| self.view_at(number, context)).collect())
+        let views: Vec<_> = first.map(|number| self.view_at(number, context)).collect();
+        match last.filter(|_| views.len() < limit).cloned() {
+            Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
+            None => Answer::Promotions(views),
+        }
     }
 
     /// One page of the orders that hold units of a promotion, starting at the slot `from`.

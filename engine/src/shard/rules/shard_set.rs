@@ -228,7 +228,7 @@ impl<'a> ShardSet<'a> {
             Answer::Promotion { view, .. } => {
                 view.pool_remaining = Since(self.pool_remaining(&view.promotion));
             }
-            Answer::Promotions(views) => {
+            Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
                 for view in views {
                     view.pool_remaining = Since(self.pool_remaining(&view.promotion));
                 }

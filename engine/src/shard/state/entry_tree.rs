@@ -148,6 +148,11 @@ impl EntryTree {
         }
     }
 
+    /// All entries, in order.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = EntryKey> {
+        std::iter::successors(self.find(|_| true), |last| self.find(|key| key > *last))
+    }
+
     /// The first entry that satisfies `is_reached`. All later entries must satisfy it too.
     pub(crate) fn find(&self, is_reached: impl Fn(EntryKey) -> bool + Copy) -> Option<EntryKey> {
         match &self.children {

@@ -1,13 +1,18 @@
-//! Tracks which orders count towards the limit of a pin or an IP address, so that a rejection can
-//! list them.
+//! Tracks the orders of each pin and IP address, so that a rejection can list them and an erasure
+//! can find them.
 //!
 //! The orders of each pin and address form a singly linked list (a *chain*), newest first. A new
-//! order is added at the front without reading any other order, so grabs are not slowed down. When
-//! an order is purged, only the newest `CHAIN_SCAN_MAX` entries are searched for it. If the order
-//! is not among them, the chain is truncated after those entries.
+//! order is added at the front without reading any other order, so grabs are not slowed down. To
+//! remove an order, its predecessor must be searched, and that search is bounded:
 //!
-//! Invariant: all orders in a chain have the same promotion and the same pin or address. No order
-//! appears twice.
+//! - A pin with many orders has several short chains, because an erasure needs all its orders.
+//! - The chain of an address is truncated after its newest entries, if the order is not among them.
+//!
+//! Invariants:
+//! - All orders in a chain have the same promotion and pin or address. No order appears twice.
+//! - Every order is in a chain of its pin, and no such chain is longer than [`CHAIN_SCAN_MAX`].
+
+use std::iter::{once, successors};
 
 use super::orders::{Line, NONE};
 use super::usage::Usages;
@@ -20,6 +25,16 @@ pub(crate) const LISTED_MAX: usize = 10;
 
 /// The most chain entries that are scanned. It bounds the cost of purging one order.
 const CHAIN_SCAN_MAX: usize = 32;
+
+/// A pin gets a new chain once its newest one has this many orders. That is checked at least once
+/// for this many additions, so no chain gets twice as long.
+const CHAIN_SPLIT_ORDERS: usize = CHAIN_SCAN_MAX / 2;
+
+/// Whether a link is an *end mark* instead of an order's slot. The first chain of a pin ends with
+/// [`NONE`], and each later one with a lower number. So an end mark identifies its chain.
+fn is_end(link: u32) -> bool {
+    link > NONE / 2
+}
 
 /// Selects the chains of pins or the chains of IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,27 +78,41 @@ impl Shard {
         usages: impl IntoIterator<Item = u32>,
         kind: UsageKind,
     ) -> Basis {
-        let mut order_ids = Vec::new();
-        let mut latest = usages
-            .into_iter()
-            .map(|usage| self.usages(kind).latest(usage));
-        let mut next = NONE;
-        for _ in 0..CHAIN_SCAN_MAX {
-            if next == NONE {
-                next = latest.next().unwrap_or(NONE);
-            }
-            if next == NONE || order_ids.len() == LISTED_MAX {
-                break;
-            }
-            let mut lines = self.lines(next);
-            let line = lines.find(|line| line.promotion == promotion);
-            let mut line = line.expect("a chain has only orders of its promotion");
-            if line.quantity > 0 && self.counts(line, self.orders.get(next).state()) {
-                order_ids.push(self.order_id_at(next));
-            }
-            next = *line.earlier(kind);
-        }
-        listed(order_ids)
+        let holds_units = |slot: &u32| {
+            let line = self.line_of(*slot, promotion);
+            line.quantity > 0 && self.counts(line, self.orders.get(*slot).state())
+        };
+        let slots = usages.into_iter();
+        let slots = slots.flat_map(|usage| self.chained(usage, promotion, kind));
+        self.holders_at(slots.take(CHAIN_SCAN_MAX).filter(holds_units))
+    }
+
+    /// The orders in the chains of a pin or an IP address, newest first.
+    pub(crate) fn chained(
+        &self,
+        usage: u32,
+        promotion: u32,
+        kind: UsageKind,
+    ) -> impl Iterator<Item = u32> {
+        let older =
+            (kind == UsageKind::Pin).then(|| self.older_chains.range((usage, 0)..=(usage, NONE)));
+        let older = older.into_iter().flatten().map(|(_, front)| *front);
+        let fronts = once(self.usages(kind).latest(usage)).chain(older);
+        let links = fronts.flat_map(move |front| self.links(front, promotion, kind));
+        links.filter(|link| !is_end(*link))
+    }
+
+    /// The rest of a chain from `link` on, including its end mark.
+    fn links(&self, link: u32, promotion: u32, kind: UsageKind) -> impl Iterator<Item = u32> {
+        successors(Some(link), move |link| {
+            (!is_end(*link)).then(|| *self.line_of(*link, promotion).earlier(kind))
+        })
+    }
+
+    /// The end mark of the pin's chain that has this link.
+    fn end_mark(&self, link: u32, promotion: u32) -> u32 {
+        let links = self.links(link, promotion, UsageKind::Pin);
+        links.last().unwrap_or(link)
     }
 
     /// The first few distinct orders at these slots.
@@ -107,41 +136,84 @@ impl Shard {
 
     /// Adds a line of the new order at `slot` to the front of its pin's and its address's chain.
     pub(crate) fn chain_new(&mut self, slot: u32, line: &mut Line) {
-        line.earlier_of_pin = self.pins.set_latest(line.pin, slot);
+        line.earlier_of_pin = self.push_to_pin(slot, *line);
         line.earlier_of_ip = self.ips.set_latest(line.ip, slot);
     }
 
-    /// Adds an order's line to the front of the chain of its pin or IP address.
-    pub(crate) fn chain(&mut self, slot: u32, promotion: u32, kind: UsageKind) {
-        let line = self.line_at(slot, promotion);
-        let usage = line.usage(kind);
-        let earlier = self.usages_mut(kind).set_latest(usage, slot);
-        *self.line_at(slot, promotion).earlier(kind) = earlier;
+    /// Adds an order's line to the front of its pin's chain.
+    pub(crate) fn chain_to_pin(&mut self, slot: u32, promotion: u32) {
+        let earlier = self.push_to_pin(slot, self.line_of(slot, promotion));
+        self.line_at(slot, promotion).earlier_of_pin = earlier;
+    }
+
+    /// Makes an order the newest of its line's pin. Returns the link that the line must store.
+    #[inline]
+    fn push_to_pin(&mut self, slot: u32, line: Line) -> u32 {
+        if self
+            .pins
+            .order_count(line.pin)
+            .is_multiple_of(CHAIN_SPLIT_ORDERS)
+        {
+            self.split_long_chain(line.pin, line.promotion);
+        }
+        self.pins.set_latest(line.pin, slot)
+    }
+
+    /// Starts a new chain for a pin, if its newest one is long enough.
+    #[cold]
+    fn split_long_chain(&mut self, usage: u32, promotion: u32) {
+        let front = self.pins.latest(usage);
+        let last = self
+            .links(front, promotion, UsageKind::Pin)
+            .enumerate()
+            .last();
+        if let Some((CHAIN_SPLIT_ORDERS.., end_mark)) = last {
+            self.older_chains.insert((usage, end_mark), front);
+            self.pins.set_latest(usage, end_mark - 1);
+        }
     }
 
     /// Removes an order's line from the chain of its pin or IP address.
     pub(crate) fn unchain(&mut self, slot: u32, promotion: u32, kind: UsageKind) {
         let line = self.line_at(slot, promotion);
         let (usage, earlier) = (line.usage(kind), *line.earlier(kind));
-        let mut at = self.usages(kind).latest(usage);
-        if at == slot {
-            self.usages_mut(kind).set_latest(usage, earlier);
-            return;
+        if kind == UsageKind::Pin
+            && let chain = (usage, self.end_mark(earlier, promotion))
+            && let Some(front) = self.older_chains.remove(&chain)
+        {
+            let front = self.unlink(front, slot, promotion, kind);
+            if !is_end(front) {
+                self.older_chains.insert(chain, front);
+            }
+            // The pin's count falls, so its next multiple may come too late for the newest chain.
+            return self.split_long_chain(usage, promotion);
         }
+        let front = self.unlink(self.usages(kind).latest(usage), slot, promotion, kind);
+        self.usages_mut(kind).set_latest(usage, front);
+    }
+
+    /// Removes an order from the chain that starts at `front`. Returns the chain's new front.
+    fn unlink(&mut self, front: u32, slot: u32, promotion: u32, kind: UsageKind) -> u32 {
+        let earlier = *self.line_at(slot, promotion).earlier(kind);
+        if front == slot {
+            return earlier;
+        }
+        let mut at = front;
         for scanned in 1..=CHAIN_SCAN_MAX {
-            if at == NONE {
-                return;
+            if is_end(at) {
+                break;
             }
             let next = self.line_at(at, promotion).earlier(kind);
             if *next == slot {
                 *next = earlier;
-                return;
+                break;
             }
             if scanned == CHAIN_SCAN_MAX {
                 *next = NONE;
             }
             at = *next;
         }
+        front
     }
 
     fn usages(&self, kind: UsageKind) -> &Usages {
@@ -156,6 +228,11 @@ impl Shard {
             UsageKind::Pin => &mut self.pins,
             UsageKind::Ip => &mut self.ips,
         }
+    }
+
+    fn line_of(&self, slot: u32, promotion: u32) -> Line {
+        let line = self.lines(slot).find(|line| line.promotion == promotion);
+        line.expect("a chain has only orders of its promotion")
     }
 
     fn line_at(&mut self, slot: u32, promotion: u32) -> &mut Line {

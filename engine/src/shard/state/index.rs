@@ -55,7 +55,7 @@ struct Partition {
     used: usize,
 }
 
-fn tag_of_hash(hash: u64) -> u32 {
+pub(super) fn tag_of_hash(hash: u64) -> u32 {
     u32::try_from(hash >> 32).expect("the upper half of 64 bits")
 }
 
@@ -132,6 +132,17 @@ impl Index {
         }
     }
 
+    /// The tag and the slot of each entry in the partition that this hash selects.
+    pub(crate) fn partition(&self, hash: u64) -> impl Iterator<Item = (u32, u32)> {
+        self.search(hash).partition.tags_and_slots()
+    }
+
+    /// All slots, in no particular order.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
+        let entries = self.partitions.iter().flat_map(Partition::tags_and_slots);
+        entries.map(|(_, slot)| slot)
+    }
+
     /// Prepares a search for this hash without reading the partition.
     pub(crate) fn search(&self, hash: u64) -> Search<'_> {
         Search {
@@ -179,6 +190,11 @@ impl Index {
 }
 
 impl Partition {
+    fn tags_and_slots(&self) -> impl Iterator<Item = (u32, u32)> {
+        let entries = self.entries.iter().filter(|entry| **entry != GAP);
+        entries.map(|entry| (tag_of(*entry), slot_of(*entry)))
+    }
+
     fn home(&self, tag: u32) -> usize {
         usize::try_from((u64::from(tag) * self.homes as u64) >> 32)
             .expect("the position is below the table size")

@@ -47,13 +47,19 @@ impl LimitUsage {
         self.periods_bytes + self.keys.bytes()
     }
 
-    /// Replaces or removes the grants of a promotion.
-    pub(crate) fn set_period(&mut self, number: u32, period: Option<PeriodUsage>) {
-        self.periods_bytes -= self.periods.remove(&number).map_or(0, |old| old.bytes());
+    /// Replaces or removes the grants of a promotion. Returns the previous ones.
+    pub(crate) fn set_period(
+        &mut self,
+        number: u32,
+        period: Option<PeriodUsage>,
+    ) -> Option<PeriodUsage> {
+        let old = self.periods.remove(&number);
+        self.periods_bytes -= old.as_ref().map_or(0, PeriodUsage::bytes);
         if let Some(period) = period {
             self.periods_bytes += period.bytes();
             self.periods.insert(number, period);
         }
+        old
     }
 }
 
@@ -99,18 +105,12 @@ impl Shard {
             && self.waiting.depends_on(number)
     }
 
-    /// Recounts a promotion's waiting orders for `limits`, which are about to take effect. This
-    /// scans every order on the shard, which is acceptable for a rare operator action.
+    /// Recounts a promotion's waiting orders for `limits`, which are about to take effect.
     pub(crate) fn recount_entries(&mut self, number: u32, limits: &Limits) {
         if !self.recounts_entries(number, limits) {
             return;
         }
-        let is_entry = |slot: &u32| {
-            let order = self.orders.get(*slot);
-            (order.taken() && order.state().is_waiting())
-                && self.lines(*slot).any(|line| line.promotion == number)
-        };
-        let entries: Vec<u32> = (0..self.orders.end()).filter(is_entry).collect();
+        let entries: Vec<u32> = self.waiting.slots_with(number).collect();
         let count = |shard: &mut Self, add| {
             for &slot in &entries {
                 shard.count_usage(slot, shard.orders.get(slot).state(), add);
@@ -192,15 +192,19 @@ impl Shard {
     }
 
     /// Updates a promotion's period index after the promotion was inserted or its limits changed.
-    /// `before` holds the previous limits. Building the index scans every order on the shard, which
-    /// is acceptable for a rare operator action.
+    /// `before` holds the previous limits.
+    ///
+    /// Orders have no index by promotion, because every order would pay for it. So starting a
+    /// period scans the shard's slots, the recent ones first, until it has found all its orders.
     pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
         let limits = &self.promotion_at(number).terms.limits;
         if limits.period_ms.is_none() {
-            self.limit_usage.set_period(number, None);
+            let old = self.limit_usage.set_period(number, None);
+            self.discard(old);
         } else if limits.reindexes_period(before) {
             let mut period = PeriodUsage::default();
-            let slots = (0..self.orders.end()).filter(|slot| self.orders.get(*slot).taken());
+            let slots = self.orders.slots_from_recent();
+            let slots = slots.filter(|slot| self.orders.get(*slot).taken());
             let lines = slots.flat_map(|slot| self.lines(slot).map(move |line| (slot, line)));
             let lines = lines.filter(|(_, line)| line.promotion == number);
             for (slot, line) in lines.take(self.promotions.order_count(number)) {
@@ -208,7 +212,8 @@ impl Shard {
                     self.count_in_period(&mut period, slot, line, true);
                 }
             }
-            self.limit_usage.set_period(number, Some(period));
+            let old = self.limit_usage.set_period(number, Some(period));
+            self.discard(old);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: only such promotions have entries. A network's units are the sum over all orders from
 //! its addresses that count towards limits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::orders::Line;
@@ -11,9 +11,27 @@ use crate::erasure::known_ip;
 use crate::promotion::Limits;
 use crate::shard::{Shard, ip_bytes, ip_of};
 
+/// Usage by promotion and IPv6 network.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Networks {
+    by_promotion: BTreeMap<u32, BTreeMap<Ipv6Addr, NetworkUsage>>,
+    len: usize,
+}
+
+impl Networks {
+    /// The number of networks, summed over all promotions.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    fn get(&self, promotion: u32, network: Ipv6Addr) -> Option<&NetworkUsage> {
+        self.by_promotion.get(&promotion)?.get(&network)
+    }
+}
+
 /// The usage of one promotion by the addresses of one network.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NetworkUsage {
+struct NetworkUsage {
     /// The total units of these addresses.
     units: u32,
     /// Their slots in the table of IP usage.
@@ -54,7 +72,11 @@ impl Shard {
 
     /// Adds units to a network, or subtracts them. `ip` is the usage slot of the address.
     fn count_in_network(&mut self, of: (u32, Ipv6Addr), ip: u32, units: u32, add: bool) {
-        let network = self.networks.entry(of).or_default();
+        let networks = self.networks.by_promotion.entry(of.0).or_default();
+        let network = networks.entry(of.1).or_insert_with(|| {
+            self.networks.len += 1;
+            NetworkUsage::default()
+        });
         if add {
             network.units = network.units.wrapping_add(units);
             network.ips.insert(ip);
@@ -66,7 +88,8 @@ impl Shard {
             network.ips.remove(&ip);
         }
         if network.units == 0 {
-            self.networks.remove(&of);
+            networks.remove(&of.1);
+            self.networks.len -= 1;
         }
     }
 
@@ -75,7 +98,7 @@ impl Shard {
     pub(crate) fn units_from(&self, promotion: u32, ip: IpAddr) -> u32 {
         match self.network_from(promotion, ip) {
             Some(network) => {
-                let network = self.networks.get(&(promotion, network));
+                let network = self.networks.get(promotion, network);
                 network.map_or(0, |network| network.units)
             }
             None => self.ips.used(self.ip_entry(promotion, ip)).0,
@@ -90,7 +113,7 @@ impl Shard {
             Some(_) => None,
             None => self.ip_entry(promotion, ip),
         };
-        let together = network.and_then(|network| self.networks.get(&(promotion, network)));
+        let together = network.and_then(|network| self.networks.get(promotion, network));
         let together = together.into_iter().flat_map(|network| &network.ips);
         together.copied().chain(alone)
     }
@@ -113,10 +136,11 @@ impl Shard {
     }
 
     /// Recounts a promotion's networks after its IPv6 prefix has changed. This scans every address
-    /// on the shard, which is acceptable for a rare operator action.
+    /// on the shard, so `IPS_RECOUNTED_MAX` limits their number.
     pub(crate) fn recount_networks(&mut self, promotion: u32) {
-        let own = (promotion, Ipv6Addr::UNSPECIFIED)..=(promotion, Ipv6Addr::from_bits(u128::MAX));
-        self.networks.extract_if(own, |_, _| true).for_each(drop);
+        let old = self.networks.by_promotion.remove(&promotion);
+        self.networks.len -= old.as_ref().map_or(0, BTreeMap::len);
+        self.discard(old);
         let limits = &self.promotions[promotion as usize].terms.limits;
         if limits.ipv6_prefix.is_none() || !self.promotions.has_orders(promotion) {
             return;

@@ -32,7 +32,7 @@ pub(crate) struct Line {
     pub(crate) quantity: u32,
     /// Units of the promotion that remained right after the grant.
     pub(crate) remaining: u32,
-    /// The slot of the previous order of the same pin, or `NONE`. See `holders`.
+    /// The slot of the previous order of the same pin, or an end mark. See `holders`.
     pub(crate) earlier_of_pin: u32,
     /// The slot of the previous order from the same IP address, or `NONE`.
     pub(crate) earlier_of_ip: u32,

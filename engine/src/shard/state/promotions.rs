@@ -85,6 +85,11 @@ impl Promotions {
         self.slots.len() - self.free.len()
     }
 
+    /// One past the highest number that a promotion has ever had.
+    pub(crate) fn end(&self) -> usize {
+        self.slots.len()
+    }
+
     /// The promotion with this number, if there is one.
     pub(crate) fn get(&self, number: u32) -> Option<&Promotion> {
         self.slots.get(number as usize)?.promotion.as_ref()

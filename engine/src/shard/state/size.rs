@@ -8,7 +8,7 @@ use super::index::INDEX_BYTES_PER_ENTRY;
 use super::orders::{Line, OrderSlot};
 use crate::keys::OrderKey;
 use crate::money::Refund;
-use crate::order::{AsGranted, GrantedItem, OrderExtras, SubOrderLink};
+use crate::order::{GrantedItem, OrderExtras, SubOrderLink};
 use crate::promotion::Promotion;
 use crate::shard::Shard;
 
@@ -34,11 +34,12 @@ impl Shard {
     pub fn heap_bytes(&self) -> usize {
         let orders = self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY);
         let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
+        let buyers = buyers + map_bytes::<(u32, u32)>(self.older_chains.len());
         // Each of these map entries owns a list, which is assumed to be short.
         let more_lines = map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len());
         let carts = map_bytes::<SubOrderLink>(self.carts.len())
             + self.carts.len() * size_of::<GrantedItem>();
-        let changed = map_bytes::<AsGranted>(self.as_granted.len());
+        let changed = self.as_granted.bytes();
         let refunds = map_bytes::<Refund>(self.refunds.len());
         let promotions = self.promotions.len() * PROMOTION_BYTES;
         let rare = more_lines + carts + changed + refunds + self.extras_bytes();
@@ -50,6 +51,7 @@ impl Shard {
         let extras = map_bytes::<(OrderExtras, OrderKey)>(self.extras.len());
         extras
             + map_bytes::<(EntryKey, u32, u32)>(self.waiting.entry_count())
+            + map_bytes::<u32>(self.waiting.pool_line_count())
             + self.limit_usage.bytes()
     }
 }

@@ -5,6 +5,12 @@ use super::chunk::{Chunks, FreeSlots};
 
 const CHUNK_SLOTS: usize = 1024;
 
+#[cfg(test)]
+thread_local! {
+    /// Counts work for the tests of how it grows with the number of orders.
+    pub(crate) static SLOT_READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// A slab of `T`. A freed slot is handed out again.
 #[derive(Debug, Clone)]
 pub(crate) struct Slab<T> {
@@ -56,6 +62,8 @@ impl<T: Copy + Default> Slab<T> {
     }
 
     pub(crate) fn get(&self, slot: u32) -> &T {
+        #[cfg(test)]
+        SLOT_READS.set(SLOT_READS.get() + 1);
         let slot = slot as usize;
         let items = self.chunks.items(slot / CHUNK_SLOTS);
         items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
@@ -72,6 +80,16 @@ impl<T: Copy + Default> Slab<T> {
         self.used
     }
 
+    /// All slots, taken or not, starting with those around the next insertion. Slots are mostly
+    /// handed out in sequence, so recent values come early.
+    pub(crate) fn slots_from_recent(&self) -> impl Iterator<Item = u32> {
+        let (next, end) = (self.next_slot(), self.used);
+        let below = move |distance: u32| next.checked_sub(distance + 1);
+        let above = move |distance: u32| Some(next + distance).filter(|slot| *slot < end);
+        let distances = 0..next.max(end - next);
+        distances.flat_map(move |distance| below(distance).into_iter().chain(above(distance)))
+    }
+
     /// How many slots are taken.
     pub(crate) fn len(&self) -> usize {
         self.used as usize - self.free.len()
@@ -81,6 +99,19 @@ impl<T: Copy + Default> Slab<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_slot_is_listed_once_starting_at_the_next_insertion() {
+        let mut slab = Slab::new();
+        for _ in 0..5 {
+            slab.insert(7_u8);
+        }
+        assert!(slab.slots_from_recent().eq([4, 3, 2, 1, 0]));
+        slab.remove(1);
+        assert!(slab.slots_from_recent().eq([0, 1, 2, 3, 4]));
+        slab.remove(3);
+        assert!(slab.slots_from_recent().eq([2, 3, 1, 4, 0]));
+    }
 
     #[test]
     fn an_empty_chunk_is_freed_and_allocated_again() {

@@ -59,12 +59,6 @@ impl<T> SlotMap<T> {
         }
         Some(removed)
     }
-
-    /// The slots and their values, in no particular order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        let entries = self.chunks.iter().flatten();
-        entries.map(|(slot, value)| (*slot, value))
-    }
 }
 
 impl<T> Index<u32> for SlotMap<T> {
@@ -85,7 +79,7 @@ mod tests {
         let mut map = SlotMap::new();
         (0..20_000).for_each(|slot| map.insert(slot, slot + 1));
         assert_eq!((map.len(), largest(&map)), (20_000, Some(CHUNK_SLOTS)));
-        assert!(map.iter().all(|(slot, value)| *value == slot + 1));
+        assert!((0..20_000).all(|slot| map[slot] == slot + 1));
         assert!((0..20_000).all(|slot| map.remove(slot) == Some(slot + 1)));
         assert_eq!((map.len(), largest(&map)), (0, Some(0)));
         assert_eq!((map.get(7), map.get(u32::MAX)), (None, None));

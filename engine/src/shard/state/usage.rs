@@ -10,10 +10,25 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
-use super::index::{Index, PARTITIONS, Search, Vacancy};
+use super::index::{Index, PARTITIONS, Search, Vacancy, tag_of_hash};
 use super::orders::NONE;
 use super::slab::Slab;
 use super::texts::{TextAddress, Texts};
+
+/// The distance between the tags of one key in consecutive promotions. It is 2³² divided by the
+/// golden ratio, which spreads them evenly over their partition.
+const TAG_STEP: u32 = 0x9e37_79b9;
+
+/// Multiplying by this undoes a multiplication by [`TAG_STEP`].
+const TAG_STEP_INVERSE: u32 = 0x144c_bc89;
+
+const _: () = assert!(TAG_STEP.wrapping_mul(TAG_STEP_INVERSE) == 1);
+
+#[cfg(test)]
+thread_local! {
+    /// Counts the lookups of pins and addresses, for the tests of how work grows.
+    pub(crate) static KEY_HASHES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
 
 /// Hashes client-chosen keys with a secret seed, to prevent hash flooding.
 #[derive(Debug, Clone)]
@@ -38,12 +53,13 @@ impl KeyHasher {
         self.0.hash_one(key)
     }
 
-    /// The hash of a key within a promotion.
+    /// The hash of a key within a promotion. The promotion changes only the tag, so all entries of
+    /// a key are in one partition of the index. See [`Usages::entries_of`].
     fn hash_in(&self, promotion: u32, bytes: &[u8]) -> u64 {
-        let mut hasher = self.0.build_hasher();
-        hasher.write_u32(promotion);
-        hasher.write(bytes);
-        hasher.finish()
+        #[cfg(test)]
+        KEY_HASHES.set(KEY_HASHES.get() + 1);
+        let offset = u64::from(promotion.wrapping_mul(TAG_STEP)) << 32;
+        self.hash(bytes).wrapping_add(offset)
     }
 }
 
@@ -54,7 +70,7 @@ struct Usage {
     units: u32,
     orders: u32,
     unpaid: u32,
-    /// The slot of the newest order that refers to this entry. See `holders`.
+    /// The front of the newest chain of orders that refer to this entry. See `holders`.
     latest: u32,
 }
 
@@ -90,6 +106,30 @@ impl Usages {
     ) -> Option<u32> {
         let hash = hasher.hash_in(promotion, key);
         self.find(texts, hash, promotion, key).ok()
+    }
+
+    /// The entries of `key` in all promotions, sorted, each with its promotion. The promotion
+    /// numbers must be below `promotions_end`.
+    ///
+    /// This scans the tags of one partition. A tag reveals the promotion that its entry would have
+    /// if it belonged to the key. That rules out nearly all other entries without reading them.
+    pub(crate) fn entries_of(
+        &self,
+        hasher: &KeyHasher,
+        texts: &Texts,
+        key: &[u8],
+        promotions_end: usize,
+    ) -> Vec<(u32, u32)> {
+        let hash = hasher.hash_in(0, key);
+        let entries = self.index.partition(hash).filter_map(|(tag, slot)| {
+            let offset = tag.wrapping_sub(tag_of_hash(hash));
+            let promotion = offset.wrapping_mul(TAG_STEP_INVERSE);
+            let is_of_key = (promotion as usize) < promotions_end && self.key(texts, slot) == key;
+            is_of_key.then_some((slot, promotion))
+        });
+        let mut entries: Vec<_> = entries.collect();
+        entries.sort_unstable();
+        entries
     }
 
     /// An entry's units in live orders, and its number of orders that expired unpaid.
@@ -194,12 +234,14 @@ impl Usages {
         texts.get(self.slots.get(slot).key)
     }
 
-    /// Slot, promotion, key and units of every entry with units.
+    /// Slot, promotion, key and units of every entry with units, in no particular order. The cost
+    /// does not depend on the entries that were removed.
     pub(crate) fn iter<'a>(
         &'a self,
         texts: &'a Texts,
     ) -> impl Iterator<Item = (u32, u32, &'a [u8], u32)> {
-        (0..self.slots.end())
+        self.index
+            .slots()
             .map(|slot| (slot, self.slots.get(slot)))
             .filter(|(_, usage)| usage.units > 0)
             .map(|(slot, usage)| (slot, usage.promotion, texts.get(usage.key), usage.units))

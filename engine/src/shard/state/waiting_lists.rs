@@ -28,6 +28,8 @@ pub(crate) struct WaitingLists {
     members: BTreeMap<u32, BTreeMap<PromotionId, u32>>,
     /// One pair for each waiting entry: the slot of its pin's usage, and its order slot.
     by_pin: BTreeSet<(u32, u32)>,
+    /// Every line that an entry has for a pool: the pool's number, and the sub-order's slot.
+    pool_lines: BTreeSet<(u32, u32)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -72,6 +74,22 @@ impl WaitingLists {
         entries.map(|(_, slot)| *slot)
     }
 
+    /// The slots of the waiting sub-orders that have a line of this promotion.
+    pub(crate) fn slots_with(&self, promotion: u32) -> impl Iterator<Item = u32> {
+        let own = self
+            .get(promotion)
+            .into_iter()
+            .flat_map(|entries| entries.tree.keys());
+        let pooled = self
+            .pool_lines
+            .range((promotion, 0)..=(promotion, u32::MAX));
+        own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
+    }
+
+    pub(crate) fn pool_line_count(&self) -> usize {
+        self.pool_lines.len()
+    }
+
     pub(crate) fn promotions(&self) -> impl Iterator<Item = u32> {
         self.lists.keys().copied()
     }
@@ -81,7 +99,12 @@ impl WaitingLists {
         self.members.get(&pool).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn count_member(&mut self, pool: u32, member: &PromotionId, add: bool) {
+    fn count_member(&mut self, pool: u32, member: &PromotionId, slot: u32, add: bool) {
+        if add {
+            self.pool_lines.insert((pool, slot));
+        } else {
+            self.pool_lines.remove(&(pool, slot));
+        }
         let members = self.members.entry(pool).or_default();
         let entries = members.entry(member.clone()).or_default();
         *entries = if add { *entries + 1 } else { *entries - 1 };
@@ -137,7 +160,8 @@ impl Shard {
                 other_shard_of.unwrap_or_else(|| self.promotion_at(item.promotion).id.clone());
             let pools: Vec<_> = self.lines(slot).skip(usize::from(is_first)).collect();
             for pool in pools {
-                self.waiting.count_member(pool.promotion, &member, add);
+                self.waiting
+                    .count_member(pool.promotion, &member, slot, add);
             }
         }
     }

@@ -216,17 +216,25 @@ impl SequencerTask {
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
-        self.publish_size(sequencer.replica());
+        self.manage_memory(sequencer);
         let has_more = self.should_run_batch(sequencer) && !self.group.mailbox.idle();
         Ok(had_events || had_commands || had_actions || has_more)
     }
 
-    fn publish_size(&mut self, replica: &Replica) {
+    /// Publishes the size of the shards, and frees what they have discarded.
+    fn manage_memory(&mut self, sequencer: &mut Sequencer<ReplySender>) {
         let now = Instant::now();
-        if now >= self.next_size_at {
-            self.next_size_at = now + SIZE_INTERVAL;
-            let bytes = replica.shards().map(|shard| shard.heap_bytes() as u64);
-            self.group.memory.set_shards_bytes(bytes.sum());
+        if now < self.next_size_at {
+            return;
+        }
+        self.next_size_at = now + SIZE_INTERVAL;
+        let shards = sequencer.replica().shards();
+        let bytes = shards.map(|shard| shard.heap_bytes() as u64);
+        self.group.memory.set_shards_bytes(bytes.sum());
+        let discarded = sequencer.take_discarded();
+        // A simulation has only one thread.
+        if !discarded.is_empty() && !is_simulated() {
+            tokio::task::spawn_blocking(|| drop(discarded));
         }
     }
 

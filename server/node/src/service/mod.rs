@@ -183,26 +183,29 @@ impl Service {
         limit: usize,
     ) -> Result<Vec<PromotionView>, Refusal> {
         let deadline = self.deadline();
-        let (mut views, mut after, mut is_last) = (Vec::new(), after, false);
-        while views.len() < limit && !is_last {
+        let (mut views, mut after) = (Vec::new(), after);
+        while views.len() < limit {
             let wanted = (limit - views.len()).min(LIST_CHUNK_MAX);
             let found;
-            (found, is_last) = self.list_chunk(state, after, wanted, deadline).await?;
-            after = found.last().map(|view| view.promotion.id.clone());
+            (found, after) = self.list_chunk(state, after, wanted, deadline).await?;
             views.extend(found);
+            if after.is_none() {
+                break;
+            }
         }
         views.truncate(limit);
         Ok(views)
     }
 
-    /// Returns about `wanted` promotions after `after`, and whether they are the last ones.
+    /// Returns up to about `wanted` promotions after `after`. Unless they are the last ones, it
+    /// also returns the id after which to continue.
     async fn list_chunk(
         &self,
         state: Option<PromotionState>,
         after: Option<PromotionId>,
         wanted: usize,
         deadline: Instant,
-    ) -> Result<(Vec<PromotionView>, bool), Refusal> {
+    ) -> Result<(Vec<PromotionView>, Option<PromotionId>), Refusal> {
         // Ask each shard for about twice its average share of `wanted`. If the promotions are
         // spread very unevenly, the caller needs more chunks.
         let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
@@ -215,24 +218,27 @@ impl Service {
             self.execute(shard, command, deadline)
         };
         let mut views: Vec<PromotionView> = Vec::new();
-        // A shard that returned a full page may have more promotions after its last id. So the
-        // merged result is complete only up to the smallest such id.
+        // A shard that returned a full page or reached its scan limit may have more promotions. So
+        // the merged result is complete only up to the smallest id at which a shard stopped.
         let mut known_to: Option<PromotionId> = None;
         for answer in join_all(shards().map(execute)).await {
-            let Answer::Promotions(found) = answer.map_err(as_read)? else {
-                return Err(Refusal::Unavailable);
+            let (found, last) = match answer.map_err(as_read)? {
+                Answer::Promotions(found) => {
+                    let last = found.last().filter(|_| found.len() == each);
+                    let last = last.map(|view| view.promotion.id.clone());
+                    (found, last)
+                }
+                Answer::PromotionsUpTo { views, scanned_to } => (views, Some(scanned_to)),
+                _ => return Err(Refusal::Unavailable),
             };
-            if let Some(last) = found.last().filter(|_| found.len() == each) {
-                let last = last.promotion.id.clone();
-                known_to = Some(known_to.map_or(last.clone(), |known| known.min(last)));
-            }
+            known_to = known_to.into_iter().chain(last).min();
             views.extend(found);
         }
         views.sort_by(|a, b| a.promotion.id.cmp(&b.promotion.id));
         if let Some(known_to) = &known_to {
             views.retain(|view| view.promotion.id <= *known_to);
         }
-        Ok((views, known_to.is_none()))
+        Ok((views, known_to))
     }
 
     /// Returns flows in commit order. Fails if the client's `known_history` is not the id of the

@@ -112,12 +112,12 @@ impl Service {
                 break;
             }
             let chunk = self.list_chunk(filter.state, after, LIST_CHUNK_MAX, deadline);
-            let (mut views, is_last) = chunk.await?;
+            let (mut views, next) = chunk.await?;
             examined += views.len();
-            after = views.last().map(|view| view.promotion.id.clone());
+            after = next;
             views.retain(|view| filter.matches_sku(view));
             found.views.append(&mut views);
-            if is_last {
+            if after.is_none() {
                 break;
             }
         }

@@ -1,6 +1,6 @@
 //! Listing promotions by id and by SKU.
 
-use qiang_tests::Node;
+use qiang_tests::{Node, shard_of};
 use serde_json::{Value, json};
 
 /// The ids on one page, and its cursor.
@@ -71,6 +71,27 @@ fn a_search_by_sku_among_many_promotions_continues_at_its_cursor() {
     assert_eq!(first[0], json!([]));
     let rest = format!("sku_id=x&after={}", first[1].as_str().expect("a cursor"));
     assert_eq!(page(&node, &rest), json!([["Z"], null]));
+}
+
+#[test]
+fn a_list_by_state_continues_after_the_scan_limit_of_a_shard() {
+    let node = Node::start();
+    let ids = (0..).map(|number| format!("P{number}"));
+    let ids = ids.filter(|id| shard_of(id) == shard_of("Z"));
+    let line = |id| format!(r#"{{"promotion_id":"{id}","quantity":1}}"#);
+    // One command examines 1,024 promotions.
+    let lines: Vec<String> = ids.take(1_100).map(line).collect();
+    for lines in lines.chunks(1_000) {
+        let imported = node.post_text("/v1/promotions/import", &lines.join("\n"));
+        assert_eq!(imported.text.matches("created").count(), lines.len());
+    }
+    for id in ["A", "Z", "ZZ"] {
+        node.promotion(id).quantity(0).create();
+    }
+    assert_eq!(
+        page(&node, "state=sold_out"),
+        json!([["A", "Z", "ZZ"], null])
+    );
 }
 
 #[test]

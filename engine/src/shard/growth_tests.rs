@@ -1,0 +1,387 @@
+//! The work of a rare command does not grow with the orders and promotions that it leaves alone.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use super::state::holders::UsageKind;
+use super::state::slab::SLOT_READS;
+use super::state::usage::KEY_HASHES;
+use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
+use crate::codec::Since;
+use crate::command::{
+    Answer, Basis, CallerLimits, Code, Command, Grab, GrabOptions, OrderChange, PromotionChange,
+    Rejection, sum_items,
+};
+use crate::erasure::ErasureStep;
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::key_filter::Filters;
+use crate::limits::PROMOTIONS_SCAN_BUDGET;
+use crate::order::{Items, ReturnReason};
+use crate::promotion::{Channel, Limits, PromotionState, Terms};
+use crate::protocol;
+use crate::waiting_list::WaitingList;
+
+/// The number of unrelated orders or promotions. It is far above the work that the tests allow.
+const OTHERS: usize = 2_000;
+
+fn context() -> DecisionContext {
+    DecisionContext::at(UnixMs(1_000))
+}
+
+fn execute(shard: &mut Shard, command: &Command) -> Result<Answer, Rejection> {
+    match ShardSet::new([&*shard]).decide(ShardIndex(0), command, &context())? {
+        Decision::Answer(answer) => Ok(answer),
+        Decision::Records(records) => {
+            for (_, record) in &records {
+                shard.apply(record).unwrap();
+            }
+            Ok(ShardSet::new([&*shard]).answer_to(&records, &context()))
+        }
+    }
+}
+
+/// Returns the result of `work`, and how many slots and promotions it read and keys it looked up.
+fn count_work<T>(work: impl FnOnce() -> T) -> (T, u64) {
+    let total = || SLOT_READS.get() + PROMOTION_READS.get() + KEY_HASHES.get();
+    let before = total();
+    (work(), total() - before)
+}
+
+fn create(shard: &mut Shard, id: &str, quantity: u64, terms: Terms) {
+    let create = Command::CreatePromotion {
+        promotion_id: id.parse().unwrap(),
+        quantity,
+        terms: Box::new(terms),
+    };
+    execute(shard, &create).unwrap();
+}
+
+fn shard_with(ids: &[&str]) -> Shard {
+    let mut shard = Shard::new(1);
+    for id in ids {
+        create(&mut shard, id, 1_000_000, Terms::default());
+    }
+    shard
+}
+
+fn grab(id: &str, order: &str, pin: &str) -> Grab {
+    Grab {
+        order_id: order.parse().unwrap(),
+        pin: pin.parse().unwrap(),
+        ip: [10, 0, 0, 1].into(),
+        channel: Channel::App,
+        items: sum_items([(id.parse().unwrap(), 1)]).unwrap(),
+        caller_limits: CallerLimits::default(),
+        options: Since(None),
+    }
+}
+
+fn hold(shard: &mut Shard, id: &str, order: &str, pin: &str) {
+    execute(shard, &Command::Grab(grab(id, order, pin))).unwrap();
+}
+
+fn buy(shard: &mut Shard, id: &str, order: &str, pin: &str) {
+    hold(shard, id, order, pin);
+    let confirm = Command::Confirm {
+        order_id: order.parse().unwrap(),
+        promotion_hint: None,
+    };
+    execute(shard, &confirm).unwrap();
+}
+
+/// Grants [`OTHERS`] orders, each to another account on another IPv6 network.
+fn hold_others(shard: &mut Shard, id: &str) {
+    for number in 0..OTHERS {
+        let name = format!("other-{number}");
+        let ip = IpAddr::V6(Ipv6Addr::from_bits((number as u128 + 1) << 64));
+        let grab = grab(id, &name, &name);
+        execute(shard, &Command::Grab(Grab { ip, ..grab })).unwrap();
+    }
+}
+
+fn transfer(shard: &mut Shard, order: &str, pin: &str) {
+    let change = OrderChange {
+        order_id: order.parse().unwrap(),
+        promotion_hint: None,
+        items: Items::new(),
+        reason: ReturnReason::User,
+        refund: false,
+        restock: true,
+        pay_by: None,
+        pin: Some(pin.parse().unwrap()),
+        exchange: Since(None),
+        options: Since(None),
+    };
+    execute(shard, &Command::ChangeOrder(Box::new(change))).unwrap();
+}
+
+/// Removes an order, as a purge does.
+fn remove(shard: &mut Shard, order: &str) {
+    shard.take_order(shard.order_slot(&order.parse().unwrap()).unwrap());
+}
+
+fn erase(shard: &mut Shard, pin: &str) -> Result<Answer, Rejection> {
+    let erase = Command::ErasePin {
+        pin: pin.parse().unwrap(),
+        is_resumed: false,
+        may_complete: false,
+    };
+    execute(shard, &erase)
+}
+
+fn erased(orders: u32) -> Answer {
+    Answer::Erased(ErasureStep::Orders(orders))
+}
+
+/// Changes a promotion's limits. Returns the work that it took.
+fn set_limits(shard: &mut Shard, id: &str, limits: Limits) -> u64 {
+    let change = Command::ChangePromotion {
+        promotion_id: id.parse().unwrap(),
+        change: Box::new(PromotionChange {
+            limits: Some(limits),
+            ..PromotionChange::default()
+        }),
+    };
+    count_work(|| execute(shard, &change).unwrap()).1
+}
+
+fn refusal_of(shard: &mut Shard, grab: Grab) -> Option<Code> {
+    let rejection = execute(shard, &Command::Grab(grab)).err();
+    rejection.map(|rejection| rejection.code)
+}
+
+#[test]
+fn an_erasure_does_not_visit_the_promotions_of_other_buyers() {
+    let mut shard = shard_with(&["first"]);
+    for number in 0..OTHERS {
+        let name = format!("other-{number}");
+        create(&mut shard, &name, 9, Terms::default());
+        hold(&mut shard, &name, &name, &name);
+    }
+    buy(&mut shard, "first", "o-1", "alice");
+    buy(&mut shard, "other-1999", "o-2", "alice");
+    let (step, work) = count_work(|| erase(&mut shard, "alice"));
+    assert_eq!(step, Ok(erased(2)));
+    assert!(work < 500, "{work}");
+}
+
+#[test]
+fn an_erasure_reads_no_other_orders_after_the_oldest_of_many_was_purged() {
+    let work_beside = |has_others| {
+        let mut shard = shard_with(&["A", "B"]);
+        for number in 0..100 {
+            buy(&mut shard, "A", &format!("o-{number}"), "alice");
+        }
+        if has_others {
+            hold_others(&mut shard, "B");
+        }
+        remove(&mut shard, "o-0");
+        let (step, work) = count_work(|| erase(&mut shard, "alice"));
+        assert_eq!(step, Ok(erased(99)));
+        work
+    };
+    assert_eq!(work_beside(true), work_beside(false));
+}
+
+#[test]
+fn an_erasure_reads_only_the_changed_orders_that_were_granted_to_its_account() {
+    let mut shard = shard_with(&["A"]);
+    for number in 0..OTHERS {
+        let name = format!("other-{number}");
+        hold(&mut shard, "A", &name, &name);
+        transfer(&mut shard, &name, "bob");
+    }
+    let visited = shard
+        .as_granted
+        .slots_of(&"other-1999".parse().unwrap())
+        .count();
+    assert_eq!(visited, 1);
+    assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(1)));
+    assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(0)));
+}
+
+#[test]
+fn an_account_keeps_all_its_orders_in_short_chains_whichever_are_removed() {
+    let mut shard = shard_with(&["A"]);
+    let mut kept: Vec<String> = Vec::new();
+    // The number of orders grows, then stays between two multiples of the chain length, then falls.
+    for turn in 0..1_200 {
+        if turn < 1_000 {
+            kept.push(format!("o-{turn}"));
+            hold(&mut shard, "A", &format!("o-{turn}"), "alice");
+        }
+        if turn >= 200 {
+            let position = if turn % 5 == 0 {
+                turn * 31 % kept.len()
+            } else {
+                0
+            };
+            let order = kept.remove(position);
+            let ((), work) = count_work(|| remove(&mut shard, &order));
+            assert!(work < 300, "{work} in turn {turn}");
+        }
+        let (hasher, texts) = (&shard.hasher, &shard.texts);
+        let usage = shard.pins.entry(hasher, texts, 0, b"alice").into_iter();
+        let slots = usage.flat_map(|usage| shard.chained(usage, 0, UsageKind::Pin));
+        let ids = slots.map(|slot| shard.order_id_at(slot).to_string());
+        assert!(ids.eq(kept.iter().rev().cloned()), "in turn {turn}");
+    }
+    assert!(shard.older_chains.is_empty());
+}
+
+#[test]
+fn an_open_order_behind_many_closed_ones_prevents_an_erasure() {
+    let mut shard = shard_with(&["A"]);
+    buy(&mut shard, "A", "purged", "alice");
+    hold(&mut shard, "A", "open", "alice");
+    for number in 0..300 {
+        buy(&mut shard, "A", &format!("o-{number}"), "alice");
+    }
+    remove(&mut shard, "purged");
+    let basis = erase(&mut shard, "alice").unwrap_err().basis;
+    assert_eq!(basis, Basis::Holders(vec!["open".parse().unwrap()]));
+}
+
+#[test]
+fn a_change_of_count_waiting_reads_only_the_entries_of_its_promotion() {
+    let mut shard = shard_with(&["B"]);
+    create(&mut shard, "pool", 9, Terms::default());
+    let terms = Terms {
+        waiting_list: Some(WaitingList::of(9)),
+        pools: vec!["pool".parse().unwrap()],
+        ..Terms::default()
+    };
+    create(&mut shard, "member", 0, terms);
+    let options = GrabOptions {
+        wait: true,
+        keys: Vec::new(),
+    };
+    for order in ["o-1", "o-2"] {
+        let mut entry = grab("member", order, "alice");
+        entry.options = Since(Some(Box::new(options.clone())));
+        execute(&mut shard, &Command::Grab(entry)).unwrap();
+    }
+    hold_others(&mut shard, "B");
+    for id in ["member", "pool"] {
+        for (ignores_waiting, expected) in [(true, 0), (false, 2)] {
+            let limits = Limits {
+                ignores_waiting,
+                ..Limits::default()
+            };
+            let work = set_limits(&mut shard, id, limits);
+            assert!(work < 500, "{work} for {id}");
+            let own = shard.pin_units().filter(|(of, ..)| of.as_str() == id);
+            assert_eq!(own.map(|(.., units)| units).sum::<u32>(), expected, "{id}");
+        }
+    }
+}
+
+#[test]
+fn a_new_ipv6_prefix_reads_no_addresses_that_were_purged() {
+    let mut shard = shard_with(&["A", "B"]);
+    let from = |order, ip: &str| Grab {
+        ip: ip.parse().unwrap(),
+        ..grab("A", order, order)
+    };
+    hold_others(&mut shard, "B");
+    assert_eq!(refusal_of(&mut shard, from("o-1", "2001:db8::1")), None);
+    for number in 0..OTHERS {
+        remove(&mut shard, &format!("other-{number}"));
+    }
+    let limits = Limits {
+        per_ip: Some(1),
+        ipv6_prefix: Some(64),
+        ..Limits::default()
+    };
+    let work = set_limits(&mut shard, "A", limits);
+    assert!(work < 500, "{work}");
+    let refusal = refusal_of(&mut shard, from("o-2", "2001:db8::2"));
+    assert_eq!(refusal, Some(Code::IpLimit));
+}
+
+#[test]
+fn a_new_period_does_not_read_the_orders_from_before_its_sale() {
+    let mut shard = shard_with(&["A", "B"]);
+    hold_others(&mut shard, "B");
+    hold(&mut shard, "A", "o-1", "alice");
+    let limits = Limits {
+        per_pin: Some(1),
+        period_ms: Some(60_000),
+        ..Limits::default()
+    };
+    let work = set_limits(&mut shard, "A", limits);
+    assert!(work < 500, "{work}");
+    let refusal = refusal_of(&mut shard, grab("A", "o-2", "alice"));
+    assert_eq!(refusal, Some(Code::PinLimit));
+}
+
+#[test]
+fn the_tables_of_removed_limits_are_left_for_another_thread_to_free() {
+    let mut replayed = shard_with(&["A"]);
+    let limits = Limits {
+        per_ip: Some(1),
+        ipv6_prefix: Some(64),
+        period_ms: Some(60_000),
+        ..Limits::default()
+    };
+    set_limits(&mut replayed, "A", limits);
+    hold_others(&mut replayed, "A");
+    let mut live = replayed.clone();
+    live.register_keys(&Filters::sized_for([&replayed].into_iter()), ShardIndex(0));
+    let discarded = [&mut live, &mut replayed].map(|shard| {
+        set_limits(shard, "A", Limits::default());
+        assert_eq!((shard.networks.len(), shard.limit_usage.bytes()), (0, 0));
+        shard.take_discarded().len()
+    });
+    assert_eq!(discarded, [2, 0]);
+}
+
+#[test]
+fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
+    let mut shard = Shard::new(1);
+    let ids: Vec<String> = (0..4 * PROMOTIONS_SCAN_BUDGET)
+        .map(|number| format!("p-{number:05}"))
+        .collect();
+    let is_sold_out = |number: &usize| number % 1_500 == 1_023;
+    for (number, id) in ids.iter().enumerate() {
+        create(
+            &mut shard,
+            id,
+            (!is_sold_out(&number)).into(),
+            Terms::default(),
+        );
+    }
+    let list = |after: Option<PromotionId>, protocol_version| {
+        let (state, shards) = (Some(PromotionState::SoldOut), ShardSet::new([&shard]));
+        let context = DecisionContext {
+            protocol_version,
+            ..context()
+        };
+        shard.list_promotions(&shards, state, after.as_ref(), 9, &context)
+    };
+    let (mut found, mut after) = (Vec::new(), None);
+    loop {
+        let (page, work) = count_work(|| list(after, protocol::NEWEST));
+        assert!(work < 3 * PROMOTIONS_SCAN_BUDGET as u64, "{work}");
+        let (views, next) = match page {
+            Answer::PromotionsUpTo { views, scanned_to } => (views, Some(scanned_to)),
+            Answer::Promotions(views) => (views, None),
+            other => panic!("not a page: {other:?}"),
+        };
+        found.extend(views);
+        after = next;
+        if after.is_none() {
+            break;
+        }
+    }
+    let found_ids: Vec<_> = found
+        .iter()
+        .map(|view| view.promotion.id.as_str())
+        .collect();
+    assert_eq!(found_ids, ["p-01023", "p-02523", "p-04023"]);
+    let older = list(None, protocol::SCAN_LIMITS - 1);
+    assert_eq!(
+        older,
+        Answer::Promotions(found),
+        "older nodes know no limit"
+    );
+}

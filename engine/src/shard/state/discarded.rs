@@ -1,0 +1,24 @@
+//! Large tables that are no longer needed. Freeing one visits all its entries, so the sequencer's
+//! caller does that on another thread.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use crate::shard::Shard;
+
+/// Values that only wait to be dropped.
+pub type Discarded = Vec<Arc<dyn Any + Send + Sync>>;
+
+impl Shard {
+    /// Keeps a table until the sequencer collects it. A shard without Bloom filters has no
+    /// sequencer, so it frees the table at once.
+    pub(super) fn discard(&mut self, table: Option<impl Any + Send + Sync>) {
+        if let Some(table) = table.filter(|_| self.key_filters.is_some()) {
+            self.discarded.push(Arc::new(table));
+        }
+    }
+
+    pub(crate) fn take_discarded(&mut self) -> Discarded {
+        std::mem::take(&mut self.discarded)
+    }
+}
