@@ -38,6 +38,9 @@ type Config struct {
 type Client struct {
 	client  *v2.Client
 	timeout time.Duration
+	// retrying is a lock that a promotion change holds while it retries after a version conflict.
+	// Otherwise concurrent changes would conflict with each other again in every round.
+	retrying chan struct{}
 }
 
 // NewClient checks the configuration. It does not connect yet.
@@ -46,7 +49,7 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{client, cmp.Or(config.Timeout, v2.DefaultTimeout)}, nil
+	return &Client{client, cmp.Or(config.Timeout, v2.DefaultTimeout), make(chan struct{}, 1)}, nil
 }
 
 // V2 returns the wrapped client, which has the newer methods and fields. The calls of both clients
@@ -118,7 +121,10 @@ func (c *Client) ChangePromotion(ctx context.Context, id string, change Promotio
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	for {
+	for attempt := 1; ; attempt++ {
+		if attempt == 2 {
+			defer c.lockRetries(ctx)()
+		}
 		stored, err := c.client.GetPromotion(ctx, id)
 		if err != nil {
 			return Promotion{}, convertError(err)
@@ -129,6 +135,16 @@ func (c *Client) ChangePromotion(ctx context.Context, id string, change Promotio
 		if !ok || rejected.Code != v2.CodeVersionConflict || change.ExpectedVersion != 0 {
 			return result[Promotion](changed, err)
 		}
+	}
+}
+
+// lockRetries gives up when ctx ends. The caller's next request then fails without being sent.
+func (c *Client) lockRetries(ctx context.Context) (unlock func()) {
+	select {
+	case c.retrying <- struct{}{}:
+		return func() { <-c.retrying }
+	case <-ctx.Done():
+		return func() {}
 	}
 }
 

@@ -191,6 +191,7 @@ func main() {
 	orders(c)
 	promotions(c)
 	changesKeepNewerOptions(c)
+	concurrentChangesRetryOnce()
 	feed(c)
 	equal(len(expected), 0)
 	storedAsJSON(promotion)
