@@ -45,16 +45,3 @@ fn no_batch_allocates_more_than_a_few_chunks() {
     }
     assert_eq!((filter.newest(), allocated()), (4, 31));
 }
-
-#[test]
-fn false_positives_are_rare_with_nine_million_buyers() {
-    let filters = Filters::new(0, &[0], 3);
-    let buyers = filters.buyers(ShardIndex(0));
-    let key = |number: u32| buyers.ip(&number.to_le_bytes());
-    let keys = 18_000_000;
-    (0..keys).for_each(|number| buyers.insert(key(number)));
-    assert!(buyers.may_have(key(keys - 1)));
-    let false_positives = (keys..keys + 10_000).filter(|number| buyers.may_have(key(*number)));
-    let mistaken = false_positives.count();
-    assert!(mistaken < 500, "{mistaken} of 10,000");
-}

@@ -15,6 +15,7 @@ mod early_refusal;
 mod erasure;
 mod fair_sale_records;
 mod fair_sales;
+mod key_filter;
 mod legacy_orders;
 mod limits;
 mod model;

@@ -3,7 +3,7 @@
 //! Invariant: elements are found by their visible text, and each step waits until its element
 //! exists. A JavaScript exception in the page fails the test.
 
-use crate::{Node, comes_true, skip_missing, wait_until};
+use crate::{Node, comes_true, skip_missing, succeeds, wait_until};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -16,10 +16,14 @@ use tempfile::TempDir;
 /// Long enough for a browser to start on a busy machine.
 const WITHIN: Duration = Duration::from_mins(2);
 
+/// The programs to try. The headless shell lacks Chromium's own user interface, whose start takes
+/// more CPU time than most tests.
+const PROGRAMS: [&str; 2] = ["chromium-headless-shell", "chromium"];
+
 /// Chromium reads commands from file descriptor 3 and responds on 4. Its sandbox does not work as
 /// root.
 const START: &str = r#"[ "$(id -u)" = 0 ] && set -- --no-sandbox "$@"
-    exec chromium --headless --remote-debugging-pipe --disable-gpu --disable-dev-shm-usage \
+    exec "$0" --headless --remote-debugging-pipe --disable-gpu --disable-dev-shm-usage \
     --no-first-run --disable-background-networking --disable-extensions --no-proxy-server \
     --host-resolver-rules='MAP * ~NOTFOUND, EXCLUDE 127.*' --window-size=1280,900 \
     "$@" about:blank 3<&0 4>&1 </dev/null >&2"#;
@@ -50,14 +54,15 @@ impl Browser {
     /// skipped and returns `None`.
     pub fn with_language(language: &str) -> Option<Self> {
         let guard = BROWSER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-        if Command::new("chromium").arg("--version").output().is_err() {
-            skip_missing("chromium");
+        let is_installed = |program: &&str| succeeds(program, &["--version"]);
+        let Some(program) = PROGRAMS.into_iter().find(is_installed) else {
+            skip_missing(PROGRAMS[0]);
             return None;
-        }
+        };
         let home = tempfile::tempdir().expect("a temporary directory");
         let downloads = json!({"behavior": "allow", "downloadPath": home.path().join("downloads")});
         let mut process = Command::new("sh")
-            .args(["-c", START, "sh", &format!("--accept-lang={language}")])
+            .args(["-c", START, program, &format!("--accept-lang={language}")])
             .arg(format!("--user-data-dir={}", home.path().display()))
             .env("TZ", "Asia/Shanghai")
             .stdin(Stdio::piped())

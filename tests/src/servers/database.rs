@@ -428,13 +428,18 @@ impl Database {
                     "--batch",
                     "--skip-column-names",
                 ]);
+                if self.kind == DatabaseKind::MariaDb {
+                    client.arg("--skip-ssl");
+                }
                 client.arg("--default-character-set=utf8mb4");
                 client.arg("--socket").arg(self.socket());
                 client.args(["--execute", sql]).arg(database);
                 client
             }
             DatabaseKind::Postgres => {
-                let mut client = Command::new(find("psql").expect("it comes with the server"));
+                // Debian's `psql` in `PATH` is a Perl script, which takes eight times as long.
+                let initdb = find("initdb").expect("found before");
+                let mut client = Command::new(initdb.with_file_name("psql"));
                 let port = self.port.to_string();
                 client
                     .arg("-h")

@@ -36,6 +36,7 @@ impl Shop {
             .args(["--port", "0"])
             .args(arguments)
             .env("QIANG_BINARY", binary())
+            .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a third handle"))
             .stderr(output)

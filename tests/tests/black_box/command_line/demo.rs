@@ -88,6 +88,7 @@ impl Demo {
             .args(flags)
             // Fixed, so that the test does not depend on the number of cores.
             .env("QIANG_STORAGE__LOGS", "2")
+            .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576")
             .stdin(Stdio::null())
             .stdout(File::create(&out).expect("a file"))
             .stderr(File::create(&err).expect("a file"))

@@ -6,6 +6,7 @@ use qiang_tests::{Node, RedisClient, Run, TestCa, free_port, run, skip, skip_mis
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The client versions that the examples were written for.
@@ -91,37 +92,53 @@ fn a_failed_download_of_required_libraries_fails_the_test() {
     download(&mut Command::new("false"), "a library", true);
 }
 
-/// Installs redis-py into `home`. Returns the interpreter, or `None` if the test must be skipped.
-pub(super) fn install_redis_py(home: &Path) -> Option<PathBuf> {
-    let python = home.join("bin/python");
+/// The folder of the client libraries, which the tests share.
+pub(super) const HOME: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/redis-clients");
+
+/// Runs `install` unless it has already succeeded in this process. Returns whether it has.
+fn install_once(succeeded: &Mutex<bool>, install: impl FnOnce() -> bool) -> bool {
+    let mut succeeded = succeeded.lock().unwrap_or_else(PoisonError::into_inner);
+    *succeeded = *succeeded || install();
+    *succeeded
+}
+
+/// Installs redis-py into [`HOME`]. Returns the interpreter, or `None` if the test must be skipped.
+pub(super) fn install_redis_py() -> Option<PathBuf> {
+    static SUCCEEDED: Mutex<bool> = Mutex::new(false);
+    let venv = Path::new(HOME).join("venv");
+    let python = venv.join("bin/python");
     let mut create = Command::new("python3");
+    create.args(["-m", "venv", "--clear"]).arg(venv);
     let mut install = Command::new(&python);
-    install.args(["-m", "pip", "install", "--quiet", REDIS_PY]);
-    let is_there = is_installed(create.args(["-m", "venv"]).arg(home), "python3-venv")
-        && download(&mut install, "redis-py", is_strict());
+    install.args(["-m", "pip", "install", "--quiet", "--no-compile", REDIS_PY]);
+    let is_there = install_once(&SUCCEEDED, || {
+        is_installed(&mut create, "python3-venv") && download(&mut install, "redis-py", is_strict())
+    });
     is_there.then_some(python)
 }
 
-/// Installs node-redis and ioredis into `home`. Returns false if the test must be skipped.
-pub(super) fn install_node_clients(home: &Path) -> bool {
+/// Installs node-redis and ioredis into [`HOME`]. Returns false if the test must be skipped.
+pub(super) fn install_node_clients() -> bool {
+    static SUCCEEDED: Mutex<bool> = Mutex::new(false);
     let mut install = Command::new("npm");
     install.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
-    install.arg(home).args(NODE_CLIENTS);
-    is_installed(Command::new("npm").arg("--version"), "npm")
-        && download(&mut install, "node-redis and ioredis", is_strict())
+    install.arg(HOME).args(NODE_CLIENTS);
+    install_once(&SUCCEEDED, || {
+        is_installed(Command::new("npm").arg("--version"), "npm")
+            && download(&mut install, "node-redis and ioredis", is_strict())
+    })
 }
 
 /// Runs the Python and Node.js examples of the Redis guide. Their promotion must exist.
 pub(crate) fn run_guide_examples(port: &str) {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    if let Some(python) = install_redis_py(home.path()) {
+    if let Some(python) = install_redis_py() {
         try_examples(port, "python", "# ", |code| {
             run(Command::new(&python).args(["-c", code]).current_dir(root()))
         });
     }
-    if install_node_clients(home.path()) {
+    if install_node_clients() {
         try_examples(port, "js", "// ", |code| {
-            let file = home.path().join("example.mjs");
+            let file = Path::new(HOME).join("example.mjs");
             fs::write(&file, code).expect("a file");
             run(Command::new("node").arg(file).current_dir(root()))
         });

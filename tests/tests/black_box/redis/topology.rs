@@ -1,6 +1,6 @@
 //! Cluster and Sentinel clients find the leader, and follow it when it changes.
 
-use super::clients::{install_node_clients, install_redis_py};
+use super::clients::{HOME, install_node_clients, install_redis_py};
 use super::serving;
 use qiang_tests::{Cluster, Node, NodeBuilder, RedisClient, free_port, wait_until};
 use std::io::{BufRead, BufReader, Write};
@@ -166,7 +166,7 @@ impl Drop for Shop {
 
 /// Starts each client library in both modes, applies `fault` to the leader, and requires a further
 /// grab of each client on the new leader.
-fn shops_survive(python: &Path, home: &Path, libraries: &[&str], fault: fn(&mut Node)) {
+fn shops_survive(python: &Path, libraries: &[&str], fault: fn(&mut Node)) {
     let (mut cluster, mut ports, leader) = cluster_of_four();
     cluster.any().promotion("A").quantity(100).create();
     // The worst case: a client asks the failed node first.
@@ -183,7 +183,7 @@ fn shops_survive(python: &Path, home: &Path, libraries: &[&str], fault: fn(&mut 
             command.arg(here.join(file)).args([library, mode]);
             command
                 .args(ports.map(|port| port.to_string()))
-                .env("NODE_PATH", home.join("node_modules"))
+                .env("NODE_PATH", Path::new(HOME).join("node_modules"))
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped());
             shops.push(Shop(command.spawn().expect("the client starts")));
@@ -208,11 +208,10 @@ fn shops_survive(python: &Path, home: &Path, libraries: &[&str], fault: fn(&mut 
 
 #[test]
 fn clients_with_the_documented_options_survive_a_killed_and_a_frozen_leader() {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let python = install_redis_py(home.path()).filter(|_| install_node_clients(home.path()));
+    let python = install_redis_py().filter(|_| install_node_clients());
     let Some(python) = python else { return };
     let libraries = ["redis-py", "ioredis", "node-redis"];
-    shops_survive(&python, home.path(), &libraries, Node::kill);
+    shops_survive(&python, &libraries, Node::kill);
     // The only timeout of node-redis is for idle sockets, so under load it stays on a frozen node.
-    shops_survive(&python, home.path(), &libraries[..2], |node| node.pause());
+    shops_survive(&python, &libraries[..2], |node| node.pause());
 }
