@@ -3,7 +3,7 @@
 #
 # A run is a sequence of checks. Each result is printed and stored at once, so an interrupted run can be resumed.
 
-: "${CARGO_TARGET_DIR:?}" "${except_simulation:?}"
+: "${CARGO_TARGET_DIR:?}"
 
 results=$CARGO_TARGET_DIR/nightly # the results and the logs of the last run
 simulated_mutants=$PWD/tests/simulation/mutants
@@ -230,7 +230,10 @@ run_nightly() {
         case $part in
             properties) check "properties-$from" test_properties "$from" ;;
             features) check "features-$from" test_features "$from" ;;
-            simulation) check_seeds "$from" "$seeds" ;;
+            simulation)
+                check schedules test_schedules
+                check_seeds "$from" "$seeds"
+                ;;
             mutants) check_mutants "$MUTANT_SEEDS" ;;
             upgrade) check upgrade test_upgrade ;;
         esac
@@ -241,18 +244,26 @@ run_nightly() {
 # Runs the test targets that have property tests or other randomised tests.
 test_properties() {
     use_seed "$1"
-    run_cargo test --workspace --no-fail-fast --lib --test engine --test store -- "${except_simulation[@]}"
+    run_cargo test --workspace --no-fail-fast --lib --test engine --test store -- --skip seeds_tests:: \
+        --skip schedule::tests::
     PROPTEST_CASES=10000 run_cargo test --workspace --test engine -- against_model:: early_refusal:: legacy_orders::
     echo "TEST_SEED=$1"
 }
 
-# Runs the test in which all features meet and the test of a mass expiry, both larger than in the gate.
+# Runs the test in which all features meet and the test of a mass expiry, both larger than in the gate. It also
+# runs the test of the generated Python client.
 test_features() {
     use_seed "$1"
     build_binary
     AGREEMENT_STRETCHES=40 TEST_EXPIRING_ORDERS=200000 \
-        run_cargo test --workspace --test black_box -- agreement:: expiry_in_bulk::
+        run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
     echo "TEST_SEED=$1"
+}
+
+# Runs the directed schedules and the test of determinism with more seeds than the gate.
+test_schedules() {
+    SIMULATION_THOROUGH=1 run_cargo test --workspace --lib -- schedule::tests:: seeds_tests::the_same_seed
+    echo "all seeds passed"
 }
 
 # Usage: check_seeds FROM COUNT

@@ -30,7 +30,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install --yes --no-install-recommends mariadb-server postgresql
+          apt-get install --yes --no-install-recommends mariadb-server postgresql python3-venv
       - uses: actions/cache/restore@v4
         with:
           path: ~/.cache/qiang
@@ -38,7 +38,7 @@ jobs:
           restore-keys: crates-
       - run: ./dev nightly ${{ matrix.parts }}
         env:
-          TEST_REQUIRED_PROGRAMS: mariadb-server postgresql
+          TEST_REQUIRED_PROGRAMS: mariadb-server postgresql python3-venv
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -172,6 +172,16 @@ pub fn run_wrong_clock(seed: u64) -> Result<(), String> {
     simulated(seed, schedule::wrong_clock::play(seed))
 }
 
+/// How many seeds a slow test runs: `quick`, or `thorough` if `SIMULATION_THOROUGH` is set, as in
+/// `./dev nightly`.
+#[cfg(test)]
+fn seeds<T>(quick: T, thorough: T) -> T {
+    match std::env::var_os("SIMULATION_THOROUGH") {
+        Some(_) => thorough,
+        None => quick,
+    }
+}
+
 /// Runs a future on this thread with simulated time and seeded randomness.
 fn simulated<T>(seed: u64, scenario: impl Future<Output = T>) -> T {
     qiang_raft::runtime::seed_this_thread(Some(seed));

@@ -1,4 +1,4 @@
-//! Runs 16 seeds, and checks that the same seed gives the same trace.
+//! Runs 10 seeds, and checks that the same seed gives the same trace.
 //!
 //! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FROM` the first one. Use `./dev
 //! simulate` for longer runs.
@@ -6,9 +6,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{DrawCounts, RunConfig, run};
+use crate::{DrawCounts, RunConfig, run, seeds};
 
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 10;
 
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -73,7 +73,7 @@ fn the_same_seed_gives_the_same_trace() {
         faults_last: Duration::from_secs(5),
         ..RunConfig::default()
     };
-    for seed in 1..=3 {
+    for seed in 1..=seeds(1, 3) {
         let (Ok(first) | Err(first)) = run(seed, config);
         let (Ok(second) | Err(second)) = run(seed, config);
         assert_eq!(first.lines(), second.lines(), "seed {seed}");

@@ -4,7 +4,7 @@
 use crate::{
     run_delayed_acks, run_distant_centres, run_distant_failover, run_frozen_leader, run_full_disk,
     run_large_draw, run_leader_transfer, run_lost_voter, run_removed_leader, run_slow_clock,
-    run_wrong_clock,
+    run_wrong_clock, seeds,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -22,12 +22,17 @@ const SEEDS_WRONG_CLOCK: u64 = 8;
 
 /// Runs a scenario and returns how many seeds reached the state that it tests.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
+    play_until(usize::MAX, seeds, schedule)
+}
+
+/// Like [`play`], but stops once `enough` seeds have reached that state.
+fn play_until(enough: usize, seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
     let was_at_risk = |seed: &u64| match schedule(*seed) {
         Ok(was_at_risk) => was_at_risk,
         Err(why) => panic!("seed {seed}: {why}"),
     };
-    let count = (1..=seeds).filter(was_at_risk).count();
-    println!("{count} of {seeds} seeds reached the dangerous state");
+    let count = (1..=seeds).filter(was_at_risk).take(enough).count();
+    println!("{count} of at most {seeds} seeds reached the dangerous state");
     count
 }
 
@@ -42,7 +47,7 @@ fn a_leader_with_delayed_acks_serves_no_stale_read() {
 #[test]
 fn a_leader_with_a_slow_clock_serves_no_stale_read() {
     assert!(
-        play(SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
+        play_until(seeds(5, usize::MAX), SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
         "no successor came within the margin, so nothing was proved"
     );
 }
@@ -79,7 +84,11 @@ fn a_grab_that_was_forwarded_to_a_frozen_leader_follows_its_successor() {
 #[test]
 fn removed_voters_do_not_reelect_a_removed_leader() {
     assert!(
-        play(SEEDS_REMOVED_LEADER, run_removed_leader) > 0,
+        play_until(
+            seeds(3, usize::MAX),
+            SEEDS_REMOVED_LEADER,
+            run_removed_leader
+        ) > 0,
         "the old leader had always stepped down, so nothing was proved"
     );
 }

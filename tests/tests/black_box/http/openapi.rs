@@ -22,6 +22,7 @@ fn a_node_serves_its_openapi_document() {
 }
 
 #[test]
+#[ignore = "installs a large generator; run ./dev nightly features"]
 fn a_generated_python_client_runs_a_sale() {
     if !has_python_venv() {
         return skip_missing("python3-venv");
