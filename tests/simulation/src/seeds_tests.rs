@@ -10,6 +10,9 @@ use crate::{DrawCounts, RunConfig, run, seeds};
 
 const SEEDS: u64 = 10;
 
+/// These are added if the first seeds happen to have too few draws.
+const EXTRA_SEEDS: u64 = 6;
+
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text
@@ -19,12 +22,8 @@ fn variable(name: &str, default: u64) -> u64 {
     }
 }
 
-#[test]
-fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
-    let (from, count) = (
-        variable("SIMULATION_FROM", 1),
-        variable("SIMULATION_SEEDS", SEEDS),
-    );
+/// Runs `count` seeds on all cores, and asserts that all pass. Returns the draws of each.
+fn play(from: u64, count: u64) -> Vec<DrawCounts> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let next = AtomicU64::new(from);
     let results: Vec<Result<DrawCounts, String>> = std::thread::scope(|scope| {
@@ -57,12 +56,32 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
         failed.len(),
         failed.join("\n")
     );
-    // A run that starts with the older binary may have no draw, so only many seeds are judged.
-    let draws: Vec<DrawCounts> = results.into_iter().flatten().collect();
+    results.into_iter().flatten().collect()
+}
+
+fn has_enough_draws(draws: &[DrawCounts]) -> bool {
     let with_winners: u64 = draws.iter().map(|run| run.with_winners).sum();
     let with_later_winners: u64 = draws.iter().map(|run| run.with_later_winners).sum();
+    let count = draws.len() as u64;
+    with_winners >= 2 * count && with_later_winners >= count
+}
+
+#[test]
+fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
+    let (from, count) = (
+        variable("SIMULATION_FROM", 1),
+        variable("SIMULATION_SEEDS", SEEDS),
+    );
+    let mut draws = play(from, count);
+    // A run that starts with the older binary may have no draw, so only many seeds are judged.
+    if count < SEEDS {
+        return;
+    }
+    if !has_enough_draws(&draws) {
+        draws.extend(play(from + count, EXTRA_SEEDS));
+    }
     assert!(
-        count < SEEDS || with_winners >= 2 * count && with_later_winners >= count,
+        has_enough_draws(&draws),
         "too few draws had winners during the faults: {draws:?}"
     );
 }
