@@ -111,6 +111,13 @@ fn find_mysql(program: &str) -> Option<PathBuf> {
     find("ibd2sdi").map(|its| its.with_file_name(program))
 }
 
+/// Finds `psql`, preferably next to the server. Debian's `psql` in `PATH` is a Perl script, which
+/// takes eight times as long to start.
+fn find_psql() -> Option<PathBuf> {
+    let beside = find("initdb")?.canonicalize().ok()?.with_file_name("psql");
+    beside.is_file().then_some(beside).or_else(|| find("psql"))
+}
+
 /// The arguments that MySQL and MariaDB need both to install and to run.
 fn mysql_flags(kind: DatabaseKind, data: &Path, home: &Path) -> [String; 4] {
     // The default redo log has 100 MB, which take longer to write than most tests run.
@@ -437,9 +444,7 @@ impl Database {
                 client
             }
             DatabaseKind::Postgres => {
-                // Debian's `psql` in `PATH` is a Perl script, which takes eight times as long.
-                let initdb = find("initdb").expect("found before");
-                let mut client = Command::new(initdb.with_file_name("psql"));
+                let mut client = Command::new(find_psql().expect("it comes with the server"));
                 let port = self.port.to_string();
                 client
                     .arg("-h")
