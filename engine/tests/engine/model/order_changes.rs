@@ -199,12 +199,12 @@ impl Model {
                 self.note_additions(&changed, &moves, &by_item, &swapped, now);
             }
             let [own_before, own_after] = [&order, &changed].map(requested);
-            let new_lines = after.keys().filter(|id| !before.contains_key(id));
-            let new_items = own_after.keys().filter(|id| !own_before.contains_key(id));
+            let new_lines = after.keys().filter(|id| !before.contains_key(*id));
+            let new_items = own_after.keys().filter(|id| !own_before.contains_key(*id));
             self.set_prices(&mut changed, new_lines.chain(new_items));
             if let Some(price @ Some(_)) = swapped.first() {
                 let prices = &mut self.notes.get_mut(&order.order_id).unwrap().prices;
-                let new_items = own_after.keys().filter(|id| !own_before.contains_key(id));
+                let new_items = own_after.keys().filter(|id| !own_before.contains_key(*id));
                 prices.extend(new_items.map(|id| (id.clone(), *price)));
                 self.set_prices(&mut changed, std::iter::empty());
             }
