@@ -90,6 +90,9 @@ impl Shard {
         if network.units == 0 {
             networks.remove(&of.1);
             self.networks.len -= 1;
+            if networks.is_empty() {
+                self.networks.by_promotion.remove(&of.0);
+            }
         }
     }
 

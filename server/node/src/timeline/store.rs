@@ -231,7 +231,7 @@ impl TimelineStore {
         self.weight += if let Some(sale) = self.promotions.get_mut(id) {
             change(sale)
         } else {
-            let id = PromotionId::new(id).expect("the id is that of a promotion");
+            let Ok(id) = PromotionId::new(id) else { return };
             let sale = self.promotions.entry(id).or_default();
             sale.weight() + change(sale)
         };
