@@ -25,9 +25,14 @@ def view(client: qiang.Client, order_id: str) -> bool:
     raise AssertionError("an event loop runs on the application's thread")
 
 
-with qiang.Client([sys.argv[1]], timeout=30, hedge_delay=30) as closed:
+# A greenlet is true once it has started. If the hub ran on the client's thread, the process could abort at exit.
+hub_runs: list[bool] = []
+with qiang.Client(
+    [sys.argv[1]], timeout=30, hedge_delay=30, on_attempt=lambda _: hub_runs.append(bool(gevent.get_hub()))
+) as closed:
     views = [gevent.spawn(view, closed, f"o-{number}") for number in range(3)]
     assert all(greenlet.get() for greenlet in views)
+assert set(hub_runs) == {False}, hub_runs
 # A client that is never closed must not keep the process alive.
 assert view(qiang.Client([sys.argv[1]], timeout=30), "last")
 print("ok")

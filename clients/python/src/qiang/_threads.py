@@ -6,7 +6,7 @@ An event loop in a greenlet would count as running on the application's thread, 
 import asyncio
 import contextlib
 import importlib
-import socket
+import selectors
 import sys
 import threading
 from collections.abc import Callable
@@ -21,23 +21,42 @@ def _uses_gevent() -> bool:
     return bool(monkey and monkey.is_anything_patched())
 
 
+def _original(module: str, name: str) -> Any:
+    return sys.modules["gevent.monkey"].get_original(module, name)
+
+
 def start_thread(run: Callable[[], None]) -> None:
     """The thread does not keep the process alive."""
-    if not _uses_gevent():
+    if _uses_gevent():
+        _original("_thread", "start_new_thread")(run, ())
+    else:
         threading.Thread(target=run, name="qiang-client", daemon=True).start()
-        return
 
-    def run_with_own_hub() -> None:
-        try:
-            run()
-        finally:
-            importlib.import_module("gevent").get_hub().destroy(destroy_loop=True)
 
-    sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(run_with_own_hub, ())
+def _blocking_selector() -> selectors.BaseSelector:
+    """A selector that blocks its thread instead of switching to gevent's hub. Windows has no `poll`."""
+    if sys.platform == "win32":
+        return selectors.DefaultSelector()
+
+    class BlockingSelector(selectors.PollSelector):
+        _selector_cls = _original("select", "poll")
+
+    return BlockingSelector()
 
 
 class _GeventLoop(asyncio.SelectorEventLoop):
-    """Looks up host names without the default executor, whose greenlets the main thread could not join at exit."""
+    """Waits and looks up host names without greenlets.
+
+    At exit, Python stops the remaining threads. If one of them is inside a greenlet, the process aborts.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(_blocking_selector())
+
+    def close(self) -> None:
+        super().close()
+        # gevent's sockets create a hub for their thread, although it never runs.
+        importlib.import_module("gevent").get_hub().destroy(destroy_loop=True)
 
     async def getaddrinfo(self, *args: Any, **kwargs: Any) -> Any:
         result: asyncio.Future[Any] = self.create_future()
@@ -49,7 +68,7 @@ class _GeventLoop(asyncio.SelectorEventLoop):
 
         def look_up() -> None:
             try:
-                deliver(result.set_result, socket.getaddrinfo(*args, **kwargs))
+                deliver(result.set_result, _original("socket", "getaddrinfo")(*args, **kwargs))
             except Exception as error:
                 deliver(result.set_exception, error)
 
