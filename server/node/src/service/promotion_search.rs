@@ -114,7 +114,7 @@ impl Service {
             let chunk = self.list_chunk(filter.state, after, LIST_CHUNK_MAX, deadline);
             let (mut views, next) = chunk.await?;
             // A chunk that was filtered by state can be short, but it costs as much as a full one.
-            examined += LIST_CHUNK_MAX;
+            examined += views.len().max(LIST_CHUNK_MAX);
             after = next;
             views.retain(|view| filter.matches_sku(view));
             found.views.append(&mut views);
