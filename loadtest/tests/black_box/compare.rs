@@ -95,7 +95,8 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
 
 #[test]
 fn postgresql_is_measured_and_audited_in_both_designs() {
-    let (row, errors) = compare("sql-hot-x16", &["--count", "128", "--preload", "100"]);
+    // The kernel reports CPU time in ticks of 10 ms, so the load must cost each server several.
+    let (row, errors) = compare("sql-hot-x16", &["--count", "2000", "--preload", "100"]);
     if errors.contains("PostgreSQL is not installed") {
         return qiang_testkit::skip_missing("postgresql");
     }
