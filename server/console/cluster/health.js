@@ -94,6 +94,8 @@ function wayBack({ nodes, told_by }) {
   const own = nodes.find(({ id }) => id === told_by);
   const voters = nodes.filter(({ voter }) => voter);
   const away = voters.filter(isAway);
+  // During a recovery, a node may briefly know no voters.
+  if (voters.length === 0) return null;
   // A majority is there, and elects a leader by itself.
   if (!own || isAway(own) || away.length * 2 < voters.length) return null;
   const others = voters.filter(({ dc }) => dc !== own.dc && dc !== WITNESS_DC);
