@@ -1,6 +1,22 @@
 //! What the console shows while nodes fail.
 
-use qiang_tests::{Browser, Cluster};
+use std::time::Duration;
+
+use qiang_tests::{Browser, Cluster, Node, wait_until};
+
+const READS_FAIL_WITHIN: Duration = Duration::from_secs(30);
+
+/// A node serves reads for a moment after it has lost its quorum. A page that is loaded in that
+/// moment keeps showing its data.
+fn wait_until_reads_fail(node: &Node) {
+    wait_until(READS_FAIL_WITHIN, "reads fail", || {
+        let response = node
+            .try_get("/v1/promotions")
+            .map_err(|error| error.to_string())?;
+        let has_failed = response.status == 503;
+        has_failed.then_some(()).ok_or(response.to_string())
+    });
+}
 
 #[test]
 fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
@@ -23,6 +39,7 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
         .press("Cluster");
 
     cluster.node_mut(2).kill();
+    wait_until_reads_fail(cluster.node(3));
     page.sees("No quorum")
         .press("Promotions")
         .sees("unavailable until the cluster has a quorum");
@@ -58,6 +75,7 @@ fn a_follower_reports_a_lost_quorum_although_it_reaches_its_leader() {
     for id in [3, 4] {
         cluster.node_mut(id).kill();
     }
+    wait_until_reads_fail(cluster.node(2));
     page.open(cluster.node(2), "promotions")
         .sees("unavailable until the cluster has a quorum");
     page.press("How to fix this")
@@ -67,4 +85,29 @@ fn a_follower_reports_a_lost_quorum_although_it_reaches_its_leader() {
         .upload("sale.csv", b"id,quantity\ntea,5\n")
         .sees("The cluster is temporarily unavailable.")
         .does_not_see("with errors");
+}
+
+#[test]
+fn a_node_that_knows_no_voters_reports_the_lost_quorum_without_advice() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    page.open(&node, "cluster").sees("All systems operational");
+    // A node reports this only for a moment during a recovery, so the page gets a changed copy.
+    page.until(
+        "const real = fetch;
+        window.fetch = async (url, options) => {
+            const response = await real(url, options);
+            if (new URL(response.url).pathname !== '/v1/cluster') return response;
+            const cluster = await response.json();
+            for (const node of cluster.nodes) node.voter = false;
+            for (const shard of cluster.shards) shard.has_quorum = false;
+            return Response.json(cluster, { headers: response.headers });
+        };
+        return true;",
+    );
+    page.sees("No quorum")
+        .sees("Not serving: Shards 0")
+        .does_not_see("qiang raft recover --dc");
 }
