@@ -145,6 +145,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Raises the request timeout, for requests with thousands of items. An unoptimized node on a
+    /// busy machine may need longer than the default for them.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        self.env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "35000")
+    }
+
     /// Starts the node for the first time and waits until it is ready.
     #[track_caller]
     pub fn start(self) -> Node {

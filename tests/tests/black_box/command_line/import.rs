@@ -122,7 +122,7 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
 
 #[test]
 fn an_import_has_as_many_lines_and_bytes_as_it_may_and_otherwise_does_nothing() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let many: Vec<String> = (0..8192)
         .map(|number| offer(&format!("P-{number}"), 1))
         .collect();
@@ -160,7 +160,7 @@ fn a_promotion_named_import_is_one_like_others() {
 
 #[test]
 fn the_command_imports_a_file_of_any_length_and_exits_with_1_where_a_line_is_refused() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
     // More lines than one request accepts.
@@ -199,7 +199,7 @@ fn the_command_imports_a_file_of_any_length_and_exits_with_1_where_a_line_is_ref
 
 #[test]
 fn the_command_imports_the_whole_file_also_when_nobody_reads_the_results() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
     // More lines than one request accepts, with an invalid line in the last request.

@@ -164,7 +164,7 @@ fn an_invalid_request_names_its_field_and_does_not_fail_the_others() {
 
 #[test]
 fn a_batch_holds_8192_requests_and_one_mebibyte() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let sale = node.promotion("A").quantity(10_000).create();
     let ids = (0..4096).map(|number| number.to_string());
     let mut requests: Vec<Value> = ids

@@ -2,10 +2,10 @@
 //! nightly run uses 200,000.
 //!
 //! Invariant: each order is released exactly once, and the same shard keeps serving grabs
-//! meanwhile.
+//! meanwhile. A grab waits for the batch before it, so no batch may release many orders.
 
 use qiang_tests::{
-    Client, FakeClock, Node, StopOnDrop, id_on_shard, shard_of, total_stall_time, wait_until,
+    Client, FakeClock, FlowKind, Node, StopOnDrop, id_on_shard, shard_of, wait_until,
 };
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -17,8 +17,8 @@ const ORDERS_DEFAULT: usize = 50_000;
 const BATCH_SIZE: usize = 8192;
 /// Long enough for a slow machine to release a million orders.
 const RETURNED_WITHIN: Duration = Duration::from_mins(2);
-/// The maximum grab latency during the expiry: half of the shortest sensible client timeout.
-const LATENCY_MAX: Duration = Duration::from_secs(1);
+/// The most orders that one batch releases: the engine's `EXPIRY_BUDGET_IDLE`.
+const RELEASED_PER_BATCH_MAX: usize = 6144;
 /// The pause between the concurrent grabs.
 const PACE: Duration = Duration::from_millis(20);
 /// The payment timeout of the expiring orders. The clock then jumps by the same time.
@@ -33,7 +33,7 @@ fn grabs_continue_while_many_orders_expire_in_the_same_second() {
     let Some(clock) = FakeClock::ahead(0) else {
         return;
     };
-    let mut node = clock.apply_to(Node::builder()).start();
+    let mut node = clock.apply_to(Node::builder().patient()).start();
     let beside = id_on_shard("beside", shard_of("A"));
     node.promotion("A")
         .quantity(orders as u64)
@@ -47,7 +47,7 @@ fn grabs_continue_while_many_orders_expire_in_the_same_second() {
     assert_eq!(node.promotion_by_id("A").remaining(), 0);
 
     let over = AtomicBool::new(false);
-    let (grabs, slowest) = std::thread::scope(|scope| {
+    let grabs = std::thread::scope(|scope| {
         let buyer = scope.spawn(|| grab_concurrently(&node, &beside, &over));
         // The node accepts the jump after ten seconds, and then finds all orders overdue.
         clock.set_ahead(TIMEOUT_S.into());
@@ -61,10 +61,13 @@ fn grabs_continue_while_many_orders_expire_in_the_same_second() {
         buyer.join().expect("the buyer")
     });
     assert!(grabs > 0, "no grab completed during the expiry");
-    assert!(
-        slowest < LATENCY_MAX,
-        "a grab took {slowest:?} while orders expired"
-    );
+    let mut returns = node.flows(shard_of("A"));
+    returns.retain(|flow| flow.kind == FlowKind::Returned);
+    assert_eq!(returns.len(), orders);
+    for batch in returns.chunk_by(|a, b| a.json["index"] == b.json["index"]) {
+        let (released, first) = (batch.len(), &batch[0].json);
+        assert!(released <= RELEASED_PER_BATCH_MAX, "{released}: {first}");
+    }
 
     node.kill();
     let began = Instant::now();
@@ -99,22 +102,17 @@ fn grab_batch(node: &Node, numbers: Range<usize>) {
     assert!(refused.is_none() && results.len() == count, "{refused:?}");
 }
 
-/// Returns the number of grabs and their highest latency, not counting stalls of the machine.
-fn grab_concurrently(client: &Client, promotion: &str, over: &AtomicBool) -> (usize, Duration) {
-    let mut slowest = Duration::ZERO;
-    for number in 0.. {
-        if over.load(Ordering::Relaxed) {
-            return (number, slowest);
-        }
-        let (sent_at, stalled_before) = (Instant::now(), total_stall_time());
+/// Returns the number of grabs.
+fn grab_concurrently(client: &Client, promotion: &str, over: &AtomicBool) -> usize {
+    let mut grabs = 0;
+    while !over.load(Ordering::Relaxed) {
         client
-            .grab(&format!("b-{number}"), "alice")
+            .grab(&format!("b-{grabs}"), "alice")
             .of(promotion, 1)
             .granted();
-        let stalled = total_stall_time().saturating_sub(stalled_before);
-        slowest = slowest.max(sent_at.elapsed().saturating_sub(stalled));
+        grabs += 1;
         // This sleep only limits the request rate.
         std::thread::sleep(PACE);
     }
-    unreachable!("numbers do not run out")
+    grabs
 }

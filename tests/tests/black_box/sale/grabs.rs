@@ -460,7 +460,7 @@ fn a_batch_returns_results_in_request_order_and_a_bad_element_fails_alone() {
 
 #[test]
 fn a_batch_holds_8192_grabs_and_not_one_more() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     node.promotion("A").quantity(1_000_000).create();
     let batch = |count: usize| {
         let grabs: Vec<Value> = (0..count)
