@@ -7,8 +7,13 @@
 set -euo pipefail
 
 folder=$1 level=$2
-# Enough for every core, and not so few that the last one to end keeps the others waiting.
-parts=$(($(nproc) > 10 ? $(nproc) : 10))
+# Each part compiles the same headers again, so fewer parts are quicker. With fewer than six, a part needs too much
+# memory. A multiple of the cores keeps them all busy until the end.
+parts=$(((5 / $(nproc) + 1) * $(nproc)))
+# The features of RocksDB that qiang does not use. The linker drops the C API's references to them. If qiang starts to
+# use one, linking fails with an undefined symbol.
+unused='^db/(experimental|repair)|^utilities/(backup|blob_db|checkpoint|copy_engine|fault_injection|persistent_cache'
+unused+='|simulator_cache|transactions/(lock|optimistic|pessimistic|transaction|write))'
 
 say() { printf 'dev: %s\n' "$*" >&2; }
 
@@ -52,10 +57,15 @@ flags=("$level" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include
     -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT
     -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
 
-# Neighbours stay together, since they include the same headers.
-grep -v build_version "$crate/rocksdb_lib_sources.txt" >"$work/sources"
-split -n "l/$parts" -d "$work/sources" "$work/part."
-for part in "$work"/part.*; do sed 's|.*|#include "rocksdb/&"|' "$part" >"$part.cc"; done
+# Neighbours stay together, since they include the same headers. The parts have about the same weight. A file weighs its
+# size, plus 10 kB for the templates that it instantiates.
+grep -vE "$unused|build_version" "$crate/rocksdb_lib_sources.txt" | (cd "$crate/rocksdb" && xargs stat -c '%s %n') |
+    awk -v parts="$parts" -v work="$work" '
+        { before[NR] = total; total += $1 + 10000; file[NR] = $2 }
+        END {
+            for (n = 1; n <= NR; n++)
+                print "#include \"rocksdb/" file[n] "\"" >(work "/part." int(before[n] * parts / total) ".cc")
+        }'
 cp "$crate/build_version.cc" "$work/version.cc"
 
 compile() {
