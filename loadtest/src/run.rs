@@ -144,10 +144,9 @@ pub fn run_with(
     drive: impl FnOnce(RunId) -> Result<DriveResult, LoadTestError>,
 ) -> Result<RunResult, LoadTestError> {
     let run = RunId::now();
-    runtime.block_on(async {
-        sale::check_ready(nodes).await?;
-        sale::create(&nodes[0], &run, &plan.workload).await
-    })?;
+    runtime.block_on(sale::check_ready(nodes))?;
+    let cursors = runtime.block_on(audit::Cursors::at_end(&nodes[0]));
+    runtime.block_on(sale::create(&nodes[0], &run, &plan.workload))?;
     let (load, client_cpu_seconds, server) = measure(monitored, || drive(run))?;
     let client = audit::ClientView {
         run: &run,
@@ -156,7 +155,7 @@ pub fn run_with(
     };
     let findings = runtime.block_on(async {
         let node = sale::first_ready(nodes).await?;
-        audit::run(node, client).await
+        audit::run(node, cursors, client).await
     })?;
     Ok(RunResult {
         run,

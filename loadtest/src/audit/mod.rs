@@ -66,9 +66,18 @@ impl Differences {
 }
 
 /// The read position in each shard's flows.
-struct Cursors([Option<String>; SHARDS as usize]);
+#[derive(Debug)]
+pub struct Cursors([Option<String>; SHARDS as usize]);
 
 impl Cursors {
+    /// The end of the log, so that an audit need not read the flows of earlier sales. For a node
+    /// without a change feed, it is the start of the log.
+    pub async fn at_end(node: &AdminClient) -> Self {
+        let page = node.get_json("/v1/changes?after=now").await.ok();
+        let end = page.and_then(|page| Some(page["next"].as_str()?.to_owned()));
+        Cursors(std::array::from_fn(|_| end.clone()))
+    }
+
     /// Reads and replays all new flows.
     async fn read(
         &mut self,
@@ -112,14 +121,18 @@ impl Cursors {
     }
 }
 
-/// Compares the client's record of a run with the flows and counters of `node`.
+/// Compares the client's record of a run with the counters of `node`, and with its flows after
+/// `cursors`.
 ///
 /// # Errors
 /// The flows or counters could not be read. Differences are returned as findings, not as errors.
-pub async fn run(node: &AdminClient, client: ClientView<'_>) -> Result<Findings, LoadTestError> {
+pub async fn run(
+    node: &AdminClient,
+    mut cursors: Cursors,
+    client: ClientView<'_>,
+) -> Result<Findings, LoadTestError> {
     let started = Instant::now();
     let mut replay = FlowReplay::new(client);
-    let mut cursors = Cursors(Default::default());
     cursors.read(node, &mut replay).await?;
     let acknowledged = AcknowledgedUnits::of(client);
     let settle_until = Instant::now() + SETTLE_TIMEOUT;

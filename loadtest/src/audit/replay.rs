@@ -72,7 +72,7 @@ impl<'a> FlowReplay<'a> {
     /// # Errors
     /// The line is not a valid flow.
     pub fn line(&mut self, line: &[u8]) -> Result<(), String> {
-        // Searching is cheaper than parsing, and the server may hold many flows of earlier sales.
+        // Searching is cheaper than parsing, and other sales may run at the same time.
         if memchr::memmem::find(line, self.client.run.as_str().as_bytes()).is_none() {
             return Ok(());
         }

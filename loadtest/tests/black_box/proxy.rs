@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::node::{TestNode, load_at};
 
@@ -187,4 +187,21 @@ fn a_response_for_another_order_is_caught() {
         "{}",
         run.summary
     );
+}
+
+#[test]
+fn the_audit_reads_no_flows_of_earlier_sales() {
+    let node = TestNode::start();
+    node.load("hot", &["--count", "50"]).clean();
+    let grants = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&grants);
+    let proxy = tampering_proxy(&node, move |path, body| {
+        if path.starts_with("/v1/flows") {
+            let in_page = body.matches("\"type\":\"granted\"").count();
+            counted.fetch_add(in_page, Ordering::Relaxed);
+        }
+        body
+    });
+    load_at(&proxy, "hot", &["--count", "7", "--connections", "4"]).clean();
+    assert_eq!(grants.load(Ordering::Relaxed), 7);
 }
