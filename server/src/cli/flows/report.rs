@@ -7,13 +7,17 @@ use serde_json::{Value, json};
 
 use crate::cli::output::Output;
 
+/// The most promotions that a message names. The JSON output has all of them.
+const NAMES_MAX: usize = 20;
+
 /// Prints the result of `verify`. Fails if there is drift, or if there are promotions and none of
 /// them could be compared.
 pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Failure> {
     let drift: Vec<&Drift> = shards.iter().flat_map(|shard| &shard.drift).collect();
     let sum = |count: fn(&ShardReport) -> u64| shards.iter().map(count).sum::<u64>();
     let (flows, compared) = (sum(|shard| shard.flows), sum(|shard| shard.compared));
-    let too_old: Vec<&String> = shards.iter().flat_map(|shard| &shard.too_old).collect();
+    let too_old = shards.iter().flat_map(|shard| &shard.too_old);
+    let too_old: Vec<&str> = too_old.map(String::as_str).collect();
     let is_inconclusive = compared == 0 && !too_old.is_empty();
     out.outlive_reader();
     if out.is_json() {
@@ -42,10 +46,9 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
         }
     }
     if !too_old.is_empty() {
-        let names: Vec<&str> = too_old.iter().map(|name| name.as_str()).collect();
         print_stderr(format_args!(
             "not compared, because their first flows are no longer available, for example after `flow_retention_ms` or a restore: {}",
-            names.join(", ")
+            abridged(&too_old)
         ));
     }
     verdict(&drift)?;
@@ -54,6 +57,15 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
         return Err(Failure::Check(message.to_owned()));
     }
     Ok(())
+}
+
+fn abridged(names: &[&str]) -> String {
+    match names.split_at_checked(NAMES_MAX) {
+        Some((shown, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", shown.join(", "), rest.len())
+        }
+        _ => names.join(", "),
+    }
 }
 
 pub(crate) fn print_drift(drift: &[&Drift], out: &mut Output) -> Result<(), Failure> {
@@ -76,4 +88,16 @@ pub(crate) fn print_drift(drift: &[&Drift], out: &mut Output) -> Result<(), Fail
 
 fn shard_json(shard: &ShardReport) -> Value {
     json!({"shard": shard.shard, "flows": shard.flows, "promotions": shard.compared, "ok": shard.drift.is_empty()})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_names_ends_with_the_number_of_the_others() {
+        assert_eq!(abridged(&["A", "B"]), "A, B");
+        assert!(abridged(&["A"; NAMES_MAX]).ends_with("A, A"));
+        assert!(abridged(&["A"; NAMES_MAX + 980]).ends_with("A, A and 980 more"));
+    }
 }
