@@ -61,7 +61,7 @@ pub(super) struct CompareArgs {
     /// End each measurement after this many orders (reads, in `sale-read`), without a warm-up
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     count: Option<u64>,
-    /// Fill each server with this many orders before each measurement
+    /// Fill each server with this many orders before it is measured
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     preload: Option<u64>,
     /// Keep the last callgrind profile of each `instructions` case in this directory

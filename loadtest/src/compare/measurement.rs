@@ -23,23 +23,51 @@ const RECORD_BYTES: &str = "qiang_storage_bytes_total";
 /// The most orders for which instructions are counted. Callgrind makes a server 50 times slower.
 const COUNTED_ORDERS_MAX: u64 = 20_000;
 
-/// Measures a case of `row` once.
+/// Measures a case of `row` once. A preload takes much longer than a measurement, so `paused` keeps
+/// the filled server for the case's next round.
 pub(super) fn take(
     env: &BenchEnv,
     comparison: &ComparisonPlan,
     row: &ComparisonRow,
     case: &Case,
+    paused: &mut Option<RunningContender>,
 ) -> Result<Figures, LoadTestError> {
+    let running = match paused.take() {
+        Some(running) => running.resume(env)?,
+        None => start(env, comparison, case)?,
+    };
+    let figures = measure(env, comparison, row, case, &running)?;
+    if comparison.preload.is_some() && row.method.is_timed() {
+        *paused = running.pause();
+    }
+    Ok(figures)
+}
+
+fn start(
+    env: &BenchEnv,
+    comparison: &ComparisonPlan,
+    case: &Case,
+) -> Result<RunningContender, LoadTestError> {
     let baseline = comparison.baseline.as_ref().filter(|_| case.is_baseline);
     let qiang = baseline.unwrap_or(&env.qiang);
     let running = case.contender.start(env, qiang, case.protection)?;
+    if let Some(orders) = comparison.preload {
+        running.preload(env, &plan(env, case, comparison.effort), orders)?;
+    }
+    Ok(running)
+}
+
+fn measure(
+    env: &BenchEnv,
+    comparison: &ComparisonPlan,
+    row: &ComparisonRow,
+    case: &Case,
+    running: &RunningContender,
+) -> Result<Figures, LoadTestError> {
     let effort = comparison.effort;
     let mut plan = plan(env, case, effort);
-    if let Some(orders) = comparison.preload {
-        running.preload(env, &plan, orders)?;
-    }
     if matches!(case.contender, Contender::Postgres(_)) {
-        plan.connections = best_connections(env, &running, &plan)?;
+        plan.connections = best_connections(env, running, &plan)?;
     }
     match row.method {
         MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),

@@ -82,7 +82,7 @@ pub struct ComparisonPlan {
     pub baseline: Option<PathBuf>,
     /// Whether to skip the peers and the bare server.
     pub is_qiang_only: bool,
-    /// The number of orders that each server gets before a measurement.
+    /// The number of orders that each server gets before its first measurement.
     pub preload: Option<u64>,
     /// Where to keep callgrind's profiles.
     pub profile_dir: Option<PathBuf>,
@@ -125,6 +125,7 @@ pub fn compare(
     let mut compared = Vec::new();
     for row in &plan.rows {
         let mut samples = vec![Vec::new(); row.cases.len()];
+        let mut paused: Vec<_> = row.cases.iter().map(|_| None).collect();
         for round in 0..plan.effort.rounds {
             for index in row.schedule(round) {
                 let case = &row.cases[index];
@@ -135,7 +136,7 @@ pub fn compare(
                     return Err(process::interrupted());
                 }
                 observer.on_case(row.name, &case.name(), round + 1);
-                let measured = measurement::take(env, &plan, row, case);
+                let measured = measurement::take(env, &plan, row, case, &mut paused[index]);
                 samples[index].push(measured.map_err(|error| match error {
                     LoadTestError::Audit(found) => {
                         LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))

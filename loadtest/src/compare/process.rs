@@ -105,6 +105,14 @@ impl Servers {
         self.stop_signal = signal;
     }
 
+    /// Sends a signal to the direct children. They must not have been reaped.
+    pub fn signal(&self, signal: Signal) {
+        for child in &self.children {
+            // A server that has crashed fails its next request.
+            let _ = kill_process(Pid::from_child(child), signal);
+        }
+    }
+
     /// Registers processes that a server has started. They must exit before the temporary directory
     /// is removed.
     pub fn track_grandchildren(&mut self, pids: &[u32]) {

@@ -28,6 +28,13 @@ pub enum MeasureMethod {
 }
 
 impl MeasureMethod {
+    /// Whether the result is a rate or a time. Other results depend on the server's earlier loads.
+    pub(super) fn is_timed(self) -> bool {
+        matches!(self, Self::Rate | Self::HalfOfSaturation | Self::SellOut)
+    }
+}
+
+impl MeasureMethod {
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustix::process::Signal;
+
 use super::callgrind::{self, InstructionCounter};
 use super::contender::{BenchEnv, Contender};
 use super::disk::{self, DiskLatency};
@@ -21,6 +23,7 @@ use crate::ids::RunId;
 use crate::preload::{self, preload_qiang};
 use crate::progress::RunProgress;
 use crate::run::{MeasuredLoad, MonitoredServers, ServerUsage, measure, run, run_with};
+use crate::sale;
 
 /// A running contender.
 pub struct RunningContender {
@@ -78,6 +81,28 @@ impl RunningContender {
                 preload_qiang(&env.runtime, &self.nodes, &plan, orders, &mut progress)
             }
         }
+    }
+
+    /// Stops the server until [`Self::resume`], so that its background work cannot disturb another
+    /// contender. A contender of several processes is ended instead, because they would suspect
+    /// each other after the pause.
+    pub fn pause(self) -> Option<Self> {
+        let is_one_process = self.pids.len() == 1 && self.postgres.is_none();
+        is_one_process.then(|| {
+            self.servers.signal(Signal::STOP);
+            self
+        })
+    }
+
+    /// Continues a paused server, and waits until it is ready.
+    ///
+    /// # Errors
+    /// The server does not become ready.
+    pub fn resume(mut self, env: &BenchEnv) -> Result<Self, LoadTestError> {
+        self.servers.signal(Signal::CONT);
+        let is_ready = || env.runtime.block_on(sale::check_ready(&self.nodes)).ok();
+        self.servers.wait("the paused server", is_ready)?;
+        Ok(self)
     }
 
     /// Sends the load that `plan` describes to this contender, instead of to the plan's own

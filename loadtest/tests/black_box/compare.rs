@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::node::{qiang, qiang_load};
 
-/// Runs one short round of a row and checks that every contender has results. Returns the row and
+/// Runs a row, by default for one round, and checks that every contender has results. Returns the row and
 /// stderr.
 fn compare(row: &str, further: &[&str]) -> (Value, String) {
     let home = tempfile::tempdir().expect("a directory");
@@ -19,8 +19,6 @@ fn compare(row: &str, further: &[&str]) -> (Value, String) {
     let arguments = [
         "compare",
         "--quick",
-        "--rounds",
-        "1",
         "--only",
         row,
         "-o",
@@ -30,7 +28,11 @@ fn compare(row: &str, further: &[&str]) -> (Value, String) {
         "--data-dir",
         directory,
     ];
-    let output = qiang_load(&[&arguments, further].concat());
+    let mut arguments = [&arguments, further].concat();
+    if !further.contains(&"--rounds") {
+        arguments.extend(["--rounds", "1"]);
+    }
+    let output = qiang_load(&arguments);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}");
     let compared: Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -90,6 +92,15 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
     assert_eq!(row["fastest_peer"].is_object(), labels.len() > 2, "{row}");
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][0]["failed"], 0, "{case}");
+    }
+}
+
+#[test]
+fn a_preloaded_server_continues_in_the_next_round() {
+    let arguments = ["--count", "2000", "--preload", "100", "--rounds", "2"];
+    let (row, _) = compare("hot-64", &arguments);
+    for case in row["cases"].as_array().unwrap() {
+        assert_eq!(case["samples"][1]["failed"], 0, "{case}");
     }
 }
 
