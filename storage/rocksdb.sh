@@ -10,16 +10,21 @@ folder=$1 level=$2
 # Each part compiles the same headers again, so fewer parts are quicker. With fewer than six, a part needs too much
 # memory. A multiple of the cores keeps them all busy until the end.
 parts=$(((5 / $(nproc) + 1) * $(nproc)))
-# The features of RocksDB that qiang does not use. The linker drops the C API's references to them. If qiang starts to
-# use one, linking fails with an undefined symbol.
-unused='^db/(experimental|repair)|^utilities/(backup|blob_db|checkpoint|copy_engine|fault_injection|persistent_cache'
-unused+='|simulator_cache|transactions/(lock|optimistic|pessimistic|transaction|write))'
+# The features that qiang does not use, which the -O1 build omits. The linker drops the unused functions that refer to
+# them. If qiang starts to use one, linking fails with an undefined symbol.
+unused=(db/{db_impl/db_impl_follower,experimental,repair} env/fs_on_demand test_util tools
+    table/{adaptive,external_table,sst_file_dumper,sst_file_reader}
+    utilities/{agg_merge,backup,blob_db,cache_dump,cassandra,checkpoint,copy_engine,debug,env_mirror,fault_injection}
+    utilities/{option_change,persistent_cache,secondary_index,simulator_cache,sorted_run}
+    utilities/transactions/{lock,optimistic,pessimistic,transaction,write})
+# `./dev optimize` needs them all, because the linker keeps every function of an instrumented binary.
+[[ $level == -O1 ]] || unused=()
 
 say() { printf 'dev: %s\n' "$*" >&2; }
 
-# How many compilers run at once: as many as cargo would start, if memory allows. The largest part takes 1.4 GB.
+# How many compilers run at once: as many as cargo would start, if memory allows. The largest part takes 1.5 GB.
 compilers() {
-    local count=${CARGO_BUILD_JOBS:-} free_kb limit_bytes part_kb=1500000
+    local count=${CARGO_BUILD_JOBS:-} free_kb limit_bytes part_kb=1600000
     [[ $count =~ ^-?[1-9][0-9]*$ ]] || count=$(nproc)
     # As with cargo, a negative number is so many fewer than there are cores.
     ((count > 0)) || count=$(($(nproc) + count))
@@ -59,7 +64,8 @@ flags=("$level" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include
 
 # Neighbours stay together, since they include the same headers. The parts have about the same weight. A file weighs its
 # size, plus 10 kB for the templates that it instantiates.
-grep -vE "$unused|build_version" "$crate/rocksdb_lib_sources.txt" | (cd "$crate/rocksdb" && xargs stat -c '%s %n') |
+grep -vf <(printf '^%s\n' "${unused[@]}" util/build_version) "$crate/rocksdb_lib_sources.txt" |
+    (cd "$crate/rocksdb" && xargs stat -c '%s %n') |
     awk -v parts="$parts" -v work="$work" '
         { before[NR] = total; total += $1 + 10000; file[NR] = $2 }
         END {
