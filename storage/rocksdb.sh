@@ -7,9 +7,6 @@
 set -euo pipefail
 
 folder=$1 level=$2
-# Each part compiles the same headers again, so fewer parts are quicker. With fewer than six, a part needs too much
-# memory. A multiple of the cores keeps them all busy until the end.
-parts=$(((5 / $(nproc) + 1) * $(nproc)))
 # The features that qiang does not use, which the -O1 build omits. The linker drops the unused functions that refer to
 # them. If qiang starts to use one, linking fails with an undefined symbol.
 unused=(db/{db_impl/db_impl_follower,experimental,repair} env/fs_on_demand test_util tools
@@ -19,6 +16,10 @@ unused=(db/{db_impl/db_impl_follower,experimental,repair} env/fs_on_demand test_
     utilities/transactions/{lock,optimistic,pessimistic,transaction,write})
 # `./dev optimize` needs them all, because the linker keeps every function of an instrumented binary.
 [[ $level == -O1 ]] || unused=()
+# Each part compiles the same headers again, so fewer parts are quicker, but each needs more memory. A multiple of the
+# cores keeps them all busy until the end.
+parts_min=$((${#unused[@]} ? 6 : 8))
+parts=$((((parts_min - 1) / $(nproc) + 1) * $(nproc)))
 
 say() { printf 'dev: %s\n' "$*" >&2; }
 
