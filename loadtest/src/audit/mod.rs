@@ -70,8 +70,8 @@ impl Differences {
 pub struct Cursors([Option<String>; SHARDS as usize]);
 
 impl Cursors {
-    /// The end of the log, so that an audit need not read the flows of earlier sales. For a node
-    /// without a change feed, it is the start of the log.
+    /// The end of the log, so that an audit need not read the flows of earlier sales. If the node
+    /// cannot tell, for example because it has no change feed, it is the start of the log.
     pub async fn at_end(node: &AdminClient) -> Self {
         let page = node.get_json("/v1/changes?after=now").await.ok();
         let end = page.and_then(|page| Some(page["next"].as_str()?.to_owned()));

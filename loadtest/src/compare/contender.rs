@@ -1,7 +1,6 @@
 //! The server setups that are compared (the contenders), and how each is started.
 //!
-//! Invariant: every measurement uses a freshly started server with an empty data directory. No
-//! state carries over, and only one contender runs at a time.
+//! Invariant: a contender starts with an empty data directory, and only one runs at a time.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! One measurement of one case: starts the contender, fills it, and applies the row's method.
+//! One measurement of one case: starts or resumes the contender, and applies the row's method.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -137,6 +137,9 @@ pub fn compare(
                 }
                 observer.on_case(row.name, &case.name(), round + 1);
                 let measured = measurement::take(env, &plan, row, case, &mut paused[index]);
+                if round + 1 == plan.effort.rounds {
+                    paused[index] = None;
+                }
                 samples[index].push(measured.map_err(|error| match error {
                     LoadTestError::Audit(found) => {
                         LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))

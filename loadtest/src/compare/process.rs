@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use crate::error::LoadTestError;
@@ -105,11 +105,11 @@ impl Servers {
         self.stop_signal = signal;
     }
 
-    /// Sends a signal to the direct children. They must not have been reaped.
+    /// Sends a signal to the servers and to their forks. The servers must not have been reaped.
     pub fn signal(&self, signal: Signal) {
         for child in &self.children {
             // A server that has crashed fails its next request.
-            let _ = kill_process(Pid::from_child(child), signal);
+            let _ = kill_process_group(Pid::from_child(child), signal);
         }
     }
 
@@ -181,6 +181,8 @@ impl Drop for Servers {
             // reaped may belong to another process.
             if matches!(child.try_wait(), Ok(None)) {
                 let _ = kill_process(Pid::from_child(child), self.stop_signal);
+                // A paused fork must continue, or it would never exit.
+                let _ = kill_process_group(Pid::from_child(child), Signal::CONT);
             }
             drop(child.wait());
         }

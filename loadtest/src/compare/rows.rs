@@ -32,9 +32,7 @@ impl MeasureMethod {
     pub(super) fn is_timed(self) -> bool {
         matches!(self, Self::Rate | Self::HalfOfSaturation | Self::SellOut)
     }
-}
 
-impl MeasureMethod {
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::node::{qiang, qiang_load};
 
-/// Runs a row, by default for one round, and checks that every contender has results. Returns the row and
-/// stderr.
+/// Runs a row, by default for one round, and checks that every contender has results. Returns the
+/// row and stderr.
 fn compare(row: &str, further: &[&str]) -> (Value, String) {
     let home = tempfile::tempdir().expect("a directory");
     // PostgreSQL runs as another user if the tests run as root.
@@ -96,12 +96,23 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
 }
 
 #[test]
-fn a_preloaded_server_continues_in_the_next_round() {
-    let arguments = ["--count", "2000", "--preload", "100", "--rounds", "2"];
-    let (row, _) = compare("hot-64", &arguments);
+fn a_preloaded_server_is_started_once_for_all_rounds() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (counter, starts) = (home.path().join("qiang"), home.path().join("starts"));
+    let (log, real) = (starts.display(), qiang());
+    let script = format!(
+        "#!/bin/sh\necho $1 >>'{log}'\nexec '{}' \"$@\"\n",
+        real.display()
+    );
+    std::fs::write(&counter, script).expect("a scratch file");
+    std::fs::set_permissions(&counter, Permissions::from_mode(0o755)).expect("it is ours");
+    let baseline = ["--baseline", counter.to_str().expect("a plain path")];
+    let effort = ["--count", "2000", "--preload", "100", "--rounds", "2"];
+    let (row, _) = compare("hot-64", &[&effort[..], &baseline].concat());
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][1]["failed"], 0, "{case}");
     }
+    assert_eq!(std::fs::read_to_string(starts).unwrap(), "serve\n");
 }
 
 #[test]
