@@ -31,8 +31,8 @@ use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 /// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The minimum log growth, in bytes, that triggers a snapshot. Replaying this much takes about five
-/// seconds, as measured in docs/operations/performance.md.
+/// The minimum log growth, in bytes, that triggers a snapshot. Replaying this much takes a few
+/// seconds. docs/operations/performance.md has the measurement.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Loading this many bytes of a snapshot takes about as long as replaying one small log entry.
