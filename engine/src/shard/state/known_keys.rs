@@ -110,16 +110,21 @@ impl Shard {
         self.key_filters = self.next_key_filters.take();
     }
 
+    /// The filters that a new key is inserted into. During a rebuild, there are two sets.
+    pub(super) fn filters_to_fill(&self) -> impl Iterator<Item = &ShardFilters> {
+        self.key_filters.iter().chain(&self.next_key_filters)
+    }
+
     /// Inserts an order and its buyer into the filters.
     pub(crate) fn register_order(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
-        for filters in self.key_filters.iter().chain(&self.next_key_filters) {
+        for filters in self.filters_to_fill() {
             filters.insert(order_id, buyer);
         }
     }
 
     /// Inserts an IPv6 network that holds units into the filters.
     pub(crate) fn register_network(&self, network: Ipv6Addr) {
-        for ShardFilters { buyers, .. } in self.key_filters.iter().chain(&self.next_key_filters) {
+        for ShardFilters { buyers, .. } in self.filters_to_fill() {
             buyers.insert(buyers.network(network));
         }
     }

@@ -132,7 +132,7 @@ impl<'a> Prefetcher<'a> {
             self.searches.push(ip);
             self.promotions.push((shard, number));
         }
-        if let Some(ShardFilters { orders, buyers, .. }) = &shard.key_filters {
+        for ShardFilters { orders, buyers, .. } in shard.filters_to_fill() {
             let words = [
                 orders.word_for(orders.order(order_id)),
                 buyers.word_for(buyers.pin(pin)),
