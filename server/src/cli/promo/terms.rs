@@ -146,12 +146,14 @@ impl TermsArgs {
         let had_one_price = before["original_cents"] == before["promotion_cents"];
         let missing = match amounts {
             [None, None] => return Ok(None),
-            [None, _] if !is_same_currency => Some("--price"),
-            [_, None] if !is_same_currency && !had_one_price => Some("--original-price"),
+            [None, _] if !is_same_currency => Some(("sale", "--price")),
+            [_, None] if !is_same_currency && !had_one_price => {
+                Some(("original", "--original-price"))
+            }
             _ => None,
         };
-        if let Some(flag) = missing {
-            let reason = format!("the promotion has no such price in this currency: add {flag}");
+        if let Some((kind, flag)) = missing {
+            let reason = format!("the promotion has no {kind} price in this currency: add {flag}");
             return Err(Failure::Usage(reason));
         }
         let [sale, original] = amounts;

@@ -156,7 +156,7 @@ fn times_are_in_the_zone_of_the_user_and_prices_are_money() {
         create(&format!("--starts-at {time}"))
             .fails_naming(2, &["write 2127-11-11T00:00:00+08:00"]);
     }
-    create("--original-price 5").fails_naming(2, &["add --price"]);
+    create("--original-price 5").fails_naming(2, &["no sale price", "add --price"]);
     let created = create(&format!(
         "--starts-at {MIDNIGHT} --price 980 --original-price 1,200 --currency JPY"
     ));
