@@ -2,6 +2,8 @@
 //! service, HTTP, fast path and signal handlers.
 
 mod cluster_start;
+#[cfg(test)]
+mod idle_connections_tests;
 mod memory_monitor;
 #[cfg(test)]
 mod panic_tests;

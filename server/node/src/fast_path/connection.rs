@@ -27,7 +27,7 @@ use crate::frontend::connection::linger::{LINGER_AFTER_INPUT, LINGER_IDLE};
 use crate::frontend::connection::stream::ClientStream;
 use crate::frontend::{Phase, ServerContext};
 use crate::redis::Replies;
-use crate::service::{Pipeline, Submission};
+use crate::service::{Pipeline, RedisNode, Submission};
 
 /// Maximum size of unsent responses. Beyond it, the node reads no further requests until the client
 /// has read some responses.
@@ -396,7 +396,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Whether the connection needs [`Connection::check_timeouts`] even if it has no further
-    /// activity. At shutdown and after a token reload, all connections are checked anyway.
+    /// activity. The event loop checks all connections anyway after a change that concerns them.
     pub(super) fn needs_checks(&self) -> bool {
         self.state != ConnectionState::Pipelining
             || !self.is_idle()
@@ -406,7 +406,7 @@ impl<'a> Connection<'a> {
 
     /// Checks for timeouts, shutdown and published messages. Returns whether the connection now
     /// needs processing.
-    pub(super) fn check_timeouts(&mut self, now: Instant) -> bool {
+    pub(super) fn check_timeouts(&mut self, now: Instant, master: Option<&RedisNode>) -> bool {
         let before = self.state;
         // An incomplete request must not time out while this node has paused reading.
         if !self.can_read_requests() {
@@ -453,12 +453,10 @@ impl<'a> Connection<'a> {
             };
         }
         let written = self.write_buffer.len();
-        if let Some(redis) = self
-            .redis
-            .as_mut()
-            .filter(|_| self.state == ConnectionState::Pipelining)
+        if let Some((redis, master)) = self.redis.as_mut().zip(master)
+            && self.state == ConnectionState::Pipelining
         {
-            redis.write_messages(self.context, &mut self.write_buffer);
+            redis.write_messages(master, &mut self.write_buffer);
         }
         let has_messages = self.write_buffer.len() > written;
         self.pipeline.check_timeouts(now) || self.state != before || has_messages

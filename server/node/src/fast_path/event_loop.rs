@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - An iteration submits all its commands before it sends any response.
-//! - Idle connections are visited only when the tokens were reloaded or the node stops.
+//! - Idle connections are visited only when the tokens were reloaded, the Redis master changes or
+//!   the node stops.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::stream::ClientStream;
 use crate::frontend::{Phase, ServerContext};
 use crate::http::serve_by_hyper;
-use crate::service::{Submission, SubmissionResults};
+use crate::service::{RedisNode, Submission, SubmissionResults};
 
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
@@ -48,6 +49,8 @@ pub(super) struct EventLoop<'a> {
     watched: Vec<Token>,
     /// The generation of the authentication tokens at the last timeout check.
     token_generation: u64,
+    /// The Redis master at the last timeout check. Subscribers are told when it changes.
+    redis_master: Option<RedisNode>,
     submission: Submission<'a>,
     checked_at: Instant,
     headers: HeaderCache,
@@ -67,6 +70,7 @@ impl<'a> EventLoop<'a> {
             ready: Vec::new(),
             watched: Vec::new(),
             token_generation: context.auth.token_generation(),
+            redis_master: None,
             submission: Submission::new(&context.service, Instant::now()),
             checked_at: Instant::now(),
             headers: HeaderCache::default(),
@@ -160,14 +164,20 @@ impl<'a> EventLoop<'a> {
         self.checked_at = Instant::now();
         let generation = self.context.auth.token_generation();
         let were_reloaded = std::mem::replace(&mut self.token_generation, generation) != generation;
-        if were_reloaded || *self.context.phase.borrow() > Phase::Serving {
+        let old_master =
+            std::mem::replace(&mut self.redis_master, self.context.service.redis_master());
+        let has_new_master = old_master != self.redis_master;
+        if were_reloaded || has_new_master || *self.context.phase.borrow() > Phase::Serving {
             self.watched = self.connections.keys().copied().collect();
         }
+        #[cfg(test)]
+        (self.inbox.timeout_checks).fetch_add(self.watched.len(), Ordering::Relaxed);
         self.watched.retain(|token| {
             let Some(connection) = self.connections.get_mut(token) else {
                 return false;
             };
-            let has_changed = connection.check_timeouts(self.checked_at);
+            let has_changed =
+                connection.check_timeouts(self.checked_at, self.redis_master.as_ref());
             if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
                 self.ready.push(*token);
             }

@@ -42,6 +42,9 @@ pub(super) struct Inbox {
     tokens_issued: AtomicUsize,
     /// Tells the thread to stop.
     pub(super) is_stopped: AtomicBool,
+    /// How many times the thread has checked a connection for timeouts.
+    #[cfg(test)]
+    pub(super) timeout_checks: AtomicUsize,
 }
 
 impl Inbox {
@@ -55,6 +58,8 @@ impl Inbox {
             connections: AtomicUsize::new(0),
             tokens_issued: AtomicUsize::new(0),
             is_stopped: AtomicBool::new(false),
+            #[cfg(test)]
+            timeout_checks: AtomicUsize::new(0),
         }))
     }
 

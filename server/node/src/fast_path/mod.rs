@@ -93,6 +93,13 @@ impl FastPathHandle {
         });
     }
 
+    /// How many times the threads have checked a connection for timeouts.
+    #[cfg(test)]
+    pub(crate) fn timeout_checks(&self) -> usize {
+        let checks = |inbox: &Arc<Inbox>| inbox.timeout_checks.load(Ordering::Relaxed);
+        self.0.iter().map(checks).sum()
+    }
+
     /// Assigns the connection to the thread with the fewest connections.
     fn serve(&self, new_connection: NewConnection) {
         let open = |inbox: &&Arc<Inbox>| inbox.connections.load(Ordering::Relaxed);

@@ -12,6 +12,7 @@ use super::parsed::{Parsed, ResponseFormat};
 use crate::frontend::ServerContext;
 use crate::frontend::panics::{catch, catch_async};
 use crate::redis::{AfterCommand, Replies, Session, parse_pipelined, read_command, run};
+use crate::service::RedisNode;
 
 /// The session of a Redis client, and its running command.
 pub(super) struct RedisState<'a> {
@@ -61,17 +62,16 @@ impl<'a> RedisState<'a> {
     }
 
     /// Appends the messages that were published for this client, unless a command is running.
-    pub(super) fn write_messages(&mut self, context: &ServerContext, out: &mut Vec<u8>) {
+    pub(super) fn write_messages(&mut self, master: &RedisNode, out: &mut Vec<u8>) {
         if let Some(session) = &mut self.session {
-            session.write_messages(context, out);
+            session.write_messages(master, out);
         }
     }
 
-    /// Whether an idle client needs periodic checks, for published messages or for a timeout.
+    /// Whether an idle client needs periodic checks for a timeout.
     pub(super) fn needs_checks(&self, context: &ServerContext) -> bool {
-        let needs_checks =
-            |session: &Session| session.is_subscribed() || session.needs_auth(context);
-        self.session.as_ref().is_none_or(needs_checks)
+        let session = self.session.as_ref();
+        session.is_none_or(|session| session.needs_auth(context))
     }
 
     /// Whether a command is running.

@@ -8,6 +8,7 @@ use super::topology::replication_info;
 use super::transaction::Transaction;
 use crate::auth::{ClientIdentity, TokenCache};
 use crate::frontend::ServerContext;
+use crate::service::RedisNode;
 
 /// The Redis version reported to clients. It is the first version with `CLIENT SETINFO`, which
 /// clients use to identify themselves.
@@ -73,17 +74,12 @@ impl Session {
         self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
     }
 
-    pub(crate) fn is_subscribed(&self) -> bool {
-        !self.subscriptions.is_empty()
-    }
-
     /// Appends the messages that were published for this client since the last call.
-    pub(crate) fn write_messages(&mut self, context: &ServerContext, out: &mut Vec<u8>) {
-        if self.is_subscribed() {
-            let master = context.service.redis_topology().master;
+    pub(crate) fn write_messages(&mut self, master: &RedisNode, out: &mut Vec<u8>) {
+        if !self.subscriptions.is_empty() {
             Replies::append(out, |replies| {
                 replies.protocol = self.protocol;
-                self.subscriptions.publish(&master, replies);
+                self.subscriptions.publish(master, replies);
             });
         }
     }

@@ -160,11 +160,11 @@ fn is_success(response: &str) -> bool {
 /// Returns the response to each request.
 async fn responses(newest: u16, requests: &[String]) -> Vec<String> {
     let (setup, mut responses) = (setup(), Vec::new());
-    with_node(newest, async |addresses| {
+    with_node(newest, async |node| {
         for request in setup.iter().chain(requests) {
             responses.push(match request.strip_prefix("REDIS ") {
-                Some(command) => send_redis(addresses.redis, command).await,
-                None => send_http(addresses.http, request).await,
+                Some(command) => send_redis(node.redis, command).await,
+                None => send_http(node.http, request).await,
             });
         }
     })

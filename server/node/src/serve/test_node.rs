@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use crate::auth::Auth;
-use crate::fast_path::FastPath;
+use crate::fast_path::{FastPath, FastPathHandle};
 use crate::frontend::{ServerContext, ServerLimits, Workers};
 use crate::service::{Service, initial_policy};
 use crate::settings::node_config::NodeConfig;
@@ -21,14 +21,14 @@ use crate::{http, redis};
 /// Long enough for a loaded machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Addresses {
+pub(super) struct TestNode {
     pub(super) http: SocketAddr,
     pub(super) redis: SocketAddr,
+    pub(super) fast_path: FastPathHandle,
 }
 
 /// Runs a node that supports the protocols up to `newest`, until `client` returns.
-pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(Addresses)) {
+pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
     let (dir, config) = (tempfile::tempdir().unwrap(), NodeConfig::default());
     let options = NodeOptions {
         node_id: 1,
@@ -67,10 +67,14 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(Addresses)) 
     let fast_path = FastPath::start(&context).unwrap();
     let http_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let redis_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addresses = Addresses {
+    let test_node = TestNode {
         http: http_listener.local_addr().unwrap(),
         redis: redis_listener.local_addr().unwrap(),
+        fast_path: fast_path.handle(),
     };
+    context
+        .service
+        .track_redis_nodes(test_node.redis.to_string());
     let handle = fast_path.handle();
     let serve_redis = move |stream, client, session| handle.serve_redis(stream, client, session);
     tokio::spawn(redis::serve(
@@ -81,7 +85,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(Addresses)) 
     ));
     let handle = fast_path.handle();
     let serve_http = move |stream, client| handle.serve_http(stream, client);
-    let served = http::serve(http_listener, context, phase, serve_http, client(addresses)).await;
+    let served = http::serve(http_listener, context, phase, serve_http, client(test_node)).await;
     drop(fast_path);
     recording.end().await;
     node.stop().await;

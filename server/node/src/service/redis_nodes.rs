@@ -98,6 +98,12 @@ impl Service {
         known.leader = self.node.leader().or(known.leader);
     }
 
+    /// The current master, or `None` if this node has no Redis listener.
+    pub(crate) fn redis_master(&self) -> Option<RedisNode> {
+        let own = self.shared.redis_nodes.own.get();
+        own.map(|_| self.redis_topology().master)
+    }
+
     /// The current topology. Call [`Service::track_redis_nodes`] first.
     pub(crate) fn redis_topology(&self) -> RedisTopology {
         let own = self.shared.redis_nodes.own.get();

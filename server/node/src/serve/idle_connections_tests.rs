@@ -1,0 +1,48 @@
+//! An idle connection costs the fast path no work.
+
+use std::time::Duration;
+
+use qiang_engine::protocol::NEWEST;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::test_node::with_node;
+
+/// Several intervals between timeout checks.
+const QUIET: Duration = Duration::from_millis(300);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timeout_checks_stop_while_all_connections_are_idle() {
+    with_node(NEWEST, async |node| {
+        let mut connections = Vec::new();
+        for (address, request) in [
+            (
+                node.http,
+                "GET /v1/promotions/A HTTP/1.1\r\nHost: localhost\r\n\r\n",
+            ),
+            (node.redis, "*1\r\n$4\r\nPING\r\n"),
+            (
+                node.redis,
+                "*2\r\n$9\r\nSUBSCRIBE\r\n$14\r\n+switch-master\r\n",
+            ),
+        ] {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
+            assert_ne!(stream.read_u8().await.unwrap(), b'-', "{request}");
+            connections.push(stream);
+        }
+        let checks_stop = async {
+            loop {
+                let checks = node.fast_path.timeout_checks();
+                sleep(QUIET).await;
+                if checks >= connections.len() && checks == node.fast_path.timeout_checks() {
+                    break;
+                }
+            }
+        };
+        let stopped = timeout(Duration::from_secs(20), checks_stop).await;
+        assert!(stopped.is_ok(), "an idle connection is still checked");
+    })
+    .await;
+}
