@@ -32,7 +32,8 @@ pub struct Prefetcher<'a> {
     searches: SmallVec<[Search<'a>; GRAB_KEYS * PREFETCH_MAX]>,
     /// Each promotion by its shard and number.
     promotions: SmallVec<[(&'a Shard, u32); PREFETCH_MAX]>,
-    filters: SmallVec<[&'a AtomicU64; GRAB_KEYS * PREFETCH_MAX]>,
+    /// During a rebuild, each key is in two filters.
+    filters: SmallVec<[&'a AtomicU64; 2 * GRAB_KEYS * PREFETCH_MAX]>,
 }
 
 impl<'a> Prefetcher<'a> {
