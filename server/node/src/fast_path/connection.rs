@@ -396,7 +396,8 @@ impl<'a> Connection<'a> {
     }
 
     /// Whether the connection needs [`Connection::check_timeouts`] even if it has no further
-    /// activity. The event loop checks all connections anyway after a change that concerns them.
+    /// activity. All connections are checked anyway after a token reload, after a change of the
+    /// Redis master, and at shutdown.
     pub(super) fn needs_checks(&self) -> bool {
         self.state != ConnectionState::Pipelining
             || !self.is_idle()

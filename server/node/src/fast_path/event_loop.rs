@@ -49,7 +49,7 @@ pub(super) struct EventLoop<'a> {
     watched: Vec<Token>,
     /// The generation of the authentication tokens at the last timeout check.
     token_generation: u64,
-    /// The Redis master at the last timeout check. Subscribers are told when it changes.
+    /// The Redis master at the last timeout check. Subscribers get a message when it changes.
     redis_master: Option<RedisNode>,
     submission: Submission<'a>,
     checked_at: Instant,
@@ -164,9 +164,10 @@ impl<'a> EventLoop<'a> {
         self.checked_at = Instant::now();
         let generation = self.context.auth.token_generation();
         let were_reloaded = std::mem::replace(&mut self.token_generation, generation) != generation;
-        let old_master =
-            std::mem::replace(&mut self.redis_master, self.context.service.redis_master());
-        let has_new_master = old_master != self.redis_master;
+        let master = self.context.service.redis_master();
+        let has_new_master = master.as_ref().map(RedisNode::address)
+            != self.redis_master.as_ref().map(RedisNode::address);
+        self.redis_master = master;
         if were_reloaded || has_new_master || *self.context.phase.borrow() > Phase::Serving {
             self.watched = self.connections.keys().copied().collect();
         }

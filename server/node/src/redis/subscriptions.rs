@@ -107,7 +107,7 @@ impl Subscriptions {
         let Some(old) = self.master.replace(master.clone()) else {
             return;
         };
-        if (&old.host, old.port) == (&master.host, master.port) {
+        if old.address() == master.address() {
             return;
         }
         let RedisNode { host, port, .. } = master;

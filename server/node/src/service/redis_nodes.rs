@@ -50,6 +50,10 @@ struct KnownNodes {
 }
 
 impl RedisNode {
+    pub(crate) fn address(&self) -> (&str, u16) {
+        (&self.host, self.port)
+    }
+
     fn at(id: u64, address: &str) -> Option<Self> {
         let (host, port) = address.rsplit_once(':')?;
         Some(RedisNode {
@@ -100,18 +104,18 @@ impl Service {
 
     /// The current master, or `None` if this node has no Redis listener.
     pub(crate) fn redis_master(&self) -> Option<RedisNode> {
-        let own = self.shared.redis_nodes.own.get();
-        own.map(|_| self.redis_topology().master)
+        let own = self.shared.redis_nodes.own.get()?;
+        let mut known = self.shared.redis_nodes.known();
+        known.leader = self.node.leader().or(known.leader);
+        let leader = known.leader.and_then(|id| known.others.get(&id));
+        Some(leader.unwrap_or(own).clone())
     }
 
     /// The current topology. Call [`Service::track_redis_nodes`] first.
     pub(crate) fn redis_topology(&self) -> RedisTopology {
-        let own = self.shared.redis_nodes.own.get();
-        let own = own.expect("a Redis listener has announced its address");
-        let mut known = self.shared.redis_nodes.known();
-        known.leader = self.node.leader().or(known.leader);
-        let leader = known.leader.and_then(|id| known.others.get(&id));
-        let master = leader.unwrap_or(own).clone();
+        let nodes = self.shared.redis_nodes.own.get().zip(self.redis_master());
+        let (own, master) = nodes.expect("a Redis listener has announced its address");
+        let known = self.shared.redis_nodes.known();
         let all = known.others.values().chain([own]);
         RedisTopology {
             replicas: all.filter(|node| node.id != master.id).cloned().collect(),
