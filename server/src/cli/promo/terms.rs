@@ -49,11 +49,11 @@ pub(super) struct TermsArgs {
     /// Price outside the promotion; without it, the promotion has one price
     #[arg(long, value_name = "AMOUNT", conflicts_with_all = ["original_cents", "promotion_cents"])]
     original_price: Option<String>,
-    /// As --original-price, in minor units
+    /// As --original-price, in minor units; needs --promotion-cents and --currency
     #[arg(long, value_name = "CENTS", requires_all = ["promotion_cents", "currency"])]
     #[arg(value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
     original_cents: Option<u64>,
-    /// As --price, in minor units
+    /// As --price, in minor units; needs --currency
     #[arg(long, value_name = "CENTS", requires = "currency")]
     #[arg(value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
     promotion_cents: Option<u64>,
