@@ -17,8 +17,7 @@ use qiang_engine::{PromotionId, UnixMs};
 const CLOSED_LAST_MAX: usize = 1_000;
 
 /// The number of lock stripes in a map. An insertion may have to rehash its stripe, or wait for a
-/// reader to finish iterating over the stripe. Both block the sequencer, so each stripe must be
-/// small.
+/// reader to copy the stripe's pointers. Both block the sequencer, so each stripe must be small.
 const STRIPES: usize = 256;
 
 type ById = DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>;
@@ -41,6 +40,15 @@ pub(crate) fn own_view(published: &PublishedPromotion, attempts: u64) -> Promoti
         attempts,
         waiting: Since(published.waiting()),
         pool_remaining: Since(None),
+    }
+}
+
+/// Copies the pointers first, so that `inspect` runs without a lock that the sequencer needs.
+fn visit(promotions: &ById, mut inspect: impl FnMut(&Promotion)) {
+    let mut all = Vec::with_capacity(promotions.len());
+    all.extend(promotions.iter().map(|entry| entry.value().clone()));
+    for published in all {
+        inspect(&published.promotion());
     }
 }
 
@@ -119,17 +127,13 @@ impl ReadView {
     }
 
     /// Visits every promotion, in no particular order.
-    pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
-        self.promotions
-            .iter()
-            .for_each(|published| inspect(&published.promotion()));
+    pub fn for_each(&self, inspect: impl FnMut(&Promotion)) {
+        visit(&self.promotions, inspect);
     }
 
     /// Visits the promotions that are not closed. The cost does not depend on the closed ones.
-    pub fn for_each_open(&self, mut inspect: impl FnMut(&Promotion)) {
-        self.open
-            .iter()
-            .for_each(|published| inspect(&published.promotion()));
+    pub fn for_each_open(&self, inspect: impl FnMut(&Promotion)) {
+        visit(&self.open, inspect);
     }
 
     /// Visits the most recently closed promotions, oldest first.
