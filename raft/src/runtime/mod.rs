@@ -28,6 +28,7 @@ use openraft::impls::TokioRuntime;
 use qiang_engine::UnixMs;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 pub(crate) use capacity::capacity;
@@ -106,6 +107,27 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work)
         .await
         .map_err(io::Error::other)
+}
+
+/// Like [`blocking`], for `work` that borrows from the calling task. The runtime's other tasks move
+/// to another thread. The single-threaded runtime of a simulation or a test runs `work` inline.
+pub(crate) async fn blocking_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return work();
+    }
+    let result = tokio::task::block_in_place(work);
+    // Return to the runtime's thread, so that only `work` runs in parallel with the other tasks.
+    tokio::task::yield_now().await;
+    result
+}
+
+/// Starts `work`, which may block, and does not wait for it. In a simulation or outside a runtime,
+/// `work` runs inline.
+pub fn in_background(work: impl FnOnce() + Send + 'static) {
+    match Handle::try_current() {
+        Ok(runtime) if !is_simulated() => drop(runtime.spawn_blocking(work)),
+        _ => work(),
+    }
 }
 
 /// Yields to all ready tasks, so that their messages can be sent in one batch.

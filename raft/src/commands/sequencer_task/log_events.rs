@@ -1,20 +1,22 @@
 //! Passes the log's events to the sequencer, in order.
+//!
+//! Invariant: Raft keeps running during a snapshot or a reset, whose work grows with the state.
 
 use std::sync::atomic::Ordering;
 
-use qiang_engine::Fatal;
-use qiang_engine::sequencer::Sequencer;
+use qiang_engine::sequencer::{Sequencer, SequencerAction};
+use qiang_engine::{Fatal, Replica};
 use rand::RngExt;
 
 use super::{SequencerTask, new_sequencer};
 use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
 use crate::mailbox::command_list::ReplySender;
-use crate::runtime::Random;
+use crate::runtime::{Random, blocking_in_place};
 
 impl SequencerTask {
     /// Handles the queued log events. Returns whether there were any.
-    pub(super) fn handle_log_events(
+    pub(super) async fn handle_log_events(
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, Fatal> {
@@ -26,10 +28,16 @@ impl SequencerTask {
                 break;
             };
             had_events = true;
-            self.group.record_event(&event);
             if !matches!(event, LogEvent::ChangeSet { .. }) {
                 sequencer.handle_change_sets(&std::mem::take(&mut change_sets))?;
             }
+            if matches!(event, LogEvent::Snapshot { .. }) {
+                // Finish the earlier entries, so that their replies do not wait for the snapshot.
+                self.group.publish(sequencer);
+                sequencer.take_actions(&mut self.actions);
+                self.apply_actions();
+            }
+            self.group.record_event(&event);
             match event {
                 LogEvent::ChangeSet { index, bytes } => change_sets.push((index, bytes)),
                 LogEvent::Blank { index, leader } => {
@@ -37,15 +45,30 @@ impl SequencerTask {
                 }
                 LogEvent::Other { index } => sequencer.handle_other(index),
                 LogEvent::Snapshot { index, replica } => {
-                    sequencer.handle_snapshot(index, *replica)?;
+                    blocking_in_place(|| self.install_snapshot(sequencer, index, *replica)).await?;
                 }
                 LogEvent::Refused { change_set_id } => sequencer.handle_refused(change_set_id)?,
                 LogEvent::Unknown { change_set_id } => sequencer.handle_unknown(change_set_id),
-                LogEvent::Reset => self.reset(sequencer),
+                LogEvent::Reset => self.reset(sequencer).await,
             }
         }
         sequencer.handle_change_sets(&change_sets)?;
         Ok(had_events)
+    }
+
+    /// Replaces the shards and publishes all their promotions. The applied index is published only
+    /// afterwards, so the node does not report that it has caught up while promotions are missing.
+    fn install_snapshot(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+        index: u64,
+        replica: Replica,
+    ) -> Result<(), Fatal> {
+        self.group.publish_leader_term(None);
+        sequencer.handle_snapshot(index, replica)?;
+        sequencer.take_actions(&mut self.actions);
+        self.apply_actions();
+        Ok(())
     }
 
     /// Handles a committed no-op entry. If this node proposed the entry as leader, the sequencer
@@ -69,13 +92,22 @@ impl SequencerTask {
 
     /// Resets the sequencer to an empty state, after the group was stopped on this node. Commands
     /// that are waiting for a commit get `outcome_unknown`.
-    pub(super) fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
+    pub(super) async fn reset(&mut self, sequencer: &mut Sequencer<ReplySender>) {
         let old = std::mem::replace(sequencer, new_sequencer(&self.group));
-        self.actions.extend(old.abandon());
         self.leadership = None;
         self.group.set_stopped(None);
         self.group.read_view_index.store(0, Ordering::Release);
         self.group.revealed_index.store(0, Ordering::Release);
-        self.context.read_view.clear();
+        // Publish the empty state first, because the group may restart while the old one is freed.
+        self.group.publish_leader_term(None);
+        self.group.publish(sequencer);
+        blocking_in_place(|| {
+            self.context.read_view.clear();
+            let mut actions = old.abandon();
+            // Updates of the old shards must not reach the cleared read view.
+            actions.retain(|action| !matches!(action, SequencerAction::Publish(_)));
+            self.actions.extend(actions);
+        })
+        .await;
     }
 }

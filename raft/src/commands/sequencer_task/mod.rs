@@ -34,7 +34,10 @@ use crate::log::types::LogId;
 use crate::mailbox::LogEvent;
 use crate::mailbox::command_list::ReplySender;
 use crate::options::PolicyCell;
-use crate::runtime::{InjectedDelays, capacity, is_simulated, random_u64, sleep_to_tick, spawn};
+use crate::runtime::{
+    InjectedDelays, blocking_in_place, capacity, in_background, is_simulated, random_u64,
+    sleep_to_tick, spawn,
+};
 
 /// The maximum number of log events, and of commands, that one iteration handles. The limit keeps
 /// iterations short, so that Raft and the peer connections can run between them.
@@ -164,7 +167,7 @@ impl SequencerTask {
     /// Runs one iteration. Returns whether there was anything to do.
     async fn run_iteration(&mut self) -> bool {
         let Some(mut sequencer) = self.sequencer.take() else {
-            return self.wait_for_reset();
+            return self.wait_for_reset().await;
         };
         match self.run_sequencer(&mut sequencer).await {
             Ok(was_busy) => {
@@ -172,7 +175,7 @@ impl SequencerTask {
                 was_busy
             }
             Err(reason) => {
-                self.stop(sequencer, &reason.to_string());
+                self.stop(sequencer, &reason.to_string()).await;
                 true
             }
         }
@@ -182,7 +185,7 @@ impl SequencerTask {
         &mut self,
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, StopReason> {
-        let had_events = self.handle_log_events(sequencer)?;
+        let had_events = self.handle_log_events(sequencer).await?;
         self.injected_delays.before_deciding().await;
         if self.context.waits_for_clocks && sequencer.deciding() {
             self.context.waits_for_clocks = self.lacks_clock_readings();
@@ -232,9 +235,8 @@ impl SequencerTask {
         let bytes = shards.map(|shard| shard.heap_bytes() as u64);
         self.group.memory.set_shards_bytes(bytes.sum());
         let discarded = sequencer.take_discarded();
-        // A simulation has only one thread.
-        if !discarded.is_empty() && !is_simulated() {
-            tokio::task::spawn_blocking(|| drop(discarded));
+        if !discarded.is_empty() {
+            in_background(|| drop(discarded));
         }
     }
 
@@ -306,28 +308,29 @@ impl SequencerTask {
     }
 
     /// Stops the shards on this node. Their state in memory cannot be trusted, but the log can.
-    fn stop(&mut self, sequencer: Sequencer<ReplySender>, why: &str) {
+    async fn stop(&mut self, sequencer: Sequencer<ReplySender>, why: &str) {
         tracing::error!(
             why,
             "the shards stopped: restart the node to recover them from their flows"
         );
         self.group.set_stopped(Some(why.to_owned()));
-        self.actions = sequencer.abandon();
-        self.apply_actions();
         self.group.deciding.store(false, Ordering::Relaxed);
         self.group.publish_leader_term(None);
         self.shut_down_raft();
+        // This frees all orders, and the `meta` group must keep running meanwhile.
+        self.actions = blocking_in_place(|| sequencer.abandon()).await;
+        self.apply_actions();
     }
 
     /// While the shards are stopped: refuses commands and drops log events until the group is
     /// reset.
-    fn wait_for_reset(&mut self) -> bool {
+    async fn wait_for_reset(&mut self) -> bool {
         let mut was_busy = refuse_queued(&self.group);
         while let Some(event) = self.group.mailbox.take_log() {
             was_busy = true;
             if matches!(event, LogEvent::Reset) {
                 let mut sequencer = new_sequencer(&self.group);
-                self.reset(&mut sequencer);
+                self.reset(&mut sequencer).await;
                 self.sequencer = Some(sequencer);
                 return was_busy;
             }

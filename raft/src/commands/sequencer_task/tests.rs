@@ -349,3 +349,71 @@ async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
     assert_eq!(*probe.1.lock().unwrap(), [true; 3]);
     assert!(!holds_back_refusals(&mailbox));
 }
+
+/// A task whose mailbox has entry 1, which creates the promotion `A0`.
+fn task_with_a_queued_promotion() -> SequencerTask {
+    let bytes = proposed(&mut sequencer_with_pending(&mut task(), 1));
+    let task = task();
+    task.group
+        .mailbox
+        .push_log(LogEvent::ChangeSet { index: 1, bytes });
+    task
+}
+
+/// Stalls the handling of `event` by locking the read view. Returns the applied index that another
+/// task of the runtime sees meanwhile.
+async fn applied_index_during(event: LogEvent) -> u64 {
+    let mut task = task_with_a_queued_promotion();
+    task.run_iteration().await;
+    let (group, read_view) = (task.group.clone(), task.context.read_view.clone());
+    group.mailbox.push_log(event);
+    let (sender, seen) = std::sync::mpsc::channel();
+    let stalled = read_view.with_promotion(&PromotionId::new("A0").unwrap(), |_| {
+        let iteration = spawn(async move {
+            spawn(async move { sender.send(*group.applied.borrow()) });
+            task.run_iteration().await
+        });
+        (iteration, seen.recv_timeout(Duration::from_secs(20)))
+    });
+    let (iteration, applied) = stalled.expect("the promotion is published");
+    iteration.await.unwrap();
+    assert_eq!(read_view.count(), 0);
+    applied.expect("the sequencer does not block the runtime")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn other_tasks_run_and_see_the_old_index_while_a_snapshot_is_published() {
+    let replica = Box::new(Replica::new(usize::from(SHARDS), 0));
+    let snapshot = LogEvent::Snapshot { index: 9, replica };
+    assert_eq!(applied_index_during(snapshot).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn other_tasks_run_and_see_an_empty_state_during_a_reset() {
+    assert_eq!(applied_index_during(LogEvent::Reset).await, 0);
+}
+
+#[tokio::test]
+async fn an_entry_just_before_a_reset_does_not_stay_in_the_read_view() {
+    let mut task = task_with_a_queued_promotion();
+    task.group.mailbox.push_log(LogEvent::Reset);
+    task.run_iteration().await;
+    assert_eq!(task.context.read_view.count(), 0);
+}
+
+#[tokio::test]
+async fn a_visitor_of_the_read_view_does_not_block_a_writer() {
+    let mut task = task_with_a_queued_promotion();
+    task.run_iteration().await;
+    let read_view = &task.context.read_view;
+    let (sender, cleared) = std::sync::mpsc::channel();
+    read_view.for_each(|_| {
+        let (read_view, sender) = (read_view.clone(), sender.clone());
+        thread::spawn(move || {
+            read_view.clear();
+            sender.send(())
+        });
+        cleared.recv_timeout(Duration::from_secs(20)).unwrap();
+    });
+    assert_eq!(read_view.count(), 0);
+}
