@@ -31,7 +31,7 @@ use crate::node::messages::{
 };
 use crate::peer::rpc::{GroupMessage, MessageKind, encode_response};
 use crate::peer::{Handler, Incoming, Responder, TrafficClass};
-use crate::runtime::{blocking, random_u64};
+use crate::runtime::{blocking, in_background, random_u64};
 use crate::snapshot::SnapshotFile;
 
 /// The subdirectory of the data directory for snapshots that are being received.
@@ -45,13 +45,15 @@ type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
 struct IncomingSnapshot {
     path: PathBuf,
     index: u64,
-    written: Mutex<(File, u64)>,
+    /// The number of bytes received so far.
+    written: Mutex<u64>,
 }
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        // An installed snapshot has already been moved away.
-        let _ = std::fs::remove_file(&self.path);
+        // Deleting a large file is slow. It fails for an installed snapshot, which was moved away.
+        let path = std::mem::take(&mut self.path);
+        in_background(|| drop(std::fs::remove_file(path)));
     }
 }
 
@@ -251,13 +253,13 @@ fn write_chunk(
     if chunk.offset == 0 {
         std::fs::create_dir_all(dir)?;
         let path = dir.join(format!("{}-{}-{:x}.part", key.0, key.1, random_u64()));
-        let written = Mutex::new((File::create(&path)?, 0));
+        File::create(&path)?;
         lock().insert(
             key,
             Arc::new(IncomingSnapshot {
                 path,
                 index: chunk.index,
-                written,
+                written: Mutex::new(0),
             }),
         );
     }
@@ -269,20 +271,26 @@ fn write_chunk(
         .written
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    if written.1 != chunk.offset {
+    if *written != chunk.offset {
         return Err(io::Error::other(format!(
             "byte {} was expected, not {}",
-            written.1, chunk.offset
+            *written, chunk.offset
         )));
     }
     // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
-    let appended = written.0.write_all(&chunk.bytes);
-    if let Err(error) = appended.and_then(|()| written.0.sync_data()) {
+    let appended = File::options()
+        .append(true)
+        .open(&transfer.path)
+        .and_then(|mut file| {
+            file.write_all(&chunk.bytes)?;
+            file.sync_data()
+        });
+    if let Err(error) = appended {
         // The disk may be full. Delete the partial file to free its space.
         lock().remove(&key);
         return Err(error);
     }
-    written.1 += chunk.bytes.len() as u64;
+    *written += chunk.bytes.len() as u64;
     Ok(())
 }
 
@@ -302,7 +310,7 @@ async fn install(
             .written
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        transfer.index == what.index && written.1 == what.bytes
+        transfer.index == what.index && *written == what.bytes
     };
     let received = received
         .filter(complete)
@@ -405,10 +413,17 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::StaleRead { promotion_id } => {
             reply(&Ok(node.local_stale_read(&promotion_id)))
         }
-        ShardRequest::States => reply(&Ok(node.local_states().await)),
+        ShardRequest::States => states(node).await,
         ShardRequest::Timeline { request } => reply(&Ok(node.local_timeline(request).await)),
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
+}
+
+/// The response lists all open promotions, so it is encoded on the blocking pool.
+async fn states(node: &Node) -> Bytes {
+    let states = node.local_states().await;
+    let encoded = blocking(move || reply(&Ok(states))).await;
+    encoded.unwrap_or_else(|error| reply::<()>(&Err(error_text(error))))
 }
 
 async fn recover(node: &Node, payload: &[u8]) -> Bytes {
