@@ -185,6 +185,7 @@ pub async fn run(
         doing: "start the threads that serve connections",
         source,
     })?;
+    let mut accept_redis = None;
     if let (Some(socket), Some(address)) = (redis, config.redis.listen.0) {
         let listener = listen(socket, address)?;
         tracing::info!(redis = %address, "Redis clients are served");
@@ -193,7 +194,7 @@ pub async fn run(
         let handle = fast_path.handle();
         let to_fast_path =
             move |stream, client, session| handle.serve_redis(stream, client, session);
-        tokio::spawn(redis::serve(
+        accept_redis = Some(redis::serve(
             listener,
             context.clone(),
             config.redis.report_replica_role,
@@ -225,7 +226,13 @@ pub async fn run(
     let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
     let handle = fast_path.handle();
     let to_fast_path = move |stream, client| handle.serve_http(stream, client);
-    let served = http::serve(listener, context, phase, to_fast_path, shutdown).await;
+    let accept_http = http::serve(listener, context, phase, to_fast_path, shutdown);
+    // Both listeners accept on the main thread. A spawned task would run on Raft's thread.
+    let (served, ()) = tokio::join!(accept_http, async {
+        if let Some(accept_redis) = accept_redis {
+            accept_redis.await;
+        }
+    });
     drop(fast_path);
     recording.end().await;
     memory_monitor.abort();

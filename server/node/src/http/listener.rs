@@ -74,7 +74,11 @@ pub(crate) async fn serve(
             accepted = accept(&listener, &context) => {
                 after_handshake(&context, accepted, tls_required_response, fast_path.clone());
             }
-            _ = check_idle.tick() => context.connections.check_idle(Instant::now()),
+            _ = check_idle.tick() => {
+                if context.connections.check_idle(Instant::now()) {
+                    check_idle.reset_immediately();
+                }
+            }
             () = &mut shutdown => break,
         }
     }

@@ -9,6 +9,7 @@
 //! header timeout. A wake-up is never lost.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -24,9 +25,13 @@ use super::probes::Probes;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// A sweep removes closed connections from the schedule. Without sweeps, they would pile up under a
-/// long header timeout. A sweep runs when the size exceeds `2 * swept_len + SWEEP_MIN`.
-const SWEEP_MIN: usize = 1024;
+/// How many scheduled connections are swept for each new one. The sweep removes closed connections,
+/// which would pile up under a long header timeout. It must advance faster than the schedule grows.
+const SWEEP_STEPS: usize = 4;
+
+/// The maximum number of connections that one idle check visits. No connection is accepted
+/// meanwhile.
+const CHECKS_MAX: usize = 1024;
 
 /// All open connections.
 pub(crate) struct Connections {
@@ -39,8 +44,24 @@ struct Schedule {
     /// The connections, keyed by the time of the next check and the connection's number.
     checks: BTreeMap<(Instant, u64), Weak<OpenConnection>>,
     opened: u64,
-    /// The size of `checks` after the last sweep.
-    swept_len: usize,
+    /// The key after which the sweep continues. `None` restarts it.
+    swept_to: Option<(Instant, u64)>,
+}
+
+impl Schedule {
+    /// Visits the next connection of the sweep, and removes it if it is closed.
+    fn sweep_one(&mut self) {
+        let after = self
+            .swept_to
+            .take()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        if let Some((&key, open)) = self.checks.range((after, Bound::Unbounded)).next() {
+            self.swept_to = Some(key);
+            if open.strong_count() == 0 {
+                self.checks.remove(&key);
+            }
+        }
+    }
 }
 
 /// The tracked state of one open connection.
@@ -103,20 +124,20 @@ impl Connections {
             end: Mutex::default(),
         });
         let schedule = &mut *self.lock();
-        if schedule.checks.len() > 2 * schedule.swept_len + SWEEP_MIN {
-            schedule.checks.retain(|_, open| open.strong_count() > 0);
-            schedule.swept_len = schedule.checks.len();
-        }
+        (0..SWEEP_STEPS).for_each(|_| schedule.sweep_one());
         schedule.opened += 1;
         let key = (connection.deadline(), schedule.opened);
         schedule.checks.insert(key, Arc::downgrade(&connection));
         connection
     }
 
-    /// Wakes the connections that have timed out.
-    pub(crate) fn check_idle(&self, now: Instant) {
+    /// Wakes the connections that have timed out. Returns whether more checks may be due.
+    pub(crate) fn check_idle(&self, now: Instant) -> bool {
         let checks = &mut self.lock().checks;
-        while let Some(check) = checks.first_entry().filter(|check| check.key().0 < now) {
+        for _ in 0..CHECKS_MAX {
+            let Some(check) = checks.first_entry().filter(|check| check.key().0 < now) else {
+                return false;
+            };
             let ((_, number), weak) = check.remove_entry();
             let is_tracked =
                 |open: &Arc<OpenConnection>| !open.is_untracked.load(Ordering::Relaxed);
@@ -130,6 +151,7 @@ impl Connections {
             let next = deadline.filter(|deadline| *deadline >= now);
             checks.insert((next.unwrap_or(now + self.header_timeout), number), weak);
         }
+        true
     }
 
     /// Wakes all connections for shutdown.
@@ -345,8 +367,37 @@ mod tests {
     #[test]
     fn closed_connections_do_not_pile_up_before_their_timeout() {
         let connections = Connections::new(WITHIN);
-        (0..4 * SWEEP_MIN).for_each(|_| drop(connections.open()));
-        assert!(connections.lock().checks.len() <= SWEEP_MIN + 1);
+        let open: Vec<_> = (0..100).map(|_| connections.open()).collect();
+        (0..4_000).for_each(|_| drop(connections.open()));
+        assert!(connections.lock().checks.len() <= 2 * open.len());
+    }
+
+    #[test]
+    fn a_new_connection_sweeps_a_bounded_number_of_others() {
+        let connections = Connections::new(WITHIN);
+        drop((0..2_000).map(|_| connections.open()).collect::<Vec<_>>());
+        for _ in 0..4_000 {
+            let before = connections.lock().checks.len();
+            drop(connections.open());
+            assert!(connections.lock().checks.len() + SWEEP_STEPS > before);
+        }
+    }
+
+    #[test]
+    fn a_check_visits_a_bounded_number_of_connections() {
+        let connections = Connections::new(WITHIN);
+        drop(
+            (0..=CHECKS_MAX)
+                .map(|_| connections.open())
+                .collect::<Vec<_>>(),
+        );
+        for left in [1, 0] {
+            let has_more = connections.check_idle(Instant::now() + 2 * WITHIN);
+            assert_eq!(
+                (has_more, connections.lock().checks.len()),
+                (left > 0, left)
+            );
+        }
     }
 
     #[tokio::test]
