@@ -4,21 +4,24 @@
 //! Invariants:
 //! - An iteration submits all its commands before it sends any response.
 //! - Idle connections are visited only when the tokens were reloaded, the Redis master changes or
-//!   the node stops.
+//!   the node stops. Each request checks its own token, so revocation does not wait for a visit.
+//! - An iteration handles a bounded number of events, messages and timeout checks.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use fxhash::FxHashMap;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};
 
 use super::connection::{Connection, NextAction};
 use super::http::HeaderCache;
 use super::inbox::{Inbox, Message, NewConnection};
+use super::slab::Slab;
 use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::stream::ClientStream;
 use crate::frontend::{Phase, ServerContext};
@@ -28,8 +31,11 @@ use crate::service::{RedisNode, Submission, SubmissionResults};
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
 
-/// Maximum number of events per poll.
+/// Maximum number of socket events, and of inbox messages, per iteration.
 const EVENTS_MAX: usize = 1024;
+
+/// Maximum number of timeout checks per iteration. Each may close a socket, which is a system call.
+const CHECKS_MAX: usize = 128;
 
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
@@ -41,12 +47,18 @@ pub(super) struct EventLoop<'a> {
     context: &'a Arc<ServerContext>,
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
-    /// The connections are boxed, so that the map can grow without copying them.
-    connections: FxHashMap<Token, Box<Connection<'a>>>,
+    /// The connections are boxed, so that free slots are small.
+    connections: Slab<Box<Connection<'a>>>,
     /// The connections to process in this iteration.
     ready: Vec<Token>,
     /// The connections that were processed since the last timeout check, or that have a deadline.
-    watched: Vec<Token>,
+    watched: VecDeque<Token>,
+    /// How many connections at the front of `watched` are still to be checked in this tick.
+    checks_due: usize,
+    /// The slots that a check of all connections has not reached yet.
+    sweep: Range<usize>,
+    /// Whether the node was stopping at the last timeout check.
+    is_stopping: bool,
     /// The generation of the authentication tokens at the last timeout check.
     token_generation: u64,
     /// The Redis master at the last timeout check. Subscribers get a message when it changes.
@@ -66,9 +78,12 @@ impl<'a> EventLoop<'a> {
             context,
             poll,
             inbox,
-            connections: FxHashMap::default(),
+            connections: Slab::new(),
             ready: Vec::new(),
-            watched: Vec::new(),
+            watched: VecDeque::new(),
+            checks_due: 0,
+            sweep: 0..0,
+            is_stopping: false,
             token_generation: context.auth.token_generation(),
             redis_master: None,
             submission: Submission::new(&context.service, Instant::now()),
@@ -82,7 +97,7 @@ impl<'a> EventLoop<'a> {
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut buffer = vec![0; READ_BYTES];
         while !self.inbox.is_stopped.load(Ordering::Acquire) {
-            let timeout = if self.ready.is_empty() {
+            let timeout = if self.ready.is_empty() && self.inbox.is_empty() && !self.has_checks() {
                 TICK
             } else {
                 Duration::ZERO
@@ -98,13 +113,16 @@ impl<'a> EventLoop<'a> {
             // Process input before checking timeouts, because the input may prevent a timeout.
             self.serve(&mut buffer);
             if self.checked_at.elapsed() >= TICK {
+                self.schedule_checks();
+            }
+            if self.has_checks() {
                 self.check_timeouts();
             }
         }
     }
 
     fn drain_inbox(&mut self) {
-        for message in self.inbox.drain() {
+        for message in self.inbox.drain().take(EVENTS_MAX) {
             match message {
                 Message::Connection(new_connection) => self.register(*new_connection),
                 Message::Results(results) => self.deliver(results),
@@ -116,7 +134,7 @@ impl<'a> EventLoop<'a> {
     fn deliver(&mut self, results: SubmissionResults) {
         for (reply_to, result) in results {
             let token = Token(reply_to.connection);
-            if let Some(connection) = self.connections.get_mut(&token) {
+            if let Some(connection) = self.connections.get_mut(token) {
                 connection.pipeline.on_result(reply_to.sequence, result);
                 if !std::mem::replace(&mut connection.is_ready, true) {
                     self.ready.push(token);
@@ -126,7 +144,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn register(&mut self, new_connection: NewConnection) {
-        let token = self.inbox.next_token();
+        let token = self.connections.next_token(self.inbox.next_serial());
         let mut connection = Connection::new(self.context, token, new_connection, self.inbox);
         let interests = Interest::READABLE | Interest::WRITABLE;
         let registry = self.poll.registry();
@@ -143,7 +161,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn on_event(&mut self, event: &Event) {
-        if let Some(connection) = self.connections.get_mut(&event.token()) {
+        if let Some(connection) = self.connections.get_mut(event.token()) {
             if event.is_readable() || event.is_read_closed() {
                 connection.on_readable(event.is_read_closed());
             }
@@ -153,14 +171,14 @@ impl<'a> EventLoop<'a> {
 
     /// Adds the connection to the ready list.
     fn on_ready(&mut self, token: Token) {
-        let connection = self.connections.get_mut(&token);
+        let connection = self.connections.get_mut(token);
         if connection.is_some_and(|connection| !std::mem::replace(&mut connection.is_ready, true)) {
             self.ready.push(token);
         }
     }
 
-    /// Checks the timeouts of the watched connections.
-    fn check_timeouts(&mut self) {
+    /// Starts a tick: selects the connections that the next iterations check.
+    fn schedule_checks(&mut self) {
         self.checked_at = Instant::now();
         let generation = self.context.auth.token_generation();
         let were_reloaded = std::mem::replace(&mut self.token_generation, generation) != generation;
@@ -168,23 +186,49 @@ impl<'a> EventLoop<'a> {
         let has_new_master = master.as_ref().map(RedisNode::address)
             != self.redis_master.as_ref().map(RedisNode::address);
         self.redis_master = master;
-        if were_reloaded || has_new_master || *self.context.phase.borrow() > Phase::Serving {
-            self.watched = self.connections.keys().copied().collect();
+        let is_stopping = *self.context.phase.borrow() > Phase::Serving;
+        let starts_to_stop = std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping;
+        if were_reloaded || has_new_master || starts_to_stop {
+            self.sweep = 0..self.connections.capacity();
         }
+        self.checks_due = self.watched.len();
+    }
+
+    fn has_checks(&self) -> bool {
+        self.checks_due > 0 || !self.sweep.is_empty()
+    }
+
+    /// Checks the timeouts of the next [`CHECKS_MAX`] connections that are due.
+    fn check_timeouts(&mut self) {
+        for slot in self.sweep.by_ref().take(CHECKS_MAX) {
+            if let Some((token, connection)) = self.connections.entry_at(slot)
+                && !std::mem::replace(&mut connection.is_watched, true)
+            {
+                self.watched.push_front(token);
+                self.checks_due += 1;
+            }
+        }
+        let (now, checks) = (Instant::now(), self.checks_due.min(CHECKS_MAX));
+        self.checks_due -= checks;
         #[cfg(test)]
-        (self.inbox.timeout_checks).fetch_add(self.watched.len(), Ordering::Relaxed);
-        self.watched.retain(|token| {
+        {
+            (self.inbox.timeout_checks).fetch_add(checks, Ordering::Relaxed);
+            (self.inbox.timeout_checks_max).fetch_max(checks, Ordering::Relaxed);
+        }
+        for _ in 0..checks {
+            let token = self.watched.pop_front().expect("due checks are queued");
             let Some(connection) = self.connections.get_mut(token) else {
-                return false;
+                continue;
             };
-            let has_changed =
-                connection.check_timeouts(self.checked_at, self.redis_master.as_ref());
+            let has_changed = connection.check_timeouts(now, self.redis_master.as_ref());
             if has_changed && !std::mem::replace(&mut connection.is_ready, true) {
-                self.ready.push(*token);
+                self.ready.push(token);
             }
             connection.is_watched = connection.needs_checks();
-            connection.is_watched
-        });
+            if connection.is_watched {
+                self.watched.push_back(token);
+            }
+        }
     }
 
     /// Reads and submits the requests of all ready connections, then sends the completed responses.
@@ -192,7 +236,7 @@ impl<'a> EventLoop<'a> {
         let ready = std::mem::take(&mut self.ready);
         self.submission.begin(Instant::now());
         for token in &ready {
-            if let Some(connection) = self.connections.get_mut(token) {
+            if let Some(connection) = self.connections.get_mut(*token) {
                 connection.read_requests(&mut self.submission, buffer);
             }
             if self.submission.is_full() {
@@ -203,12 +247,12 @@ impl<'a> EventLoop<'a> {
         self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
-            let Some(connection) = self.connections.get_mut(&token) else {
+            let Some(connection) = self.connections.get_mut(token) else {
                 continue;
             };
             connection.is_ready = false;
             if !std::mem::replace(&mut connection.is_watched, true) {
-                self.watched.push(token);
+                self.watched.push_back(token);
             }
             match connection.write_responses(now, &mut self.headers, self.inbox) {
                 NextAction::Wait => {}
@@ -243,7 +287,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn remove(&mut self, token: Token) -> Option<(ClientStream, ClientInfo)> {
-        let (mut stream, client) = self.connections.remove(&token)?.into_parts();
+        let (mut stream, client) = self.connections.remove(token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
         if let Err(error) = self.poll.registry().deregister(&mut stream.socket) {
             tracing::warn!(%error, "cannot deregister a connection from the fast path; closing it");

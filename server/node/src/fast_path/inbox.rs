@@ -45,6 +45,9 @@ pub(super) struct Inbox {
     /// How many times the thread has checked a connection for timeouts.
     #[cfg(test)]
     pub(super) timeout_checks: AtomicUsize,
+    /// The most such checks in one iteration.
+    #[cfg(test)]
+    pub(super) timeout_checks_max: AtomicUsize,
 }
 
 impl Inbox {
@@ -60,13 +63,15 @@ impl Inbox {
             is_stopped: AtomicBool::new(false),
             #[cfg(test)]
             timeout_checks: AtomicUsize::new(0),
+            #[cfg(test)]
+            timeout_checks_max: AtomicUsize::new(0),
         }))
     }
 
-    /// A token for a new connection. Tokens are never reused, so a late result cannot reach the
-    /// wrong connection.
-    pub(super) fn next_token(&self) -> Token {
-        Token(self.tokens_issued.fetch_add(1, Ordering::Relaxed))
+    /// The serial number for a new connection's token. The count continues after a panic of the
+    /// event loop, because results for the lost connections may still arrive.
+    pub(super) fn next_serial(&self) -> usize {
+        self.tokens_issued.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Assigns a connection to the thread.
@@ -93,6 +98,10 @@ impl Inbox {
             // The thread also checks its inbox on every tick.
             tracing::warn!(%error, "cannot wake a thread that serves connections");
         }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
     }
 
     /// Takes the messages out of the inbox, including those that arrive while the caller iterates.

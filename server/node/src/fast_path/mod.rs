@@ -22,6 +22,7 @@ mod http_request;
 mod inbox;
 mod parsed;
 mod redis;
+mod slab;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -98,6 +99,13 @@ impl FastPathHandle {
     pub(crate) fn timeout_checks(&self) -> usize {
         let checks = |inbox: &Arc<Inbox>| inbox.timeout_checks.load(Ordering::Relaxed);
         self.0.iter().map(checks).sum()
+    }
+
+    /// The most connections that a thread has checked for timeouts in one iteration.
+    #[cfg(test)]
+    pub(crate) fn timeout_checks_max(&self) -> usize {
+        let checks = |inbox: &Arc<Inbox>| inbox.timeout_checks_max.load(Ordering::Relaxed);
+        self.0.iter().map(checks).max().unwrap_or(0)
     }
 
     /// Assigns the connection to the thread with the fewest connections.

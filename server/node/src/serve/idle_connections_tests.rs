@@ -48,3 +48,22 @@ async fn timeout_checks_stop_while_all_connections_are_idle() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_node_checks_its_connections_over_several_iterations() {
+    const CONNECTIONS: usize = 300;
+    let (mut connections, mut fast_path) = (Vec::new(), None);
+    with_node(NEWEST, async |node| {
+        for _ in 0..CONNECTIONS {
+            let mut stream = TcpStream::connect(node.redis).await.unwrap();
+            stream.write_all(b"*1\r\n$4\r\nPING\r\n").await.unwrap();
+            assert_eq!(stream.read_u8().await.unwrap(), b'+');
+            connections.push(stream);
+        }
+        fast_path = Some(node.fast_path);
+    })
+    .await;
+    let fast_path = fast_path.unwrap();
+    assert!(fast_path.timeout_checks() >= 2 * CONNECTIONS);
+    assert!(fast_path.timeout_checks_max() < CONNECTIONS / 2);
+}
