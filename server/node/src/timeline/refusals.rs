@@ -3,9 +3,9 @@
 //!
 //! Invariant: a buffer contains only ids of existing promotions, whatever ids clients send.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use fxhash::FxHashMap;
 use qiang_engine::{PromotionId, Refusal, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,8 @@ const CELLS_MAX: usize = 1 << 18;
 /// One thread's counts since the recorder last collected them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RefusalCounts {
-    pub(super) named: FxHashMap<PromotionId, Series>,
+    /// A B-tree, because a hash table would block an event loop whenever it doubled.
+    pub(super) named: BTreeMap<PromotionId, Series>,
     /// Refusals not attributed to a promotion.
     pub(super) unnamed: Series,
     #[serde(skip)]

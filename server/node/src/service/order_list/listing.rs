@@ -11,13 +11,14 @@
 //! skipped there if the listing already found it while it was held. A query for a single waiting
 //! list returns the entries in the order of that list.
 
-use std::collections::{BTreeMap, HashSet};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 
 use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, ShardId, UnixMs};
 use qiang_raft::CommandList;
+use qiang_raft::runtime::in_background;
 use tokio::time::Instant;
 
 use super::{ListPosition, ListRefusal, OrderCursor, OrderPage};
@@ -25,6 +26,10 @@ use crate::service::{Service, as_read};
 
 /// The shard that receives the requests. A search or a lookup covers all shards.
 const ANY_SHARD: ShardId = ShardId(0);
+
+/// A listing with more orders than this is freed on the blocking pool. Freeing a smaller one takes
+/// only microseconds.
+const INLINE_DROP_ORDERS_MAX: usize = 1024;
 
 /// The sort key of a held order: its deadline and its id. Without an id, a key sorts before all
 /// orders of that deadline.
@@ -44,8 +49,9 @@ pub(crate) struct Listing {
     pub(super) id: u64,
     pub(super) filter: OrderFilter,
     /// Keyed hashes of the held orders found so far. Among a million orders, a collision has a
-    /// probability of 3 in 100 million.
-    found: HashSet<u64>,
+    /// probability of 3 in 100 million. A hash table would block the thread whenever it doubled.
+    found: BTreeSet<u64>,
+    hasher: RandomState,
     /// The held orders that were found and come after the client's latest cursor. The value is the
     /// order's first promotion.
     queue: BTreeMap<DeadlineKey, PromotionId>,
@@ -65,6 +71,18 @@ pub(crate) struct Listing {
     /// The start and end positions of the latest page. A retry requests the start position again.
     latest_page: [Option<ListPosition>; 2],
     may_repeat: bool,
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        if self.found.len() > INLINE_DROP_ORDERS_MAX {
+            let tables = (
+                std::mem::take(&mut self.found),
+                std::mem::take(&mut self.queue),
+            );
+            in_background(|| drop(tables));
+        }
+    }
 }
 
 /// The result of one search command.
@@ -92,7 +110,8 @@ impl Listing {
         Listing {
             id,
             filter,
-            found: HashSet::new(),
+            found: BTreeSet::new(),
+            hasher: RandomState::new(),
             queue: BTreeMap::new(),
             complete_before: UnixMs(0),
             skip_until: None,
@@ -114,7 +133,7 @@ impl Listing {
     /// An estimate of the memory used. B-tree nodes may be half empty.
     pub(super) fn bytes(&self) -> usize {
         let queued = 2 * size_of::<(DeadlineKey, PromotionId)>();
-        self.found.capacity() * (size_of::<u64>() + 1) + self.queue.len() * queued
+        self.found.len() * 2 * size_of::<u64>() + self.queue.len() * queued
     }
 
     /// Returns up to `limit` orders after the cursor.
@@ -437,7 +456,7 @@ impl Listing {
     /// Hashes an order's identity. It includes the promotion, because data from older versions may
     /// have two orders with the same id.
     fn hash(&self, order_id: &OrderId, promotion_id: &PromotionId) -> u64 {
-        self.found.hasher().hash_one((order_id, promotion_id))
+        self.hasher.hash_one((order_id, promotion_id))
     }
 }
 
