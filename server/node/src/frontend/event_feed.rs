@@ -8,7 +8,7 @@
 //! Invariant: a subscriber that resumes after its last message receives the current state of every
 //! scanned promotion. It may miss intermediate changes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 use tokio::sync::watch;
 
-/// Maximum number of messages sent to a subscriber at once.
+/// Maximum number of messages that are read or changed while the feed is locked.
 pub(crate) const MESSAGES_MAX: usize = 256;
 
 /// How long the last message of a closed promotion is kept for slow or disconnected subscribers.
@@ -89,18 +89,14 @@ pub(crate) struct EventFeed {
     /// from before a restart is recognized as invalid.
     origin: String,
     last: u64,
-    numbers: HashMap<PromotionId, u64>,
-    messages: BTreeMap<u64, EventMessage>,
-    /// For each closed promotion: when it closed, its id and its message number. Oldest first.
-    closed: VecDeque<(Instant, PromotionId, u64)>,
+    numbers: BTreeMap<PromotionId, u64>,
+    messages: BTreeMap<u64, String>,
+    /// The numbers of the messages whose promotions are not closed.
+    open: BTreeSet<u64>,
+    /// The closed promotions, by closing time and message number.
+    closed: BTreeMap<(Instant, u64), PromotionId>,
     /// The start time of the last completed scan.
     pub(crate) scanned_at: watch::Sender<Instant>,
-}
-
-#[derive(Debug)]
-struct EventMessage {
-    text: String,
-    is_closed: bool,
 }
 
 /// The data of a message.
@@ -142,9 +138,10 @@ impl EventFeed {
         EventFeed {
             origin,
             last: 0,
-            numbers: HashMap::new(),
+            numbers: BTreeMap::new(),
             messages: BTreeMap::new(),
-            closed: VecDeque::new(),
+            open: BTreeSet::new(),
+            closed: BTreeMap::new(),
             scanned_at: watch::Sender::new(Instant::now()),
         }
     }
@@ -162,35 +159,40 @@ impl EventFeed {
         let before = self.numbers.insert(change.promotion_id.clone(), self.last);
         if let Some(before) = before {
             self.messages.remove(&before);
+            self.open.remove(&before);
         }
         let text = payload.to_message(change.event);
-        let is_closed = false;
-        self.messages
-            .insert(self.last, EventMessage { text, is_closed });
+        self.messages.insert(self.last, text);
+        self.open.insert(self.last);
     }
 
-    /// Completes the scan that began at `started_at`, after all its changes were added. `closed`
-    /// lists the promotions that it found closed.
-    pub(crate) fn end_scan(&mut self, closed: &[PromotionId], started_at: Instant) {
-        for id in closed {
-            if let Some(number) = self.numbers.get(id)
-                && let Some(message) = self.messages.get_mut(number)
-            {
-                message.is_closed = true;
-                self.closed.push_back((started_at, id.clone(), *number));
+    /// Marks promotions as closed. Their last changes must have been added.
+    pub(crate) fn close(&mut self, ids: &[PromotionId], now: Instant) {
+        for id in ids {
+            if let Some(number) = self.numbers.get(id) {
+                self.open.remove(number);
+                self.closed.insert((now, *number), id.clone());
             }
         }
-        let old = self
-            .closed
-            .partition_point(|(since, ..)| *since + CLOSED_RETENTION <= started_at);
-        for (_, id, number) in self.closed.drain(..old) {
+    }
+
+    /// Removes up to [`MESSAGES_MAX`] messages whose retention has ended. Returns whether there may
+    /// be more.
+    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+        for _ in 0..MESSAGES_MAX {
+            let oldest = self.closed.first_entry();
+            let Some(expired) = oldest.filter(|entry| entry.key().0 + CLOSED_RETENTION <= now)
+            else {
+                return false;
+            };
+            let ((_, number), id) = expired.remove_entry();
             // If a newer message has replaced this one, the promotion's entry in `numbers` refers
             // to the newer message and must stay.
             if self.messages.remove(&number).is_some() {
                 self.numbers.remove(&id);
             }
         }
-        self.scanned_at.send_replace(started_at);
+        true
     }
 
     /// The number of the latest message.
@@ -213,8 +215,13 @@ impl EventFeed {
     /// `since` is the number at which the subscription started. Messages of closed promotions are
     /// skipped unless their number is above it.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
-        let after = (Bound::Excluded(number), Bound::Unbounded);
-        self.render(self.messages.range(after), since)
+        let after = |number: u64| (Bound::Excluded(number), Bound::Unbounded);
+        let older = self
+            .open
+            .range(after(number))
+            .take_while(|own| **own <= since);
+        let newer = self.messages.range(after(number.max(since)));
+        self.render(older.chain(newer.map(|(own, _)| own)))
     }
 
     /// Like [`Self::after`], but only for the promotions `ids`. The cost does not depend on the
@@ -227,19 +234,15 @@ impl EventFeed {
     ) -> Option<(Bytes, u64)> {
         let numbers = ids.iter().filter_map(|id| self.numbers.get(id));
         let later = numbers.filter(|own| **own > number);
-        let messages = later.filter_map(|own| self.messages.get_key_value(own));
-        self.render(messages.collect::<BTreeMap<_, _>>().into_iter(), since)
+        let shown = later.filter(|own| **own > since || self.open.contains(*own));
+        self.render(shown.collect::<BTreeSet<_>>().into_iter())
     }
 
-    fn render<'a>(
-        &self,
-        messages: impl Iterator<Item = (&'a u64, &'a EventMessage)>,
-        since: u64,
-    ) -> Option<(Bytes, u64)> {
+    fn render<'a>(&self, numbers: impl Iterator<Item = &'a u64>) -> Option<(Bytes, u64)> {
         let (mut text, mut last) = (String::new(), None);
-        let messages = messages.filter(|(number, message)| !message.is_closed || **number > since);
-        for (number, message) in messages.take(MESSAGES_MAX) {
-            write!(text, "id: {}-{number}\n{}", self.origin, message.text)
+        for number in numbers.take(MESSAGES_MAX) {
+            let message = &self.messages[number];
+            write!(text, "id: {}-{number}\n{message}", self.origin)
                 .expect("writing to a string cannot fail");
             last = Some(*number);
         }

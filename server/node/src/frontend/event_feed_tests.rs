@@ -16,7 +16,7 @@ fn feed_of(scans: &[&[(&str, PromotionState)]]) -> EventFeed {
         for change in changes {
             feed.add(&change, UnixMs(7));
         }
-        feed.end_scan(&closed, Instant::now());
+        feed.close(&closed, Instant::now());
     }
     feed
 }
@@ -114,7 +114,7 @@ fn a_closed_promotion_is_kept_for_a_while_for_existing_subscribers() {
     let mut feed = feed_of(&[&[("A", Active)], &[]]);
     assert_eq!(events_after(&feed, 1), ["1-5-2 ended A"]);
     assert_eq!(feed.after(0, feed.last()), None);
-    feed.end_scan(&[], Instant::now() + CLOSED_RETENTION);
+    feed.expire(Instant::now() + CLOSED_RETENTION);
     assert!(
         feed.messages.is_empty() && feed.numbers.is_empty(),
         "{feed:?}"
@@ -124,6 +124,29 @@ fn a_closed_promotion_is_kept_for_a_while_for_existing_subscribers() {
 #[test]
 fn a_reopened_promotion_stays_in_the_feed() {
     let mut feed = feed_of(&[&[("A", Active)], &[], &[("A", Active)]]);
-    feed.end_scan(&[], Instant::now() + CLOSED_RETENTION);
+    feed.expire(Instant::now() + CLOSED_RETENTION);
     assert_eq!(events_after(&feed, 0), ["1-5-3 active A"]);
+}
+
+#[test]
+fn a_new_subscriber_gets_the_open_promotions_and_those_that_close_later() {
+    let all = [("A", Active), ("B", Active), ("C", Active)];
+    let feed = feed_of(&[&all, &all[..2], &all[..1]]);
+    let (text, _) = feed.after(0, 4).unwrap();
+    let lines = str::from_utf8(&text).unwrap().lines();
+    let ids: Vec<_> = lines.filter_map(|line| line.strip_prefix("id: ")).collect();
+    assert_eq!(ids, ["1-5-1", "1-5-5"]);
+    let among = all.map(|(name, _)| id(name)).into();
+    assert_eq!(feed.after_among(&among, 0, 4), feed.after(0, 4));
+}
+
+#[test]
+fn many_messages_expire_in_bounded_steps() {
+    let many: Vec<_> = (0..=MESSAGES_MAX).map(|n| format!("P{n}")).collect();
+    let many: Vec<_> = many.iter().map(|name| (name.as_str(), Active)).collect();
+    let mut feed = feed_of(&[&many, &[]]);
+    for left in [1, 0] {
+        let has_more = feed.expire(Instant::now() + CLOSED_RETENTION);
+        assert_eq!((has_more, feed.messages.len()), (left > 0, left));
+    }
 }

@@ -185,16 +185,25 @@ async fn scan_loop(context: &ServerContext) {
             let now = context.service.now();
             let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
             let (changes, closed) = known.scan(states, state_of);
-            // Add changes in chunks, because each update blocks the readers.
+            // Update the feed in chunks, because each update blocks the readers.
             for part in changes.chunks(MESSAGES_MAX) {
                 let add =
                     |feed: &mut EventFeed| part.iter().for_each(|change| feed.add(change, now));
                 context.event_feed.send_modify(add);
             }
-            context.event_feed.send_if_modified(|feed| {
-                feed.end_scan(&closed, started_at);
-                false
-            });
+            let (mut closed, mut has_more) = (closed.chunks(MESSAGES_MAX), true);
+            while has_more {
+                context.event_feed.send_if_modified(|feed| {
+                    feed.close(closed.next().unwrap_or_default(), started_at);
+                    has_more = feed.expire(started_at) || closed.len() > 0;
+                    false
+                });
+            }
+            context
+                .event_feed
+                .borrow()
+                .scanned_at
+                .send_replace(started_at);
         }
         let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
         sleep(SCAN_INTERVAL.max(pause)).await;
