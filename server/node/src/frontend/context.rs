@@ -61,7 +61,7 @@ pub(crate) enum Phase {
 pub(crate) struct ServerContext {
     pub(crate) service: Service,
     pub(crate) timeline: &'static Timeline,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: ServerLimits,
     pub(crate) auth: Arc<Auth>,
     pub(crate) access_log: Option<AccessLog>,
@@ -93,7 +93,7 @@ impl ServerContext {
         let context = Arc::new(ServerContext {
             service,
             timeline,
-            metrics,
+            metrics: Arc::new(metrics),
             settings,
             auth,
             access_log,

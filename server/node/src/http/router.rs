@@ -75,7 +75,7 @@ pub(super) async fn dispatch(
         Route::Console(route) => Ok(console::dispatch(route)),
         Route::Livez => Ok(health::livez()),
         Route::Readyz => health::readyz(context),
-        Route::Metrics => Ok(health::metrics(context)),
+        Route::Metrics => health::metrics(context).await,
         Route::OpenApi => Ok(openapi::document()),
         Route::Unknown => Err(Problem::no_route(request.path)),
     }

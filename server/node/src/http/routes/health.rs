@@ -11,6 +11,7 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_engine::routing::SHARDS;
 use qiang_raft::{GroupStatus, NodeReport};
 use qiang_storage::node_number;
+use tokio::sync::Semaphore;
 
 use crate::frontend::ServerContext;
 
@@ -37,8 +38,19 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
 }
 
 /// The page that Prometheus scrapes.
-pub(crate) fn metrics(context: &ServerContext) -> Reply {
-    Reply::new(200, Media::OpenMetrics, context.metrics.render())
+pub(crate) async fn metrics(context: &ServerContext) -> ApiResult {
+    /// Scrapes run one at a time, so that they cannot fill the blocking pool.
+    static SCRAPES: Semaphore = Semaphore::const_new(1);
+    let (permit, metrics) = (SCRAPES.acquire().await, context.metrics.clone());
+    // Before Linux 6.2, counting the open files lists every connection.
+    let page = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        metrics.render()
+    });
+    let page = page
+        .await
+        .map_err(|error| Problem::internal(error.to_string()))?;
+    Ok(Reply::new(200, Media::OpenMetrics, page))
 }
 
 /// Checks whether a node should get traffic.
