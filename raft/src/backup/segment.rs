@@ -29,7 +29,7 @@ const HEAD_BYTES: usize = 8 + 4 + 8;
 
 const CHECKSUM_BYTES: usize = 4;
 
-/// How far a backup or a segment reaches, in the sales log and in the configuration.
+/// The last sales log entry and the last configuration version that a backup or a segment includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The index of the last log entry.

@@ -244,7 +244,7 @@ fn check_draw(shard: &Shard, id: &PromotionId, entries: &[Acknowledged]) -> Resu
     }
 }
 
-/// The most that a response can have acknowledged about a stored order.
+/// The stage that a stored order has reached. No response may have acknowledged a later stage.
 fn stage_of(order: &SubOrder) -> Acknowledged {
     let is_unserved = order.extras().listing.is_some_and(|entry| !entry.served);
     match order.state {

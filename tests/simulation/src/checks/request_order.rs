@@ -164,7 +164,8 @@ fn is_temporary(result: &CommandResult) -> bool {
     !matches!(result, Ok(_) | Err(Refusal::Rejected(_)))
 }
 
-/// The latest stage of its order that explains a result.
+/// The stage that the order was in, according to `result`. If several stages give this result,
+/// returns the latest of them.
 fn latest_stage_shown(result: &CommandResult) -> Option<Stage> {
     match result {
         // A paid order's grab is replayed too.

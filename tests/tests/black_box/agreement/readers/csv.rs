@@ -117,7 +117,8 @@ fn promotion_row(promotion: &Value) -> Value {
         row[column] = json!(amounts.collect::<Vec<_>>().join(" | "));
     }
     merge(&mut row, select(promotion, PROMOTION_FIELDS));
-    // The export shows the correction of an import as part of the quantity.
+    // If an import has changed the quantity, the API counts the difference in `added`. The export
+    // counts it in `quantity` instead.
     if let Some(imported) = promotion["imported_quantity"].as_i64() {
         add(&mut row, "added", number(&promotion["quantity"]) - imported);
         row["quantity"] = json!(imported);
