@@ -81,19 +81,15 @@ pub const WAITING_BUDGET: usize = 8192;
 /// Order slots that the purge scans in one tick. Skipping a chunk of slots counts as one.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
 
-/// A promotion's IPv6 prefix can be changed only while its shard tracks at most this many IP
-/// addresses. The change recounts the usage of all those addresses. That stalls every replica for
-/// about ten milliseconds.
-pub const IPS_RECOUNTED_MAX: usize = 100_000;
-
 /// A limit period can be set only while the promotion has at most this many orders. Setting it
 /// indexes the orders by time, which stalls every replica. This bound also applies to a change that
-/// recounts waiting orders.
+/// recounts waiting orders. It applies to a new IPv6 prefix too, unless the shard tracks at most
+/// this many IP addresses.
 pub const ORDERS_INDEXED_MAX: usize = 100_000;
 
-/// Order slots that one `FindHolders` command scans. This delays other commands by a few hundred
+/// Orders that one `FindHolders` command scans. This delays other commands by a few hundred
 /// microseconds.
-pub const HOLDERS_SCAN_BUDGET: u32 = 16_384;
+pub const HOLDERS_SCAN_BUDGET: usize = 4_096;
 
 /// The most orders that one `FindHolders` command returns.
 pub const HOLDERS_MAX: usize = 1_024;

@@ -8,8 +8,8 @@ use super::state::usage::KEY_HASHES;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
 use crate::codec::Since;
 use crate::command::{
-    Answer, Basis, CallerLimits, Code, Command, Grab, GrabOptions, OrderChange, PromotionChange,
-    Rejection, sum_items,
+    Answer, Basis, CallerLimits, Code, Command, Grab, GrabOptions, OrderChange, OrderFilter,
+    OrderSearch, OrderStage, PromotionChange, Rejection, sum_items,
 };
 use crate::erasure::ErasureStep;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
@@ -299,8 +299,9 @@ fn a_new_ipv6_prefix_reads_no_addresses_that_were_purged() {
 }
 
 #[test]
-fn a_new_period_does_not_read_the_orders_from_before_its_sale() {
+fn a_new_period_reads_only_the_orders_of_its_promotion() {
     let mut shard = shard_with(&["A", "B"]);
+    hold(&mut shard, "A", "o-0", "bob");
     hold_others(&mut shard, "B");
     hold(&mut shard, "A", "o-1", "alice");
     let limits = Limits {
@@ -312,6 +313,53 @@ fn a_new_period_does_not_read_the_orders_from_before_its_sale() {
     assert!(work < 500, "{work}");
     let refusal = refusal_of(&mut shard, grab("A", "o-2", "alice"));
     assert_eq!(refusal, Some(Code::PinLimit));
+}
+
+#[test]
+fn a_new_ipv6_prefix_reads_only_the_addresses_of_its_promotion() {
+    let mut shard = shard_with(&["A", "B"]);
+    let from = |order, ip: &str| Grab {
+        ip: ip.parse().unwrap(),
+        ..grab("A", order, order)
+    };
+    assert_eq!(refusal_of(&mut shard, from("o-1", "2001:db8::1")), None);
+    hold_others(&mut shard, "B");
+    let limits = Limits {
+        per_ip: Some(1),
+        ipv6_prefix: Some(64),
+        ..Limits::default()
+    };
+    let work = set_limits(&mut shard, "A", limits);
+    assert!(work < 500, "{work}");
+    let refusal = refusal_of(&mut shard, from("o-2", "2001:db8::2"));
+    assert_eq!(refusal, Some(Code::IpLimit));
+}
+
+#[test]
+fn a_search_and_a_call_off_read_only_the_paid_orders_of_their_promotion() {
+    let mut shard = shard_with(&["A", "B"]);
+    buy(&mut shard, "A", "o-1", "alice");
+    hold_others(&mut shard, "B");
+    buy(&mut shard, "A", "o-2", "bob");
+    let promotion_id: PromotionId = "A".parse().unwrap();
+    let search = Command::FindOrders(Box::new(OrderSearch {
+        filter: OrderFilter {
+            promotion_id: Some(promotion_id.clone()),
+            state: Some(OrderStage::Confirmed),
+            ..OrderFilter::default()
+        },
+        after: None,
+        from: None,
+        wanted: 9,
+    }));
+    let (found, work) = count_work(|| execute(&mut shard, &search).unwrap());
+    assert!(matches!(found, Answer::FoundOrders { orders, next: None, .. } if orders.len() == 2));
+    assert!(work < 500, "{work}");
+
+    execute(&mut shard, &Command::EndPromotion { promotion_id }).unwrap();
+    let (found, work) = count_work(|| shard.find_holders(0, true, 0));
+    assert!(matches!(found, Answer::Holders { order_ids, next: None } if order_ids.len() == 2));
+    assert!(work < 500, "{work}");
 }
 
 #[test]

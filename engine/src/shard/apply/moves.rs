@@ -110,8 +110,9 @@ impl Shard {
     /// digest. Returns its slot.
     pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
         self.register_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
+        let slot = self.orders.next_slot();
         for line in lines.iter_mut() {
-            self.promotions.count_order(line.promotion, true);
+            self.promotions.index_order(line.promotion, slot, true);
             (line.pin, line.ip) = (NONE, NONE);
             if let Some((pin, ip, _)) = new.buyer {
                 let (ip, bytes) = ip_bytes(ip);
@@ -127,7 +128,6 @@ impl Shard {
             }
         }
         let id = self.texts.insert(new.order_id.as_bytes());
-        let slot = self.orders.next_slot();
         if new.buyer.is_some() {
             for line in lines.iter_mut() {
                 self.chain_new(slot, line);
@@ -175,7 +175,7 @@ impl Shard {
         self.order_index
             .remove(self.hasher.hash(self.texts.get(order.id)), slot);
         for line in &lines {
-            self.promotions.count_order(line.promotion, false);
+            self.promotions.index_order(line.promotion, slot, false);
         }
         if !order.tombstone() {
             for line in lines {

@@ -2,8 +2,6 @@
 //!
 //! Each has one match arm per kind of record. The shared primitives are in `moves`.
 
-use std::sync::Arc;
-
 use super::moves::{NewOrder, Units};
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, OrderExtras, OrderState, ReturnReason, SubOrder};
@@ -180,17 +178,11 @@ impl Shard {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
         let number = self.promotions.insert(promotion.clone());
-        if number as usize == self.published.len() {
-            self.promotion_digests.push(0);
-            self.shared.push(Arc::default());
-            self.published.push(None);
-            self.is_dirty.push(false);
-        }
         let term = digest::promotion_term(promotion);
         let both = term.wrapping_add(digest::revenue_term(promotion));
         self.digest = self.digest.wrapping_add(both);
-        self.promotion_digests[number as usize] = term;
-        self.prices.set(number, &promotion.terms);
+        self.promotions.derived_mut(number).digest = term;
+        self.update_price(number);
         self.attempts_of(number).reset();
         self.watch_refunds(number);
         self.index_period(number, &Limits::default());
@@ -206,7 +198,7 @@ impl Shard {
             return Err(ApplyError::HasOrders(promotion_id.clone()));
         }
         self.mark_dirty(number);
-        let term = self.promotion_digests[number as usize];
+        let term = self.promotions.derived(number).digest;
         let both = term.wrapping_add(digest::revenue_term(self.promotion_at(number)));
         self.digest = self.digest.wrapping_sub(both);
         self.promotions.remove(number);
@@ -245,12 +237,12 @@ impl Shard {
         let promotion = &mut self.promotions[number as usize];
         let changed = change(promotion) && promotion.counters.balanced();
         let term = digest::promotion_term(promotion);
-        let before = std::mem::replace(&mut self.promotion_digests[number as usize], term);
+        let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
         if changed {
             Ok(())
         } else {
-            Err(ApplyError::Unbalanced(promotion.id.clone()))
+            Err(ApplyError::Unbalanced(self.promotion_at(number).id.clone()))
         }
     }
 
@@ -319,7 +311,7 @@ impl Shard {
             remaining.is_some()
         })?;
         let terms = self.promotion_at(number).terms.clone();
-        self.prices.set(number, &terms);
+        self.update_price(number);
         if terms.limits.ipv6_prefix != before.limits.ipv6_prefix {
             self.recount_networks(number);
         }
@@ -348,8 +340,10 @@ impl Shard {
             if state.holds_units() {
                 self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
                 let remaining = self.promotions[number as usize].counters.remaining;
-                (line.remaining, line.price) =
-                    (stored_remaining(remaining), self.prices.now(number));
+                (line.remaining, line.price) = (
+                    stored_remaining(remaining),
+                    self.promotions.derived(number).price,
+                );
             }
             lines.push(line);
         }

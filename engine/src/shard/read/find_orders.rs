@@ -2,8 +2,8 @@
 //! limited number of positions. It returns the position at which the next step continues.
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
-//! bucket. Closed and waiting orders are found by scanning the slots. The entries of one waiting
-//! list are found in list order.
+//! bucket. Closed and waiting orders are found by scanning the slots, or only those of the filter's
+//! promotion. The entries of one waiting list are found in list order.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -145,8 +145,8 @@ impl ShardSet<'_> {
             }
             Position::Slot { shard_index, slot } => {
                 let shard = self.shard(shard_index);
-                let is_there = slot < shard.orders.end() && shard.may_have(filter);
-                let next = if is_there {
+                let found = shard.slot_to_scan(slot, filter);
+                let next = if let Some(slot) = found {
                     let slot = slot + 1;
                     Some(Position::Slot { shard_index, slot })
                 } else {
@@ -156,8 +156,8 @@ impl ShardSet<'_> {
                         slot: 0,
                     })
                 };
-                let is_taken = is_there && shard.orders.get(slot).taken();
-                (is_taken.then_some(SubOrderRef { shard_index, slot }), next)
+                let taken = found.filter(|slot| shard.orders.get(*slot).taken());
+                (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
             }
             Position::Entry { rank } => {
                 let (entries, shard_index) =
@@ -264,9 +264,23 @@ impl ShardSet<'_> {
 }
 
 impl crate::shard::Shard {
-    /// Whether this shard may have a matching order, according to its Bloom filter of pins.
-    fn may_have(&self, filter: &OrderFilter) -> bool {
-        filter.pin.as_ref().is_none_or(|pin| self.may_have_pin(pin))
+    /// The first slot at or after `from` that may have a matching order.
+    fn slot_to_scan(&self, from: u32, filter: &OrderFilter) -> Option<u32> {
+        if filter
+            .pin
+            .as_ref()
+            .is_some_and(|pin| !self.may_have_pin(pin))
+        {
+            return None;
+        }
+        match &filter.promotion_id {
+            Some(id) => self
+                .promotions
+                .orders(self.promotion_number(id)?)
+                .range(from..)
+                .next(),
+            None => (from < self.orders.end()).then_some(from),
+        }
     }
 
     /// Whether the account may own an order on this shard.

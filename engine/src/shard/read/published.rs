@@ -196,7 +196,7 @@ impl Shard {
         let mut dirty = std::mem::take(&mut self.dirty);
         updates.reserve(dirty.len());
         for (number, before) in dirty.drain(..) {
-            self.is_dirty[number as usize] = false;
+            self.promotions.derived_mut(number).is_dirty = false;
             let affects_refusals = self.refusal_basis(number) != before;
             self.update_view(number, affects_refusals, updates);
         }
@@ -213,7 +213,7 @@ impl Shard {
         if update.ends_change {
             update.published.shared.end_change();
         }
-        let newest = &mut self.published[update.number as usize];
+        let newest = &mut self.promotions.derived_mut(update.number).published;
         match update.kind {
             UpdateKind::Counters(..) => {}
             UpdateKind::Put(replaced) => *newest = replaced,
@@ -224,17 +224,16 @@ impl Shard {
     /// Clears the list of changed promotions.
     pub fn clear_dirty(&mut self) {
         for (number, _) in self.dirty.drain(..) {
-            self.is_dirty[number as usize] = false;
+            self.promotions.derived_mut(number).is_dirty = false;
         }
     }
 
     /// The updates that publish all promotions. The whole state must be committed.
     pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
         self.clear_dirty();
-        self.published.fill(None);
-        let numbers: Vec<u32> = self.promotions.iter().map(|(number, _)| number).collect();
-        let mut updates = Vec::with_capacity(numbers.len());
-        for number in numbers {
+        let mut updates = Vec::with_capacity(self.promotions.len());
+        for number in (0..).take(self.promotions.end()) {
+            self.promotions.derived_mut(number).published = None;
             self.update_view(number, false, &mut updates);
         }
         updates
@@ -246,9 +245,9 @@ impl Shard {
         &self,
         replacement: &Shard,
     ) -> impl Iterator<Item = ViewUpdate> {
-        let published = (0..)
-            .zip(&self.published)
-            .filter_map(|(number, one)| Some((number, one.as_ref()?)));
+        let published =
+            |number| Some((number, self.promotions.derived(number).published.as_ref()?));
+        let published = (0..).take(self.promotions.end()).filter_map(published);
         let missing = published.filter(|(_, one)| replacement.promotion(one.id()).is_none());
         missing.map(|(number, one)| ViewUpdate::remove(number, one.clone(), false))
     }
@@ -264,13 +263,11 @@ impl Shard {
 
     /// Adds the updates that bring the read view up to date for the promotion with this number.
     fn update_view(&mut self, number: u32, affects_refusals: bool, updates: &mut Vec<ViewUpdate>) {
-        let (newest, shared) = (
-            &mut self.published[number as usize],
-            &self.shared[number as usize],
-        );
+        let mut newest = self.promotions.derived_mut(number).published.take();
+        let shared = &self.promotions.derived(number).shared;
         let generation = self.promotions.generation(number);
         let waiting = self.waiting.len_of(number);
-        let (published, kind) = match (self.promotions.get(number), &*newest) {
+        let (published, kind) = match (self.promotions.get(number), &newest) {
             (Some(promotion), Some(old))
                 if old.generation == generation
                     && old.promotion.version == promotion.version
@@ -303,6 +300,7 @@ impl Shard {
         if affects_refusals {
             shared.begin_change();
         }
+        self.promotions.derived_mut(number).published = newest;
         updates.push(ViewUpdate {
             number,
             published,

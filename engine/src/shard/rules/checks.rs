@@ -316,7 +316,7 @@ impl Shard {
                 quantity: item.quantity,
                 remaining: u64::from(stored_remaining(remaining)),
             };
-            (item, self.prices.get(self.prices.now(number)))
+            (item, self.prices.get(self.promotions.derived(number).price))
         };
         let (items, prices) = if let [one] = granted.items.as_slice() {
             let (item, price) = granted_item(one);

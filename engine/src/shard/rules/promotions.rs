@@ -7,15 +7,13 @@ use super::shard_set::ShardSet;
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
-    HOLDERS_MAX, HOLDERS_SCAN_BUDGET, IPS_RECOUNTED_MAX, ORDERS_INDEXED_MAX,
-    PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
+    HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
 use crate::money::Revenue;
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::protocol;
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
-use crate::shard::state::orders::Line;
 use crate::shard::state::promotions::PromotionStage;
 use crate::shard::{DecisionContext, Shard};
 
@@ -88,11 +86,11 @@ impl Shard {
         let prefix = terms.limits.ipv6_prefix;
         let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
             && prefix.is_some()
-            && self.promotions.has_orders(number);
+            && self.ips.len() > ORDERS_INDEXED_MAX;
         let needs_index = terms.limits.reindexes_period(&promotion.terms.limits)
             || self.recounts_entries(number, &terms.limits);
-        if needs_recount && self.ips.len() > IPS_RECOUNTED_MAX
-            || needs_index && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
+        if (needs_recount || needs_index)
+            && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
         {
             return reject(Code::AlreadyStarted, Some(promotion_id));
         }
@@ -255,25 +253,21 @@ impl Shard {
             let next = None;
             return Answer::Holders { order_ids, next };
         }
-        let end = self.orders.end();
-        let mut slot = from;
-        while slot < end && slot - from < HOLDERS_SCAN_BUDGET && order_ids.len() < HOLDERS_MAX {
-            let order = self.orders.get(slot);
-            let holds = order.taken()
-                && match order.state() {
-                    OrderState::Confirmed { .. } => paid,
-                    state => state.holds_units(),
-                };
-            let has_it = |line: Line| line.promotion == number && line.quantity > 0;
-            if holds && self.lines(slot).any(has_it) {
+        let mut slots = self.promotions.orders(number).range(from..);
+        for slot in slots.by_ref().take(HOLDERS_SCAN_BUDGET) {
+            let holds = match self.orders.get(slot).state() {
+                OrderState::Confirmed { .. } => paid,
+                state => state.holds_units(),
+            };
+            if holds && self.line_of(slot, number).quantity > 0 {
                 order_ids.push(self.order_id_at(slot));
             }
-            slot += 1;
+            if order_ids.len() == HOLDERS_MAX {
+                break;
+            }
         }
-        Answer::Holders {
-            order_ids,
-            next: (slot < end).then_some(slot),
-        }
+        let next = slots.next();
+        Answer::Holders { order_ids, next }
     }
 
     /// The number of a promotion that can still be changed.

@@ -4,6 +4,8 @@
 //! The most recently emptied chunk stays allocated. Otherwise a table that alternates between zero
 //! entries and one entry would allocate and clear a whole chunk for each request.
 
+use std::ops::{Index, IndexMut};
+
 /// The chunks of one table, numbered from 0.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunks<T> {
@@ -63,38 +65,70 @@ impl<T: Copy + Default> Chunks<T> {
     }
 }
 
-const FREE_CHUNK_SLOTS: usize = 4096;
+/// The items in each chunk of a [`ChunkedVec`]. Growing copies at most half as many.
+const VEC_CHUNK_ITEMS: usize = 1024;
 
-/// A stack of free slots. It also grows in chunks, because purging a large sale frees millions.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct FreeSlots {
+/// A vector that grows in chunks, so that a push never copies all its items.
+#[derive(Debug, Clone)]
+pub(crate) struct ChunkedVec<T> {
     /// No chunk is empty, and all except the last are full.
-    chunks: Vec<Vec<u32>>,
+    chunks: Vec<Vec<T>>,
     len: usize,
 }
 
-impl FreeSlots {
+impl<T> Default for ChunkedVec<T> {
+    fn default() -> Self {
+        let chunks = Vec::new();
+        ChunkedVec { chunks, len: 0 }
+    }
+}
+
+impl<T> ChunkedVec<T> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn last(&self) -> Option<u32> {
-        self.chunks.last()?.last().copied()
+    pub(crate) fn get(&self, at: usize) -> Option<&T> {
+        self.chunks
+            .get(at / VEC_CHUNK_ITEMS)?
+            .get(at % VEC_CHUNK_ITEMS)
     }
 
-    pub(crate) fn push(&mut self, slot: u32) {
+    pub(crate) fn last(&self) -> Option<&T> {
+        self.chunks.last()?.last()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.chunks.iter().flatten()
+    }
+
+    pub(crate) fn push(&mut self, item: T) {
         match self.chunks.last_mut() {
-            Some(chunk) if chunk.len() < FREE_CHUNK_SLOTS => chunk.push(slot),
-            _ => self.chunks.push(vec![slot]),
+            Some(chunk) if chunk.len() < VEC_CHUNK_ITEMS => chunk.push(item),
+            _ => self.chunks.push(vec![item]),
         }
         self.len += 1;
     }
 
-    pub(crate) fn pop(&mut self) -> Option<u32> {
-        let slot = self.chunks.last_mut()?.pop();
+    pub(crate) fn pop(&mut self) -> Option<T> {
+        let item = self.chunks.last_mut()?.pop();
         self.chunks.pop_if(|chunk| chunk.is_empty());
         self.len -= 1;
-        slot
+        item
+    }
+}
+
+impl<T> Index<usize> for ChunkedVec<T> {
+    type Output = T;
+
+    fn index(&self, at: usize) -> &T {
+        &self.chunks[at / VEC_CHUNK_ITEMS][at % VEC_CHUNK_ITEMS]
+    }
+}
+
+impl<T> IndexMut<usize> for ChunkedVec<T> {
+    fn index_mut(&mut self, at: usize) -> &mut T {
+        &mut self.chunks[at / VEC_CHUNK_ITEMS][at % VEC_CHUNK_ITEMS]
     }
 }
 
@@ -103,12 +137,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn free_slots_are_reused_newest_first_and_no_chunk_grows_with_their_number() {
-        let mut free = FreeSlots::default();
+    fn a_vector_keeps_its_items_in_order_and_no_chunk_grows_with_their_number() {
+        let mut free = ChunkedVec::default();
         (0..10_000).for_each(|slot| free.push(slot));
-        assert_eq!((free.len(), free.last()), (10_000, Some(9_999)));
+        assert_eq!((free.len(), free.last()), (10_000, Some(&9_999)));
+        assert!((0..10_000).all(|at| free[at] == at && free.get(at) == Some(&at)));
         let largest = free.chunks.iter().map(Vec::len).max();
-        assert_eq!(largest, Some(FREE_CHUNK_SLOTS));
+        assert_eq!(largest, Some(VEC_CHUNK_ITEMS));
         assert!(std::iter::from_fn(|| free.pop()).eq((0..10_000).rev()));
         assert_eq!((free.len(), free.chunks.len()), (0, 0));
     }

@@ -230,9 +230,9 @@ impl Shard {
         }
     }
 
-    fn line_of(&self, slot: u32, promotion: u32) -> Line {
+    pub(crate) fn line_of(&self, slot: u32, promotion: u32) -> Line {
         let line = self.lines(slot).find(|line| line.promotion == promotion);
-        line.expect("a chain has only orders of its promotion")
+        line.expect("the order has an item of the promotion")
     }
 
     fn line_at(&mut self, slot: u32, promotion: u32) -> &mut Line {

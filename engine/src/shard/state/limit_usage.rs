@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use fxhash::FxHashMap;
-
 use super::orders::Line;
 use super::timed_usage::{TimedUnits, TimedUsage};
 use crate::ids::UnixMs;
@@ -25,7 +23,7 @@ const WHILE_WAITING: UnixMs = UnixMs(u64::MAX);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LimitUsage {
     /// By promotion number, for exactly those promotions that have a period.
-    pub(crate) periods: FxHashMap<u32, PeriodUsage>,
+    pub(crate) periods: BTreeMap<u32, PeriodUsage>,
     periods_bytes: usize,
     /// The usage per key, for all promotions. Each promotion salts its key hashes differently.
     pub(crate) keys: TimedUsage<KeyHash>,
@@ -193,9 +191,6 @@ impl Shard {
 
     /// Updates a promotion's period index after the promotion was inserted or its limits changed.
     /// `before` holds the previous limits.
-    ///
-    /// Orders have no index by promotion, because every order would pay for it. So starting a
-    /// period scans the shard's slots, the recent ones first, until it has found all its orders.
     pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
         let limits = &self.promotion_at(number).terms.limits;
         if limits.period_ms.is_none() {
@@ -203,11 +198,8 @@ impl Shard {
             self.discard(old);
         } else if limits.reindexes_period(before) {
             let mut period = PeriodUsage::default();
-            let slots = self.orders.slots_from_recent();
-            let slots = slots.filter(|slot| self.orders.get(*slot).taken());
-            let lines = slots.flat_map(|slot| self.lines(slot).map(move |line| (slot, line)));
-            let lines = lines.filter(|(_, line)| line.promotion == number);
-            for (slot, line) in lines.take(self.promotions.order_count(number)) {
+            for slot in self.promotions.orders(number) {
+                let line = self.line_of(slot, number);
                 if self.counts(line, self.orders.get(slot).state()) {
                     self.count_in_period(&mut period, slot, line, true);
                 }

@@ -138,21 +138,31 @@ impl Shard {
         self.ips.entry(&self.hasher, &self.texts, promotion, bytes)
     }
 
-    /// Recounts a promotion's networks after its IPv6 prefix has changed. This scans every address
-    /// on the shard, so `IPS_RECOUNTED_MAX` limits their number.
+    /// Recounts a promotion's networks after its IPv6 prefix has changed. This reads the
+    /// promotion's orders or the shard's addresses, whichever are fewer. See `ORDERS_INDEXED_MAX`.
     pub(crate) fn recount_networks(&mut self, promotion: u32) {
         let old = self.networks.by_promotion.remove(&promotion);
         self.networks.len -= old.as_ref().map_or(0, BTreeMap::len);
         self.discard(old);
         let limits = &self.promotions[promotion as usize].terms.limits;
-        if limits.ipv6_prefix.is_none() || !self.promotions.has_orders(promotion) {
+        if limits.ipv6_prefix.is_none() {
             return;
         }
-        let of_promotion = self.ips.iter(&self.texts);
-        let of_promotion = of_promotion.filter(|(_, of, _, _)| *of == promotion);
-        let counted: Vec<_> = of_promotion
-            .filter_map(|(entry, _, ip, units)| Some((limits.network_of(ip_of(ip))?, entry, units)))
-            .collect();
+        let entries: BTreeSet<u32> = if self.promotions.order_count(promotion) <= self.ips.len() {
+            let slots = self.promotions.orders(promotion).iter();
+            let slots = slots.filter(|slot| !self.orders.get(*slot).tombstone());
+            slots.map(|slot| self.line_of(slot, promotion).ip).collect()
+        } else {
+            let all = self.ips.iter(&self.texts);
+            all.filter_map(|(entry, of, ..)| (of == promotion).then_some(entry))
+                .collect()
+        };
+        let usage = |entry| {
+            let network = limits.network_of(ip_of(self.ips.key(&self.texts, entry)))?;
+            let (units, _) = self.ips.used(Some(entry));
+            (units > 0).then_some((network, entry, units))
+        };
+        let counted: Vec<_> = entries.into_iter().filter_map(usage).collect();
         for (network, entry, units) in counted {
             self.count_in_network((promotion, network), entry, units, true);
         }

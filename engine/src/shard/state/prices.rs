@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use super::chunk::ChunkedVec;
 use super::orders::Line;
 use crate::ids::PromotionId;
 use crate::order::{GrantedItem, UnitPrice};
-use crate::promotion::Terms;
 use crate::shard::Shard;
 
 /// The price number that means "no price". Real prices are numbered from 1.
@@ -16,10 +16,8 @@ const NO_PRICE: u32 = 0;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PriceTable {
     /// The prices. Price number `n` is at index `n - 1`.
-    all: Vec<UnitPrice>,
+    all: ChunkedVec<UnitPrice>,
     numbers: BTreeMap<UnitPrice, u32>,
-    /// The number of the current price, by promotion number.
-    now: Vec<u32>,
 }
 
 impl PriceTable {
@@ -36,28 +34,24 @@ impl PriceTable {
         let position = (number as usize).checked_sub(1)?;
         Some(self.all[position])
     }
-
-    /// The number of a promotion's current price.
-    pub(crate) fn now(&self, promotion: u32) -> u32 {
-        self.now[promotion as usize]
-    }
-
-    /// Sets a promotion's current price from its terms. The promotion number must be in use, or be
-    /// the next number to assign.
-    pub(crate) fn set(&mut self, promotion: u32, terms: &Terms) {
-        let price = self.number_of(terms.price.as_ref().and_then(UnitPrice::of));
-        match self.now.get_mut(promotion as usize) {
-            Some(now) => *now = price,
-            None => self.now.push(price),
-        }
-    }
 }
 
 impl Shard {
+    /// Sets a promotion's current price from its terms.
+    pub(crate) fn update_price(&mut self, number: u32) {
+        let price = self
+            .promotion_at(number)
+            .terms
+            .price
+            .as_ref()
+            .and_then(UnitPrice::of);
+        self.promotions.derived_mut(number).price = self.prices.number_of(price);
+    }
+
     /// The current unit price of a promotion, if it is on this shard and has a price.
     pub(crate) fn price_now(&self, promotion_id: &PromotionId) -> Option<UnitPrice> {
         let number = self.promotion_number(promotion_id)?;
-        self.prices.get(self.prices.now(number))
+        self.prices.get(self.promotions.derived(number).price)
     }
 
     /// Whether any line of a sub-order has a price.

@@ -8,9 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Index, IndexMut};
+use std::sync::Arc;
 
+use roaring::RoaringBitmap;
+
+use super::chunk::ChunkedVec;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Promotion, PromotionState};
+use crate::shard::read::published::{PublishedPromotion, SharedCounters};
 
 #[cfg(test)]
 thread_local! {
@@ -48,8 +53,8 @@ impl PromotionStage {
 /// change and [`Promotions::list`] after it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Promotions {
-    slots: Vec<Slot>,
-    free: Vec<u32>,
+    slots: ChunkedVec<Slot>,
+    free: ChunkedVec<u32>,
     /// Indexed by [`PromotionStage`].
     lists: [Lists; 3],
     /// Promotions that were closed because they reached their end time, sorted by end time.
@@ -65,10 +70,26 @@ pub(crate) struct Promotions {
 #[derive(Debug, Clone, Default)]
 struct Slot {
     promotion: Option<Promotion>,
-    /// The number of orders, in any state, that have an item of this promotion.
-    orders: u32,
+    /// The slots of the orders, in any state, that have a line of this promotion.
+    orders: RoaringBitmap,
     /// Distinguishes promotions that reused this number.
     generation: u32,
+    derived: Derived,
+}
+
+/// What the shard keeps for each promotion number. It remains after the promotion is purged.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Derived {
+    /// What the promotion adds to the digest, without its revenue.
+    pub(crate) digest: u64,
+    /// The number of its current price. See `prices`.
+    pub(crate) price: u32,
+    /// Whether the promotion is in `Shard::dirty`.
+    pub(crate) is_dirty: bool,
+    /// State shared with readers. A clone of the shard also shares it.
+    pub(crate) shared: Arc<SharedCounters>,
+    /// What readers will see once all updates from `take_dirty` are published.
+    pub(crate) published: Option<Arc<PublishedPromotion>>,
 }
 
 /// The promotions of one stage.
@@ -100,9 +121,17 @@ impl Promotions {
         self.slots[number as usize].generation
     }
 
+    pub(crate) fn derived(&self, number: u32) -> &Derived {
+        &self.slots[number as usize].derived
+    }
+
+    pub(crate) fn derived_mut(&mut self, number: u32) -> &mut Derived {
+        &mut self.slots[number as usize].derived
+    }
+
     /// All of them, by number.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Promotion)> {
-        let slots = (0..).zip(&self.slots);
+        let slots = (0..).zip(self.slots.iter());
         slots.filter_map(|(number, slot)| Some((number, slot.promotion.as_ref()?)))
     }
 
@@ -181,25 +210,36 @@ impl Promotions {
     }
 
     pub(crate) fn has_orders(&self, number: u32) -> bool {
-        self.slots[number as usize].orders > 0
+        !self.orders(number).is_empty()
     }
 
-    /// The number of orders, in any state, that have a line of this promotion.
+    /// The slots of the orders, in any state, that have a line of this promotion.
+    pub(crate) fn orders(&self, number: u32) -> &RoaringBitmap {
+        &self.slots[number as usize].orders
+    }
+
     pub(crate) fn order_count(&self, number: u32) -> usize {
-        self.slots[number as usize].orders as usize
+        self.orders(number).len() as usize
     }
 
-    /// Increments or decrements a promotion's order count.
-    pub(crate) fn count_order(&mut self, number: u32, add: bool) {
-        let before = self.slots[number as usize].orders;
-        let after = if add { before + 1 } else { before - 1 };
-        let must_relist = before.min(after) == 0 && self[number as usize].closed.is_some();
-        if must_relist {
-            self.unlist(number);
+    /// Adds the slot of an order to a promotion, or removes it.
+    pub(crate) fn index_order(&mut self, number: u32, slot: u32, add: bool) {
+        let orders = &mut self.slots[number as usize].orders;
+        let was_empty = orders.is_empty();
+        if !add {
+            orders.remove(slot);
+        } else if orders.try_push(slot).is_err() {
+            orders.insert(slot);
         }
-        self.slots[number as usize].orders = after;
-        if must_relist {
-            self.list(number);
+        if was_empty != orders.is_empty()
+            && let Some((_, closed_at)) = self[number as usize].closed
+        {
+            let without_orders = &mut self.listing(number).0.by_time;
+            if add {
+                without_orders.remove(&(closed_at, number));
+            } else {
+                without_orders.insert((closed_at, number));
+            }
         }
     }
 

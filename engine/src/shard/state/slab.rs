@@ -1,7 +1,7 @@
 //! Slots addressed by 32-bit numbers. They are stored in chunks that never move, so no request
 //! waits for a large table to be copied when it grows.
 
-use super::chunk::{Chunks, FreeSlots};
+use super::chunk::{ChunkedVec, Chunks};
 
 const CHUNK_SLOTS: usize = 1024;
 
@@ -18,7 +18,7 @@ pub(crate) struct Slab<T> {
     /// What a free slot holds.
     nothing: T,
     used: u32,
-    free: FreeSlots,
+    free: ChunkedVec<u32>,
 }
 
 impl<T: Copy + Default> Slab<T> {
@@ -27,13 +27,13 @@ impl<T: Copy + Default> Slab<T> {
             chunks: Chunks::default(),
             nothing: T::default(),
             used: 0,
-            free: FreeSlots::default(),
+            free: ChunkedVec::default(),
         }
     }
 
     /// The slot that the next value is put into.
     pub(crate) fn next_slot(&self) -> u32 {
-        self.free.last().unwrap_or(self.used)
+        self.free.last().copied().unwrap_or(self.used)
     }
 
     /// Puts `value` into a free slot and returns its number.
@@ -80,16 +80,6 @@ impl<T: Copy + Default> Slab<T> {
         self.used
     }
 
-    /// All slots, taken or not, starting with those around the next insertion. Slots are mostly
-    /// handed out in sequence, so recent values come early.
-    pub(crate) fn slots_from_recent(&self) -> impl Iterator<Item = u32> {
-        let (next, end) = (self.next_slot(), self.used);
-        let below = move |distance: u32| next.checked_sub(distance + 1);
-        let above = move |distance: u32| Some(next + distance).filter(|slot| *slot < end);
-        let distances = 0..next.max(end - next);
-        distances.flat_map(move |distance| below(distance).into_iter().chain(above(distance)))
-    }
-
     /// How many slots are taken.
     pub(crate) fn len(&self) -> usize {
         self.used as usize - self.free.len()
@@ -99,19 +89,6 @@ impl<T: Copy + Default> Slab<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_slot_is_listed_once_starting_at_the_next_insertion() {
-        let mut slab = Slab::new();
-        for _ in 0..5 {
-            slab.insert(7_u8);
-        }
-        assert!(slab.slots_from_recent().eq([4, 3, 2, 1, 0]));
-        slab.remove(1);
-        assert!(slab.slots_from_recent().eq([0, 1, 2, 3, 4]));
-        slab.remove(3);
-        assert!(slab.slots_from_recent().eq([2, 3, 1, 4, 0]));
-    }
 
     #[test]
     fn an_empty_chunk_is_freed_and_allocated_again() {

@@ -1,7 +1,7 @@
 //! An arena for short byte strings, with size classes and 32-bit addresses. An id of 16 bytes takes
 //! 16 bytes.
 
-use super::chunk::{Chunks, FreeSlots};
+use super::chunk::{ChunkedVec, Chunks};
 
 /// Most size classes are this many bytes apart, so a string has at most three bytes of padding.
 const STEP: usize = 4;
@@ -36,7 +36,7 @@ pub(crate) struct TextAddress(u32);
 struct Class {
     chunks: Chunks<u8>,
     used: u32,
-    free: FreeSlots,
+    free: ChunkedVec<u32>,
 }
 
 /// The strings of one shard.
@@ -94,7 +94,7 @@ impl Texts {
         let class = Class {
             chunks: Chunks::default(),
             used: 0,
-            free: FreeSlots::default(),
+            free: ChunkedVec::default(),
         };
         Texts {
             classes: vec![class; SHORT_CLASSES + LONG_TEXTS.len()],
