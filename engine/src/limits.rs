@@ -78,6 +78,10 @@ pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 /// typical entry costs six. One list gets at most half, so a large draw cannot starve other lists.
 pub const WAITING_BUDGET: usize = 8192;
 
+/// The most waiting lists that one batch takes from a scan of all lists, and from the unfinished
+/// lists of earlier batches.
+pub const LISTS_SCAN_BUDGET: usize = 512;
+
 /// Order slots that the purge scans in one tick. Skipping a chunk of slots counts as one.
 pub const PURGE_SCAN_BUDGET: usize = 2048;
 

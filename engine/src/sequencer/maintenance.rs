@@ -130,7 +130,7 @@ impl<R> Sequencer<R> {
             let mut count = count.unwrap_or_default();
             let shards = self.shard_set();
             let records = if shards.continue_count(shard, &mut count, &mut budget) {
-                count.records(self.replica.shard(shard), REVENUE_COUNT_BUDGET, now)
+                count.records(&shards, shard, REVENUE_COUNT_BUDGET, now)
             } else {
                 Vec::new()
             };

@@ -35,7 +35,7 @@ use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, Replica, Updates};
-use crate::shard::{DecisionContext, Discarded, ListRef, ViewUpdate};
+use crate::shard::{DecisionContext, Discarded, ViewUpdate};
 
 /// An action that the caller must perform. Actions must be performed in queue order. `R` is the
 /// caller's handle for replying to one chunk.
@@ -134,8 +134,7 @@ pub struct Sequencer<R> {
     legacy_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next batch.
     first_to_expire: usize,
-    /// The waiting lists that the next batch must visit, even if that batch does not change them.
-    lists_to_visit: Vec<ListRef>,
+    lists_to_visit: waiting_lists::ListsToVisit,
     /// Replicas that a snapshot has replaced.
     discarded: Discarded,
 }
@@ -177,7 +176,7 @@ impl<R> Sequencer<R> {
             rebuild: None,
             legacy_orders_from: None,
             first_to_expire: 0,
-            lists_to_visit: Vec::new(),
+            lists_to_visit: waiting_lists::ListsToVisit::default(),
             discarded: Discarded::new(),
         };
         sequencer.register_keys();

@@ -5,7 +5,7 @@
 //! - An entry *fits* if enough units are free for it. Among the lists that share a promotion, the
 //!   oldest entry that fits is served first. Units kept for the first entry of a strict list never
 //!   go to a newer entry.
-//! - A batch skips a list only if the list has no entry to serve or to dismiss.
+//! - If a batch skips a list that has an entry to serve or to dismiss, a later batch visits it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -13,9 +13,128 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
-use crate::ids::{PromotionId, ShardIndex};
-use crate::limits::WAITING_BUDGET;
-use crate::shard::{KeptUnits, ListRef, Records};
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
+use crate::shard::{Candidate, KeptUnits, ListRef, NextEntry, Records, ShardSet};
+
+/// The lists that later batches must visit, even if those batches do not change them.
+#[derive(Debug, Default)]
+pub(super) struct ListsToVisit {
+    /// The lists whose work exceeded the budget of an earlier batch.
+    unfinished: BTreeSet<ListRef>,
+    /// Where the scan of all lists continues. `None` unless a scan is running.
+    scan_from: Option<ListRef>,
+    /// The time of the next scan. It is the earliest start of a promotion for which entries wait.
+    scan_at: Option<UnixMs>,
+}
+
+impl ListsToVisit {
+    /// Takes the lists for one batch.
+    fn take(&mut self, shards: &ShardSet<'_>, now: UnixMs) -> Vec<ListRef> {
+        let unfinished = std::iter::from_fn(|| self.unfinished.pop_first());
+        let mut lists: Vec<_> = unfinished.take(LISTS_SCAN_BUDGET).collect();
+        if self.scan_from.is_none() && self.scan_at.take_if(|at| *at <= now).is_some() {
+            self.scan_from = Some(ListRef::default());
+        }
+        if let Some(from) = self.scan_from {
+            let mut rest = shards.lists(from);
+            lists.extend(rest.by_ref().take(LISTS_SCAN_BUDGET));
+            self.scan_from = rest.next();
+        }
+        lists
+    }
+}
+
+/// Merges the entries of competing lists, oldest first. The list of a pool's member is included
+/// only once one of its candidates is the oldest.
+#[derive(Default)]
+struct OldestFirst {
+    included: BTreeSet<ListRef>,
+    /// The next entry of each included list.
+    entries: BinaryHeap<Reverse<NextEntry>>,
+    /// The next candidate of each queue.
+    candidates: BinaryHeap<Reverse<Candidate>>,
+    kept: KeptUnits,
+    /// Promotions whose next entry is postponed to the next batch. No other entry may take their
+    /// units before then.
+    postponed: BTreeSet<PromotionId>,
+    postponed_lists: Vec<ListRef>,
+}
+
+impl OldestFirst {
+    /// Takes the oldest entry that may be served now.
+    fn pop(&mut self, shards: &ShardSet<'_>, now: UnixMs) -> Option<NextEntry> {
+        loop {
+            self.include_candidates(shards, now);
+            let Reverse(expected) = self.entries.pop()?;
+            // Look the entry up again: another list may have taken units from a shared pool.
+            let entry = shards.next_entry(expected.list, &self.kept, now);
+            if entry != Some(expected) {
+                self.entries.extend(entry.map(Reverse));
+            } else if self.must_wait(shards, expected.list) {
+                self.postpone(shards, expected.list);
+            } else if let Some(units) = shards.units_to_keep(expected, &self.kept, now) {
+                for id in shards.sources_of(expected.list) {
+                    *self.kept.entry(id.clone()).or_default() += units;
+                }
+            } else {
+                return entry;
+            }
+        }
+    }
+
+    /// Includes every list that may have an older entry than the included lists.
+    fn include_candidates(&mut self, shards: &ShardSet<'_>, now: UnixMs) {
+        while let Some(&Reverse(candidate)) = self.candidates.peek()
+            && self
+                .entries
+                .peek()
+                .is_none_or(|oldest| candidate.may_precede(oldest.0))
+        {
+            self.candidates.pop();
+            if self.must_wait(shards, candidate.list) {
+                // The rest of the queue has the same pools, so it must wait too.
+                self.postpone(shards, candidate.list);
+                continue;
+            }
+            self.include(shards, candidate.list, now);
+            let next = shards.next_candidate(candidate, &self.kept, now);
+            self.candidates.extend(next.map(Reverse));
+        }
+    }
+
+    fn include(&mut self, shards: &ShardSet<'_>, list: ListRef, now: UnixMs) {
+        if self.included.insert(list) {
+            self.push_next_entry(shards, list, now);
+        }
+    }
+
+    fn push_next_entry(&mut self, shards: &ShardSet<'_>, list: ListRef, now: UnixMs) {
+        let entry = shards.next_entry(list, &self.kept, now);
+        self.entries.extend(entry.map(Reverse));
+    }
+
+    fn must_wait(&self, shards: &ShardSet<'_>, list: ListRef) -> bool {
+        shards
+            .sources_of(list)
+            .any(|id| self.postponed.contains(id))
+    }
+
+    fn postpone(&mut self, shards: &ShardSet<'_>, list: ListRef) {
+        self.postponed.extend(shards.sources_of(list).cloned());
+        self.postponed_lists.push(list);
+    }
+
+    /// The lists from which the next batch must continue.
+    fn into_unfinished(self) -> impl Iterator<Item = ListRef> {
+        let entries = self.entries.into_iter().map(|entry| entry.0.list);
+        let candidates = self
+            .candidates
+            .into_iter()
+            .map(|candidate| candidate.0.list);
+        entries.chain(candidates).chain(self.postponed_lists)
+    }
+}
 
 impl<R> Sequencer<R> {
     /// Performs the draws that are due, serves the entries for which enough units are free, and
@@ -26,28 +145,36 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
         self.perform_draws()?;
-        let unfinished = std::mem::take(&mut self.lists_to_visit);
-        let mut lists = self.shard_set().changed_lists(unfinished);
-        let mut budget = self.serve_entries(&lists)?;
-        let now = self.batch.context.now;
-        for &list in &lists {
-            while budget > 0
-                && let Some(records) = self.shard_set().dismissal_records(list, now)
-            {
-                // Charge each item twice, so that the budget also bounds the number of records.
-                budget = budget.saturating_sub(2 * self.accept_items(&records)?.max(1));
-            }
+        let (now, shards) = (self.batch.context.now, ShardSet::new(self.replica.shards()));
+        let mut changed = self.lists_to_visit.take(&shards, now);
+        changed.extend(shards.changed_lists(now));
+        let (lists, candidates) = shards.connected_lists(changed, now);
+        let starts = lists
+            .iter()
+            .filter_map(|list| shards.future_start(*list, now));
+        self.lists_to_visit.scan_at = starts.chain(self.lists_to_visit.scan_at).min();
+        let mut oldest = OldestFirst::default();
+        oldest
+            .candidates
+            .extend(candidates.into_iter().map(Reverse));
+        for list in &lists {
+            oldest.include(&shards, *list, now);
         }
-        if budget == WAITING_BUDGET {
-            lists.retain(|list| self.shard_set().awaits_start(*list, now));
-        }
-        self.lists_to_visit = lists;
-        Ok(())
+        let budget = self.serve_entries(oldest)?;
+        self.dismiss_entries(lists, budget)
     }
 
-    /// Makes the next batch visit all lists, because this node cannot know which have changed.
+    /// Whether a scan of all lists is running. The next batch should then not wait for commands.
+    pub fn is_scanning_lists(&self) -> bool {
+        self.lists_to_visit.scan_from.is_some()
+    }
+
+    /// Starts a scan of all lists, because this node cannot know which have changed.
     pub(super) fn visit_all_lists(&mut self) {
-        self.lists_to_visit = self.shard_set().lists().collect();
+        self.lists_to_visit = ListsToVisit {
+            scan_from: Some(ListRef::default()),
+            ..ListsToVisit::default()
+        };
     }
 
     fn perform_draws(&mut self) -> Result<(), Fatal> {
@@ -67,51 +194,47 @@ impl<R> Sequencer<R> {
     }
 
     /// Serves entries, oldest first. Returns the unused budget.
-    fn serve_entries(&mut self, lists: &[ListRef]) -> Result<usize, Fatal> {
-        let (now, shards) = (self.batch.context.now, self.shard_set());
-        let mut kept = KeptUnits::new();
-        let next = lists
-            .iter()
-            .filter_map(|list| shards.next_entry(*list, &kept, now));
-        let mut oldest: BinaryHeap<_> = next.map(Reverse).collect();
-        let mut budget = WAITING_BUDGET;
+    fn serve_entries(&mut self, mut oldest: OldestFirst) -> Result<usize, Fatal> {
+        let (now, mut budget) = (self.batch.context.now, WAITING_BUDGET);
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
-        // Promotions whose next entry is postponed to the next batch. No other entry may take their
-        // units before then.
-        let mut postponed: BTreeSet<PromotionId> = BTreeSet::new();
         while budget > 0
-            && let Some(Reverse(expected)) = oldest.pop()
+            && let Some(entry) = oldest.pop(&self.shard_set(), now)
         {
-            let (shards, list) = (self.shard_set(), expected.list);
-            // Look the entry up again: another list may have taken units from a shared pool.
-            let Some(entry) = shards.next_entry(list, &kept, now) else {
-                continue;
-            };
-            if entry != expected {
-                oldest.push(Reverse(entry));
+            let spent = spent.entry(entry.list).or_default();
+            if *spent >= WAITING_BUDGET / 2 {
+                oldest.postpone(&self.shard_set(), entry.list);
                 continue;
             }
-            let spent = spent.entry(list).or_default();
-            if *spent >= WAITING_BUDGET / 2
-                || shards.sources_of(list).any(|id| postponed.contains(id))
-            {
-                postponed.extend(shards.sources_of(list).cloned());
-                continue;
-            }
-            if let Some(units) = shards.units_to_keep(entry, &kept, now) {
-                for id in shards.sources_of(list) {
-                    *kept.entry(id.clone()).or_default() += units;
-                }
-                continue;
-            }
-            let records = shards.serving_records(entry, now);
+            let records = self.shard_set().serving_records(entry, now);
             // Charge at least two items per record, so that the budget also bounds the records.
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;
             budget = budget.saturating_sub(items);
-            oldest.extend(self.shard_set().next_entry(list, &kept, now).map(Reverse));
+            oldest.push_next_entry(&self.shard_set(), entry.list, now);
         }
+        self.lists_to_visit
+            .unfinished
+            .extend(oldest.into_unfinished());
         Ok(budget)
+    }
+
+    fn dismiss_entries(
+        &mut self,
+        lists: BTreeSet<ListRef>,
+        mut budget: usize,
+    ) -> Result<(), Fatal> {
+        let now = self.batch.context.now;
+        for list in lists {
+            while let Some(records) = self.shard_set().dismissal_records(list, now) {
+                if budget == 0 {
+                    self.lists_to_visit.unfinished.insert(list);
+                    break;
+                }
+                // Charge each item twice, so that the budget also bounds the number of records.
+                budget = budget.saturating_sub(2 * self.accept_items(&records)?.max(1));
+            }
+        }
+        Ok(())
     }
 }
 

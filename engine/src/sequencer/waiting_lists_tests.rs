@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use super::Sequencer;
 use crate::codec::Since;
-use crate::command::{CallerLimits, Command, CommandChunk, Grab, GrabOptions, sum_items};
+use crate::command::{
+    CallerLimits, Command, CommandChunk, Grab, GrabOptions, PromotionChange, sum_items,
+};
 use crate::executor::SingleThread;
 use crate::ids::{PromotionId, UnixMs};
 use crate::key_filter::KnownKeys;
+use crate::limits::LISTS_SCAN_BUDGET;
 use crate::promotion::{Channel, Terms};
 use crate::replica::Replica;
 use crate::routing::{SHARDS, shard_of};
@@ -19,6 +22,7 @@ fn leader() -> Sequencer<()> {
     let (replica, keys) = (Replica::new(shards, 1), KnownKeys::new(shards, 1));
     let mut sequencer = Sequencer::new(replica, 0, keys, Arc::new(SingleThread));
     sequencer.handle_blank(1, Some(1)).unwrap();
+    sequencer.begin_batch(DecisionContext::at(UnixMs(1_000)));
     sequencer
 }
 
@@ -29,7 +33,7 @@ fn reads_of(
     command: impl FnOnce(PromotionId) -> Command,
 ) -> u64 {
     let (before, shard) = (PROMOTION_READS.get(), shard_of(&id).shard_index());
-    sequencer.begin_batch(DecisionContext::at(UnixMs(1_000)));
+    sequencer.begin_batch(*sequencer.context());
     assert!(sequencer.resolve_legacy_orders().unwrap());
     let mut chunks = CommandChunk::split(Arc::new([command(id)]), Some(shard));
     sequencer.submit(chunks.next().unwrap(), ());
@@ -51,6 +55,10 @@ fn create(sequencer: &mut Sequencer<()>, id: &str, quantity: u64, terms: Terms) 
 }
 
 fn grab(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, wait: bool) -> u64 {
+    grab_units(sequencer, id, buyer, 1, wait)
+}
+
+fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, wait: bool) -> u64 {
     let options = GrabOptions {
         wait,
         keys: Vec::new(),
@@ -61,7 +69,7 @@ fn grab(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, wait: bool) -> u64
             pin: buyer.parse().unwrap(),
             ip: [10, 0, 0, 1].into(),
             channel: Channel::App,
-            items: sum_items([(id, 1)]).unwrap(),
+            items: sum_items([(id, units)]).unwrap(),
             caller_limits: CallerLimits::default(),
             options: Since(wait.then(|| Box::new(options))),
         })
@@ -111,4 +119,136 @@ fn the_last_member_of_a_pool_takes_as_much_work_as_the_first() {
     };
     let reads: Vec<u64> = (0..8_000).map(member).collect();
     assert_eq!(reads.iter().max(), Some(&reads[0]));
+}
+
+fn add_units(sequencer: &mut Sequencer<()>, id: &str, units: i64) -> u64 {
+    let change = Box::new(PromotionChange {
+        add_quantity: Some(units),
+        ..PromotionChange::default()
+    });
+    reads_of(sequencer, id.parse().unwrap(), |promotion_id| {
+        Command::ChangePromotion {
+            promotion_id,
+            change,
+        }
+    })
+}
+
+fn with_list(pools: &[&str]) -> Terms {
+    Terms {
+        waiting_list: Some(WaitingList::of(9)),
+        pools: pools.iter().map(|id| id.parse().unwrap()).collect(),
+        ..Terms::default()
+    }
+}
+
+fn is_served(sequencer: &Sequencer<()>, order: &str) -> bool {
+    let mut shards = sequencer.replica.shards();
+    let order = shards.find_map(|shard| shard.order(&order.parse().unwrap()));
+    order.unwrap().state.holds_units()
+}
+
+#[test]
+fn sold_out_members_with_entries_add_no_work_to_their_pool() {
+    let reads_with = |members: usize| {
+        let sequencer = &mut leader();
+        create(sequencer, "hall", 9, Terms::default());
+        create(sequencer, "free", 9, with_list(&["hall"]));
+        for id in (0..members).map(|number| format!("seat-{number}")) {
+            create(sequencer, &id, 0, with_list(&["hall"]));
+            grab(sequencer, &id, &id, true);
+        }
+        let reads = [
+            grab(sequencer, "free", "ann", false),
+            grab(sequencer, "seat-1", "bob", true),
+            add_units(sequencer, "hall", 1),
+            add_units(sequencer, "seat-2", 1),
+        ];
+        assert!(is_served(sequencer, "seat-2"));
+        reads
+    };
+    assert_eq!(reads_with(200), reads_with(2_000));
+}
+
+#[test]
+fn a_release_finds_the_oldest_fitting_entry_without_visiting_all_lists_of_the_pool() {
+    let reads_with = |members: usize| {
+        let sequencer = &mut leader();
+        create(sequencer, "hall", 9, Terms::default());
+        create(sequencer, "stalls", 0, Terms::default());
+        let ids = (0..members).map(|number| format!("seat-{number}"));
+        for id in ids.clone() {
+            create(sequencer, &id, 9, with_list(&["hall", "stalls"]));
+            grab_units(sequencer, &id, &format!("pair-{id}"), 2, true);
+        }
+        for id in ids {
+            grab(sequencer, &id, &id, true);
+        }
+        let reads = [
+            grab(sequencer, "hall", "ann", false),
+            grab(sequencer, "seat-1", "bob", true),
+            add_units(sequencer, "hall", 1),
+            add_units(sequencer, "stalls", 1),
+        ];
+        assert!(is_served(sequencer, "seat-0") && !is_served(sequencer, "seat-1"));
+        reads
+    };
+    assert_eq!(reads_with(200), reads_with(2_000));
+}
+
+#[test]
+fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
+    let old = &mut leader();
+    let ids: Vec<_> = (0..8 * LISTS_SCAN_BUDGET)
+        .map(|number| format!("list-{number}"))
+        .collect();
+    for id in &ids {
+        create(old, id, 0, with_list(&[]));
+        grab(old, id, id, true);
+    }
+    // The old leader has released units, but has not served the entries.
+    let (mut replica, released) = (old.replica.clone(), ids.iter().step_by(100));
+    for id in released.clone().map(|id| id.parse().unwrap()) {
+        let shard = replica.shard_mut(shard_of(&id).shard_index());
+        shard
+            .apply(&shard.quantity_changed(&id, 1, UnixMs(1_000)))
+            .unwrap();
+    }
+    let new = &mut leader();
+    new.handle_snapshot(2, replica).unwrap();
+    new.handle_blank(3, Some(2)).unwrap();
+    for batch in 0..8 {
+        let reads = create(new, &format!("new-{batch}"), 1, Terms::default());
+        assert!(reads < 8 * LISTS_SCAN_BUDGET as u64, "{reads}");
+    }
+    assert!(released.into_iter().all(|id| is_served(new, id)));
+}
+
+#[test]
+fn after_a_clock_is_set_back_entries_are_served_once_their_pool_starts_again() {
+    let sequencer = &mut leader();
+    let idle_batch_at = |sequencer: &mut Sequencer<()>, now| {
+        sequencer.begin_batch(DecisionContext::at(UnixMs(now)));
+        sequencer.serve_waiting_lists().unwrap();
+        sequencer.end_batch(true);
+    };
+    idle_batch_at(sequencer, 60_000);
+    let starts_at = Some(UnixMs(50_000));
+    create(
+        sequencer,
+        "hall",
+        9,
+        Terms {
+            starts_at,
+            ..Terms::default()
+        },
+    );
+    create(sequencer, "seat", 0, with_list(&["hall"]));
+    grab(sequencer, "seat", "ann", true);
+    idle_batch_at(sequencer, 10_000);
+    add_units(sequencer, "seat", 1);
+    idle_batch_at(sequencer, 49_999);
+    assert!(!is_served(sequencer, "ann"));
+    idle_batch_at(sequencer, 50_000);
+    assert!(is_served(sequencer, "ann"));
 }

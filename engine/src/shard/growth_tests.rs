@@ -15,7 +15,7 @@ use crate::erasure::ErasureStep;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::key_filter::Filters;
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
-use crate::order::{Items, ReturnReason};
+use crate::order::{Items, OrderState, ReturnReason};
 use crate::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::protocol;
 use crate::waiting_list::WaitingList;
@@ -225,7 +225,7 @@ fn an_account_keeps_all_its_orders_in_short_chains_whichever_are_removed() {
         let ids = slots.map(|slot| shard.order_id_at(slot).to_string());
         assert!(ids.eq(kept.iter().rev().cloned()), "in turn {turn}");
     }
-    assert!(shard.older_chains.is_empty());
+    assert!(shard.older_chains.is_empty() && shard.older_open_orders.is_empty());
 }
 
 #[test]
@@ -239,6 +239,30 @@ fn an_open_order_behind_many_closed_ones_prevents_an_erasure() {
     remove(&mut shard, "purged");
     let basis = erase(&mut shard, "alice").unwrap_err().basis;
     assert_eq!(basis, Basis::Holders(vec!["open".parse().unwrap()]));
+}
+
+#[test]
+fn the_first_step_of_an_erasure_does_not_read_all_closed_orders_of_its_account() {
+    let work_with = |orders| {
+        let mut shard = shard_with(&["A"]);
+        for number in 0..orders {
+            buy(&mut shard, "A", &format!("o-{number}"), "alice");
+        }
+        count_work(|| erase(&mut shard, "alice").unwrap()).1
+    };
+    assert_eq!(work_with(4 * OTHERS), work_with(OTHERS));
+}
+
+#[test]
+fn an_old_order_whose_payment_was_reverted_prevents_an_erasure() {
+    let mut shard = shard_with(&["A"]);
+    buy(&mut shard, "A", "reverted", "alice");
+    for number in 0..600 {
+        buy(&mut shard, "A", &format!("o-{number}"), "alice");
+    }
+    shard.move_order(0, OrderState::Held).unwrap();
+    let basis = erase(&mut shard, "alice").unwrap_err().basis;
+    assert_eq!(basis, Basis::Holders(vec!["reverted".parse().unwrap()]));
 }
 
 #[test]

@@ -41,7 +41,8 @@ impl Shard {
         let changed = self.change_revenue(&counted.promotion_id, |revenue| revenue.clone_from(to));
         self.promotions.list(number);
         if !self.has_uncounted_revenue() {
-            self.revenue_count = None;
+            let count = self.revenue_count.take();
+            self.discard(count);
         }
         changed
     }

@@ -231,6 +231,11 @@ impl Shard {
         }
         self.leave_state(slot, from);
         self.set_order_state(slot, to);
+        if !self.older_chains.is_empty() {
+            for line in lines {
+                self.index_open_order(line.pin, slot);
+            }
+        }
         Ok(())
     }
 

@@ -239,6 +239,9 @@ impl Shard {
         let term = digest::promotion_term(promotion);
         let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
+        if self.waiting.get(number).is_some() {
+            self.index_member_list(number);
+        }
         if changed {
             Ok(())
         } else {

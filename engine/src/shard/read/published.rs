@@ -66,10 +66,19 @@ impl SharedCounters {
 
 /// The state that an early refusal depends on: the promotion's version and remaining units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RefusalBasis {
+struct RefusalBasis {
     generation: u32,
     version: u64,
     remaining: u64,
+}
+
+/// A promotion that has changed, with facts about its state before the first change.
+#[derive(Debug, Clone)]
+pub(crate) struct Dirty {
+    pub(crate) number: u32,
+    before: Option<RefusalBasis>,
+    /// Whether its strict list may have kept free units for the first entry.
+    pub(crate) kept_units: bool,
 }
 
 /// A change of what readers see of one promotion.
@@ -190,12 +199,39 @@ impl PublishedPromotion {
 }
 
 impl Shard {
+    /// Notes that a promotion is about to be changed, or was just created.
+    pub(crate) fn mark_dirty(&mut self, number: u32) {
+        if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
+            let promotion = self
+                .waiting
+                .get(number)
+                .and_then(|_| self.promotions.get(number));
+            let keeps = |promotion: &Promotion| {
+                promotion.has_strict_list() && promotion.counters.remaining > 0
+            };
+            self.dirty.push(Dirty {
+                number,
+                before: self.refusal_basis(number),
+                kept_units: promotion.is_some_and(keeps),
+            });
+        }
+    }
+
+    /// Whether a changed promotion has more remaining units than before, or a new version.
+    pub(crate) fn may_have_released(&self, dirty: &Dirty) -> bool {
+        let both = dirty.before.zip(self.refusal_basis(dirty.number));
+        both.is_none_or(|(old, new)| {
+            (old.generation, old.version) != (new.generation, new.version)
+                || old.remaining < new.remaining
+        })
+    }
+
     /// Adds an update for each promotion that has changed since the last call. Each must later be
     /// published or [withdrawn](Shard::withdraw).
     pub(crate) fn take_dirty(&mut self, updates: &mut Vec<ViewUpdate>) {
         let mut dirty = std::mem::take(&mut self.dirty);
         updates.reserve(dirty.len());
-        for (number, before) in dirty.drain(..) {
+        for Dirty { number, before, .. } in dirty.drain(..) {
             self.promotions.derived_mut(number).is_dirty = false;
             let affects_refusals = self.refusal_basis(number) != before;
             self.update_view(number, affects_refusals, updates);
@@ -223,7 +259,7 @@ impl Shard {
 
     /// Clears the list of changed promotions.
     pub fn clear_dirty(&mut self) {
-        for (number, _) in self.dirty.drain(..) {
+        for Dirty { number, .. } in self.dirty.drain(..) {
             self.promotions.derived_mut(number).is_dirty = false;
         }
     }
@@ -253,7 +289,7 @@ impl Shard {
     }
 
     /// `None` if no promotion has this number.
-    pub(crate) fn refusal_basis(&self, number: u32) -> Option<RefusalBasis> {
+    fn refusal_basis(&self, number: u32) -> Option<RefusalBasis> {
         self.promotions.get(number).map(|promotion| RefusalBasis {
             generation: self.promotions.generation(number),
             version: promotion.version,

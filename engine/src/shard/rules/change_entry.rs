@@ -8,7 +8,6 @@ use super::checks::reject;
 use super::close_order::Closing;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use super::waiting::age_of;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::UnixMs;
 use crate::order::{OrderLine, OrderState};
@@ -65,12 +64,9 @@ impl ShardSet<'_> {
         if own.terms.pending_draw().is_some() {
             return reject(Code::DrawPending, Some(&own.id));
         }
-        let lists = self.competing_lists(own);
-        let lists = lists.filter(|(list, _)| list.terms.pending_draw().is_none());
-        let heads =
-            lists.filter_map(|(list, entries)| Some((entries.tree.first_fit(u32::MAX)?, list)));
-        let first = heads.min_by_key(|(key, list)| age_of(*key, list));
-        let other = first.filter(|(key, list)| list.id != own.id || key.slot != entry.slot);
-        Ok(other.map(|(key, _)| Ticket::ahead_of(key.ticket(), now)))
+        let first = self.first_competing_entry(own);
+        let other =
+            first.filter(|(index, key)| (*index, key.slot) != (entry.shard_index, entry.slot));
+        Ok(other.map(|(_, key)| Ticket::ahead_of(key.ticket(), now)))
     }
 }

@@ -28,8 +28,6 @@ const CHUNK_SLOTS: u32 = 64;
 /// The progress of the count on one shard. It is not replicated.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RevenueCount {
-    /// The numbers of this shard's promotions that are pools.
-    pools: BTreeSet<u32>,
     /// How many chunks have been counted.
     chunks: u32,
     /// By chunk, then by promotion number.
@@ -81,11 +79,6 @@ impl ShardSet<'_> {
         budget: &mut u32,
     ) -> bool {
         let shard = self.shard(shard_index);
-        let shards = self.shard_indexes().map(|index| self.shard(index));
-        let pools = shards.flat_map(|shard| shard.promotions.pools());
-        // A promotion that has just become a pool is not used as one by any order counted so far.
-        // So the existing subtotals stay correct.
-        count.pools = pools.filter_map(|id| shard.promotion_number(id)).collect();
         while let Some(chunk) = count.changed.pop_first() {
             self.count_chunk(shard_index, chunk, count);
         }
@@ -107,7 +100,7 @@ impl ShardSet<'_> {
         let mut new: BTreeMap<u32, OrderCount> = BTreeMap::new();
         for slot in slots.filter(|slot| shard.orders.get(*slot).taken()) {
             for line in shard.lines(slot).filter(|line| line.quantity > 0) {
-                let is_pool = count.pools.contains(&line.promotion);
+                let is_pool = self.is_pool(&shard.promotion_at(line.promotion).id);
                 let subtotal = new.entry(line.promotion).or_default();
                 self.count_line(SubOrderRef { shard_index, slot }, line, is_pool, subtotal);
             }
@@ -189,14 +182,16 @@ impl RevenueCount {
     /// The records for up to `promotions_max` uncounted promotions. The count must be complete.
     pub(crate) fn records(
         &self,
-        shard: &Shard,
+        shards: &ShardSet<'_>,
+        shard_index: ShardIndex,
         promotions_max: usize,
         now: UnixMs,
     ) -> Vec<FlowRecord> {
+        let shard = shards.shard(shard_index);
         let record = |number: u32| {
             let promotion = shard.promotion_at(number);
             let refunds = shard.earlier_refunds.get(&number);
-            let refunds = refunds.filter(|_| !self.pools.contains(&number));
+            let refunds = refunds.filter(|_| !shards.is_pool(&promotion.id));
             let total = self.totals.get(&number).cloned().unwrap_or_default();
             FlowRecord::RevenueCounted(Box::new(RevenueCounted {
                 promotion_id: promotion.id.clone(),

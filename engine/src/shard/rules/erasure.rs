@@ -21,7 +21,7 @@ use crate::record::FlowRecord;
 use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::{DecisionContext, Shard};
 
-impl ShardSet<'_> {
+impl<'a> ShardSet<'a> {
     /// Decides a step. The first step checks that all of the account's orders are closed. A later
     /// step (`is_resumed`) checks only the orders that it erases.
     ///
@@ -40,7 +40,7 @@ impl ShardSet<'_> {
         if is_resumed {
             self.check_closed(pin, orders.iter().copied())?;
         } else {
-            self.check_closed(pin, self.sub_orders_of_pin(pin))?;
+            self.check_closed(pin, self.sub_orders_at(|shard| shard.possibly_open_of(pin)))?;
         }
         let Some(first) = orders.first() else {
             return Ok(if may_complete {
@@ -77,7 +77,7 @@ impl ShardSet<'_> {
     ) -> (Vec<SubOrderRef>, BTreeMap<ShardIndex, Vec<ErasedOrder>>) {
         let (mut orders, mut step) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         let (mut seen, mut items) = (BTreeSet::new(), 0);
-        for found in self.sub_orders_of_pin(pin) {
+        for found in self.sub_orders_at(|shard| shard.slots_of_pin(pin)) {
             if seen.contains(&(found.shard_index, found.slot)) {
                 continue;
             }
@@ -145,25 +145,39 @@ impl ShardSet<'_> {
         Decision::Records(smallvec![(ERASED_PINS_SHARD, record)])
     }
 
-    /// The sub-orders that refer to the account, found lazily. A sub-order may appear repeatedly.
-    fn sub_orders_of_pin(&self, pin: &Pin) -> impl Iterator<Item = SubOrderRef> {
-        self.shard_indexes().flat_map(move |shard_index| {
-            let slots = self.shard(shard_index).slots_of_pin(pin);
-            slots.map(move |slot| SubOrderRef { shard_index, slot })
-        })
+    /// The sub-orders at the slots that `slots_of` finds on each shard. They are found lazily.
+    fn sub_orders_at<I: Iterator<Item = u32>>(
+        &self,
+        slots_of: impl Fn(&'a Shard) -> I,
+    ) -> impl Iterator<Item = SubOrderRef> {
+        self.included_shards()
+            .flat_map(move |(shard_index, shard)| {
+                let slots = slots_of(shard);
+                slots.map(move |slot| SubOrderRef { shard_index, slot })
+            })
     }
 }
 
 impl Shard {
     /// The slots of the account's current orders. They are followed by the orders that were
-    /// originally granted to the account and changed later.
+    /// originally granted to the account and changed later. A slot may appear repeatedly.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+        let chained = |(usage, promotion)| self.chained(usage, promotion, UsageKind::Pin);
+        let current = self.usages_of(pin).into_iter().flat_map(chained);
+        current.chain(self.as_granted.slots_of(pin))
+    }
+
+    /// The slots of the account's open orders, and of a few closed ones.
+    fn possibly_open_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+        let usages = self.usages_of(pin).into_iter();
+        usages.flat_map(|(usage, promotion)| self.possibly_open(usage, promotion))
+    }
+
+    /// The account's usage slots, each with the number of its promotion.
+    fn usages_of(&self, pin: &Pin) -> Vec<(u32, u32)> {
         let (hasher, texts, end) = (&self.hasher, &self.texts, self.promotions.end());
         let usages = || self.pins.entries_of(hasher, texts, pin.as_bytes(), end);
-        let usages = self.may_have_pin(pin).then(usages).unwrap_or_default();
-        let chained = |(usage, promotion)| self.chained(usage, promotion, UsageKind::Pin);
-        let current = usages.into_iter().flat_map(chained);
-        current.chain(self.as_granted.slots_of(pin))
+        self.may_have_pin(pin).then(usages).unwrap_or_default()
     }
 
     /// The original buyer of the order whose first sub-order is at `slot`.

@@ -7,6 +7,7 @@ mod change_entry;
 pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;
+pub(super) mod competing_lists;
 pub(super) mod earlier_revenue;
 mod erasure;
 mod exchange;

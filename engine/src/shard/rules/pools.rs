@@ -14,6 +14,10 @@ use crate::pool::{PoolLink, units_from, units_in};
 use crate::promotion::Promotion;
 use crate::shard::{Shard, ShardMask};
 
+/// If more members of a pool have waiting entries, a grab requires all shards. So many members
+/// occupy a large share of the shards anyway.
+const MEMBERS_ROUTED_MAX: usize = 8;
+
 /// The promotion and its pools, if the command sets pools.
 pub(crate) fn new_pools(command: &Command) -> Option<(&PromotionId, &[PromotionId])> {
     let (promotion_id, pools) = match command {
@@ -94,7 +98,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// Whether a promotion has members. It needs all shards.
-    fn is_pool(&self, id: &PromotionId) -> bool {
+    pub(super) fn is_pool(&self, id: &PromotionId) -> bool {
         let mut shards = self.shard_indexes().map(|index| self.shard(index));
         shards.any(|shard| shard.promotions.has_member_of(id))
     }
@@ -121,7 +125,11 @@ impl<'a> ShardSet<'a> {
         let pools = pools.iter().map(|pool| (self.shard_of(pool), pool));
         for (shard, id) in pools.chain([(shard, id)]) {
             let number = shard.promotion_number(id).into_iter();
-            for member in number.flat_map(|number| shard.waiting.members_of(number)) {
+            let members = number.flat_map(|number| shard.waiting.members_of(number));
+            for (position, member) in members.enumerate() {
+                if position == MEMBERS_ROUTED_MAX {
+                    return self.shard_indexes().collect();
+                }
                 let index = self.shard_index_of(member);
                 related |= ShardMask::of(index) | self.shards_of_pools(index, member);
             }

@@ -4,8 +4,9 @@
 //! those promotions through pools, and the shards that hold its order.
 //!
 //! Invariant: deciding a command over its required shards gives the same result as deciding it over
-//! all shards. A rule that reads any other shard panics. The lookup of an order id is an exception:
-//! it silently skips the other shards. `tests/engine/required_shards.rs` tests that lookup instead.
+//! all shards. A rule that reads any other shard panics. The lookups of an order id and of a
+//! pool's lists are exceptions: they silently skip the other shards. `required_shards.rs` and
+//! `fair_sales` in `tests/engine` test those lookups instead.
 
 use super::pools::new_pools;
 use super::shard_set::ShardSet;

@@ -165,6 +165,12 @@ impl<'a> ShardSet<'a> {
         self.shards[index.index()].expect("a decision reads only the shards that it requires")
     }
 
+    /// The shards that are in this set.
+    pub(crate) fn included_shards(&self) -> impl Iterator<Item = (ShardIndex, &'a Shard)> {
+        let shards = self.shard_indexes().zip(&self.shards);
+        shards.filter_map(|(index, shard)| Some((index, (*shard)?)))
+    }
+
     pub(crate) fn shard_indexes(&self) -> impl Iterator<Item = ShardIndex> + use<> {
         (0..).map(ShardIndex).take(self.count)
     }

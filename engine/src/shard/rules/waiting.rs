@@ -5,11 +5,11 @@
 //! strict list claims the free units even if they are too few for its first entry.
 //!
 //! Invariants:
-//! - A list claims at least as many units as it would get if it were served now.
+//! - The lists claim at least as many units as they would get if they were served now.
 //! - When a list is removed or closed, all its entries are dismissed. That can also take several
 //!   batches. The list cannot be restored or reopened until it is empty.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::checks::reject;
 use super::close_order::Closing;
@@ -21,17 +21,16 @@ use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_price
 use crate::promotion::{Promotion, PromotionState};
 use crate::record::{FlowRecord, OrderReplaced, PromotionChanged};
 use crate::shard::Shard;
-use crate::shard::state::entry_tree::EntryKey;
-use crate::shard::state::waiting_lists::WaitingEntries;
+use crate::shard::state::waiting_lists::{Age, WaitingEntries};
 use crate::waiting_list::Ticket;
 
 const NOT_SERVED: Closing = Closing::Returned(ReturnReason::NotServed);
 
 /// Identifies a promotion and its waiting list.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ListRef {
-    shard_index: ShardIndex,
-    number: u32,
+    pub(super) shard_index: ShardIndex,
+    pub(super) number: u32,
 }
 
 /// By promotion: the free units that are kept for the first entries of strict lists.
@@ -40,33 +39,30 @@ pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 /// The next entry to serve on a waiting list. Older entries sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NextEntry {
-    /// The entry's ticket, adjusted for comparison across lists. Entries of a draw count as having
-    /// joined at the time of the draw. Entries moved to the front count as older than all others.
-    joined: Ticket,
-    rank: [u64; 2],
+    pub(super) age: Age,
     pub(crate) list: ListRef,
     slot: u32,
 }
 
-/// The sort key that orders the entries of different lists. See [`NextEntry::joined`].
-pub(super) fn age_of(key: EntryKey, promotion: &Promotion) -> (Ticket, [u64; 2]) {
-    let joined = match (key.ticket(), promotion.terms.draw) {
-        (ticket, _) if ticket.is_moved() => Ticket(0),
-        (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at),
-        (ticket, _) => ticket,
-    };
-    (joined, key.rank)
-}
+impl Promotion {
+    pub(crate) fn has_strict_list(&self) -> bool {
+        self.terms.waiting_list.is_some_and(|list| list.strict)
+    }
 
-fn is_strict(promotion: &Promotion) -> bool {
-    promotion.terms.waiting_list.is_some_and(|list| list.strict)
-}
+    /// The promotions from which its orders take units: its pools, and itself.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &PromotionId> {
+        self.terms.pools.iter().chain([&self.id])
+    }
 
-/// Whether a promotion would grant units now, assuming that it had stock.
-fn is_selling(promotion: &Promotion, now: UnixMs) -> bool {
-    let state = promotion.state(now);
-    matches!(state, PromotionState::Active | PromotionState::SoldOut)
-        && promotion.terms.pending_draw().is_none()
+    /// The remaining units that are not kept. `None` if the promotion grants no units now.
+    fn free_units(&self, kept: &KeptUnits, now: UnixMs) -> Option<u32> {
+        let is_selling = matches!(
+            self.state(now),
+            PromotionState::Active | PromotionState::SoldOut
+        ) && self.terms.pending_draw().is_none();
+        let remaining = u32::try_from(self.counters.remaining).unwrap_or(u32::MAX);
+        is_selling.then(|| remaining - kept.get(&self.id).unwrap_or(&0))
+    }
 }
 
 impl<'a> ShardSet<'a> {
@@ -81,8 +77,11 @@ impl<'a> ShardSet<'a> {
     ) -> Result<(), Rejection> {
         let promotion = shard.promotion_at(number);
         let mut remaining = promotion.counters.remaining;
-        if remaining >= u64::from(units) && !shard.waiting.is_empty() {
-            remaining = remaining.saturating_sub(self.claimed(shard, number, now));
+        if remaining >= u64::from(units) && shard.waiting.depends_on(number) {
+            remaining -= self.claimed_by(shard, number, now);
+            if remaining < u64::from(units) + self.claimed_by_members_max(&promotion.id) {
+                remaining = remaining.saturating_sub(self.claimed_by_members(&promotion.id, now));
+            }
         }
         if remaining < u64::from(units) {
             return reject(Code::SoldOut { remaining }, Some(&promotion.id));
@@ -90,42 +89,26 @@ impl<'a> ShardSet<'a> {
         Ok(())
     }
 
-    /// The units of a promotion that waiting entries could use now.
-    fn claimed(&self, shard: &'a Shard, number: u32, now: UnixMs) -> u64 {
-        let claim = |(promotion, entries): (&Promotion, &WaitingEntries)| {
-            let free = self.free_for(promotion, entries, &KeptUnits::new(), now)?;
-            Some(entries.units.min(u64::from(free)))
-        };
-        self.lists_on(shard, number).filter_map(claim).sum()
+    /// The units that the entries of a promotion's own list could use now.
+    pub(super) fn claimed_by(&self, shard: &Shard, number: u32, now: UnixMs) -> u64 {
+        shard.waiting.get(number).map_or(0, |entries| {
+            let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
+            entries.units.min(free.unwrap_or(0).into())
+        })
     }
 
-    /// The lists that take units from a promotion: its own, and those of its members.
-    fn lists_on(
-        &self,
-        shard: &'a Shard,
-        number: u32,
-    ) -> impl Iterator<Item = (&'a Promotion, &'a WaitingEntries)> {
-        let members = shard.waiting.members_of(number).filter_map(|id| {
-            let shard = self.shard_of(id);
-            Some((shard, shard.promotion_number(id)?))
-        });
-        let list = |(shard, number): (&'a Shard, u32)| {
-            Some((shard.promotion_at(number), shard.waiting.get(number)?))
-        };
-        members.chain([(shard, number)]).filter_map(list)
+    /// `None` if the promotion was purged.
+    pub(super) fn promotion_of(&self, list: ListRef) -> Option<&'a Promotion> {
+        #[cfg(test)]
+        crate::shard::PROMOTION_READS.with(|reads| reads.set(reads.get() + 1));
+        self.shard(list.shard_index).promotions.get(list.number)
     }
 
-    /// The lists that compete for the units of a promotion or its pools. There may be duplicates.
-    pub(super) fn competing_lists(
-        &self,
-        promotion: &'a Promotion,
-    ) -> impl Iterator<Item = (&'a Promotion, &'a WaitingEntries)> {
-        let sources = promotion.terms.pools.iter().chain([&promotion.id]);
-        let sources = sources.filter_map(|id| self.list_of(id));
-        sources.flat_map(|source| self.lists_on(self.shard(source.shard_index), source.number))
+    pub(super) fn entries_on(&self, list: ListRef) -> Option<&'a WaitingEntries> {
+        self.shard(list.shard_index).waiting.get(list.number)
     }
 
-    fn list_of(&self, id: &PromotionId) -> Option<ListRef> {
+    pub(super) fn list_of(&self, id: &PromotionId) -> Option<ListRef> {
         let shard_index = self.shard_index_of(id);
         let number = self.shard(shard_index).promotion_number(id)?;
         Some(ListRef {
@@ -143,15 +126,21 @@ impl<'a> ShardSet<'a> {
         kept: &KeptUnits,
         now: UnixMs,
     ) -> Option<u32> {
-        let free = |source: &Promotion| {
-            let remaining = u32::try_from(source.counters.remaining).unwrap_or(u32::MAX);
-            let free = remaining - kept.get(&source.id).unwrap_or(&0);
-            let is_of_use = is_strict(promotion) || entries.tree.has_fit(free);
-            (is_of_use && is_selling(source, now)).then_some(free)
-        };
-        let own = free(promotion).filter(|_| promotion.terms.waiting_list.is_some())?;
-        promotion.terms.pools.iter().try_fold(own, |least, id| {
-            Some(least.min(free(self.shard_of(id).promotion(id)?)?))
+        let list = promotion.terms.waiting_list?;
+        let own = promotion.free_units(kept, now)?;
+        let free = own.min(self.free_in_pools(&promotion.terms.pools, kept, now)?);
+        (list.strict || entries.tree.has_fit(free)).then_some(free)
+    }
+
+    /// The lowest number of free units among these pools. `None` if one of them is not on sale.
+    pub(super) fn free_in_pools(
+        &self,
+        pools: &[PromotionId],
+        kept: &KeptUnits,
+        now: UnixMs,
+    ) -> Option<u32> {
+        pools.iter().try_fold(u32::MAX, |least, id| {
+            Some(least.min(self.shard_of(id).promotion(id)?.free_units(kept, now)?))
         })
     }
 
@@ -176,7 +165,7 @@ impl<'a> ShardSet<'a> {
             let offered = counters.original.saturating_add_signed(counters.added);
             counters.remaining > 0 && offered < grab.items[0].quantity.into()
         };
-        if is_strict(promotion)
+        if promotion.has_strict_list()
             && let Some(source) = sources.clone().find(is_too_small)
         {
             let remaining = source.counters.remaining;
@@ -196,16 +185,19 @@ impl<'a> ShardSet<'a> {
         if terms.pending_draw().is_some_and(|draw| now < draw.at) {
             return Ok(Ticket::DRAW);
         }
-        let lists = self.competing_lists(promotion);
-        let last = lists.filter_map(|(_, entries)| entries.tree.last().map(EntryKey::ticket));
-        let last = last.filter(|ticket| !ticket.is_moved()).max();
-        Ok(Ticket::next(last.unwrap_or(Ticket::DRAW), now))
+        Ok(Ticket::next(self.last_competing_ticket(promotion), now))
     }
 
-    /// All lists that have entries.
-    pub(crate) fn lists(&self) -> impl Iterator<Item = ListRef> {
-        self.shard_indexes().flat_map(|shard_index| {
-            let numbers = self.shard(shard_index).waiting.promotions();
+    /// The lists that have entries, in order, starting at `from`.
+    pub(crate) fn lists(&self, from: ListRef) -> impl Iterator<Item = ListRef> {
+        let shards = self.included_shards().skip(from.shard_index.index());
+        shards.flat_map(move |(shard_index, shard)| {
+            let first = if shard_index == from.shard_index {
+                from.number
+            } else {
+                0
+            };
+            let numbers = shard.waiting.promotions(first);
             numbers.map(move |number| ListRef {
                 shard_index,
                 number,
@@ -213,45 +205,13 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The lists that this batch must visit. These are the lists in `open`, the lists of the
-    /// promotions that the batch changed, and all lists connected to either through pools.
-    pub(crate) fn changed_lists(&self, mut open: Vec<ListRef>) -> Vec<ListRef> {
-        let shards = || self.shard_indexes().map(|index| (index, self.shard(index)));
-        if shards().all(|(_, shard)| shard.waiting.is_empty()) {
-            return Vec::new();
-        }
-        for (shard_index, shard) in shards() {
-            let changed = shard.dirty.iter();
-            open.extend(changed.map(|&(number, _)| ListRef {
-                shard_index,
-                number,
-            }));
-        }
-        let mut seen = BTreeSet::new();
-        while let Some(list) = open.pop() {
-            let shard = self.shard(list.shard_index);
-            if let Some(Promotion { terms, .. }) = shard.promotions.get(list.number)
-                && (shard.waiting.depends_on(list.number) || !terms.pools.is_empty())
-                && seen.insert(list)
-            {
-                let tied = terms
-                    .pools
-                    .iter()
-                    .chain(shard.waiting.members_of(list.number));
-                open.extend(tied.filter_map(|id| self.list_of(id)));
-            }
-        }
-        let has_entries =
-            |list: &ListRef| self.shard(list.shard_index).waiting.len_of(list.number) > 0;
-        seen.into_iter().filter(has_entries).collect()
-    }
-
-    /// Whether a list's promotion or one of its pools has not started yet. A list can have entries
-    /// in that state only after a clock was set back.
-    pub(crate) fn awaits_start(&self, list: ListRef, now: UnixMs) -> bool {
-        let sources = self.sources_of(list);
-        let mut sources = sources.filter_map(|id| self.shard_of(id).promotion(id));
-        sources.any(|source| source.state(now) == PromotionState::Scheduled)
+    /// The start time of a promotion, if that is after `now`. Entries can wait for such a promotion
+    /// only after a clock was set back.
+    pub(crate) fn future_start(&self, list: ListRef, now: UnixMs) -> Option<UnixMs> {
+        self.promotion_of(list)?
+            .terms
+            .starts_at
+            .filter(|start| now < *start)
     }
 
     /// The promotions from which a list takes units: the list's promotion and all its pools.
@@ -260,7 +220,7 @@ impl<'a> ShardSet<'a> {
         list: ListRef,
     ) -> impl Iterator<Item = &'a PromotionId> + use<'a> {
         let promotion = self.shard(list.shard_index).promotion_at(list.number);
-        promotion.terms.pools.iter().chain([&promotion.id])
+        promotion.sources()
     }
 
     /// A list's first entry for which enough units are free. For a strict list, this is the first
@@ -271,18 +231,16 @@ impl<'a> ShardSet<'a> {
         kept: &KeptUnits,
         now: UnixMs,
     ) -> Option<NextEntry> {
-        let shard = self.shard(list.shard_index);
-        let (promotion, entries) = (
-            shard.promotion_at(list.number),
-            shard.waiting.get(list.number)?,
-        );
+        let (entries, promotion) = (self.entries_on(list)?, self.promotion_of(list)?);
         let free = self.free_for(promotion, entries, kept, now)?;
-        let units_max = if is_strict(promotion) { u32::MAX } else { free };
+        let units_max = if promotion.has_strict_list() {
+            u32::MAX
+        } else {
+            free
+        };
         let key = entries.tree.first_fit(units_max)?;
-        let (joined, rank) = age_of(key, promotion);
         Some(NextEntry {
-            joined,
-            rank,
+            age: Age::of(key, promotion),
             list,
             slot: key.slot,
         })
@@ -297,7 +255,7 @@ impl<'a> ShardSet<'a> {
         now: UnixMs,
     ) -> Option<u32> {
         let (shard, number) = (self.shard(entry.list.shard_index), entry.list.number);
-        let promotion = Some(shard.promotion_at(number)).filter(|list| is_strict(list))?;
+        let promotion = Some(shard.promotion_at(number)).filter(|list| list.has_strict_list())?;
         let free = self.free_for(promotion, shard.waiting.get(number)?, kept, now)?;
         (free < shard.orders.get(entry.slot).line.quantity).then_some(free)
     }
@@ -373,10 +331,16 @@ impl<'a> ShardSet<'a> {
     }
 
     /// If a list can never be served, returns the records that dismiss its first entry. A list can
-    /// never be served if it was removed, or if its promotion or one of the pools is closed.
+    /// never be served if it was removed, or if its promotion or one of the pools is closed. For
+    /// a closed pool, the entries of its members are dismissed too.
     pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
         let (shard_index, shard) = (list.shard_index, self.shard(list.shard_index));
         let promotion = shard.promotion_at(list.number);
+        if promotion.closed.is_some()
+            && let Some(member) = shard.waiting.members_of(list.number).next()
+        {
+            return self.dismissal_records(self.list_of(member)?, now);
+        }
         let is_closed = |id: &PromotionId| {
             let source = self.shard_of(id).promotion(id);
             source.is_none_or(|source| source.closed.is_some())

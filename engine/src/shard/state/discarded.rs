@@ -12,7 +12,7 @@ pub type Discarded = Vec<Arc<dyn Any + Send + Sync>>;
 impl Shard {
     /// Keeps a table until the sequencer collects it. A shard without Bloom filters has no
     /// sequencer, so it frees the table at once.
-    pub(super) fn discard(&mut self, table: Option<impl Any + Send + Sync>) {
+    pub(crate) fn discard(&mut self, table: Option<impl Any + Send + Sync>) {
         if let Some(table) = table.filter(|_| self.key_filters.is_some()) {
             self.discarded.push(Arc::new(table));
         }

@@ -134,16 +134,31 @@ impl EntryTree {
         self.len > 0 && self.units_min <= units_max
     }
 
+    /// The smallest quantity of any entry.
+    pub(crate) fn units_min(&self) -> u32 {
+        self.units_min
+    }
+
     /// The first entry that has at most this many units.
     pub(crate) fn first_fit(&self, units_max: u32) -> Option<EntryKey> {
+        self.next_fit(None, units_max).map(|(key, _)| key)
+    }
+
+    /// The first entry behind `after` that has at most `units_max` units, and its units.
+    pub(crate) fn next_fit(
+        &self,
+        after: Option<EntryKey>,
+        units_max: u32,
+    ) -> Option<(EntryKey, u32)> {
         match &self.children {
             Children::Entries(entries) => {
-                let entry = entries.iter().find(|entry| entry.units <= units_max);
-                entry.map(|entry| entry.key)
+                let mut entries = entries.iter().map(|entry| (entry.key, entry.units));
+                entries.find(|(key, units)| *units <= units_max && Some(*key) > after)
             }
             Children::Trees(trees) => {
-                let tree = trees.iter().find(|tree| tree.has_fit(units_max))?;
-                tree.first_fit(units_max)
+                let later = &trees[after.map_or(0, |after| child_for(trees, after))..];
+                let mut fitting = later.iter().filter(|tree| tree.has_fit(units_max));
+                fitting.find_map(|tree| tree.next_fit(after, units_max))
             }
         }
     }
@@ -250,6 +265,9 @@ mod tests {
             let fit = model.iter().find(|(_, units)| **units <= units_max);
             assert_eq!(tree.first_fit(units_max), fit.map(|(key, _)| *key));
             assert_eq!(tree.has_fit(units_max), fit.is_some());
+            let mut later = model.range(key..).map(|(key, units)| (*key, *units));
+            let next = later.find(|(other, units)| *other > key && *units <= units_max);
+            assert_eq!(tree.next_fit(Some(key), units_max), next);
             let from_key = model.range(key..).next().map(|(key, _)| *key);
             assert_eq!(tree.find(|other| other >= key), from_key);
             assert_eq!(tree.last(), model.keys().next_back().copied());

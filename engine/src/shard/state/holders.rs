@@ -11,6 +11,7 @@
 //! Invariants:
 //! - All orders in a chain have the same promotion and pin or address. No order appears twice.
 //! - Every order is in a chain of its pin, and no such chain is longer than [`CHAIN_SCAN_MAX`].
+//! - Every open order is in its pin's newest chain, or in `older_open_orders`.
 
 use std::iter::{once, successors};
 
@@ -102,6 +103,24 @@ impl Shard {
         links.filter(|link| !is_end(*link))
     }
 
+    /// All open orders of a pin, and at most one chain of its closed orders.
+    pub(crate) fn possibly_open(&self, usage: u32, promotion: u32) -> impl Iterator<Item = u32> {
+        let newest = self.links(self.pins.latest(usage), promotion, UsageKind::Pin);
+        let older = self.older_open_orders.range((usage, 0)..=(usage, NONE));
+        newest
+            .filter(|link| !is_end(*link))
+            .chain(older.rev().map(|(_, slot)| *slot))
+    }
+
+    /// Updates `older_open_orders` for a line whose order may have been closed or reopened.
+    pub(crate) fn index_open_order(&mut self, usage: u32, slot: u32) {
+        if self.orders.get(slot).state().closed_at().is_none() {
+            self.older_open_orders.insert((usage, slot));
+        } else {
+            self.older_open_orders.remove(&(usage, slot));
+        }
+    }
+
     /// The rest of a chain from `link` on, including its end mark.
     fn links(&self, link: u32, promotion: u32, kind: UsageKind) -> impl Iterator<Item = u32> {
         successors(Some(link), move |link| {
@@ -163,11 +182,11 @@ impl Shard {
     #[cold]
     fn split_long_chain(&mut self, usage: u32, promotion: u32) {
         let front = self.pins.latest(usage);
-        let last = self
-            .links(front, promotion, UsageKind::Pin)
-            .enumerate()
-            .last();
-        if let Some((CHAIN_SPLIT_ORDERS.., end_mark)) = last {
+        let mut links: Vec<u32> = self.links(front, promotion, UsageKind::Pin).collect();
+        if let Some(end_mark) = links.pop().filter(|_| links.len() >= CHAIN_SPLIT_ORDERS) {
+            for slot in links {
+                self.index_open_order(usage, slot);
+            }
             self.older_chains.insert((usage, end_mark), front);
             self.pins.set_latest(usage, end_mark - 1);
         }
@@ -177,6 +196,9 @@ impl Shard {
     pub(crate) fn unchain(&mut self, slot: u32, promotion: u32, kind: UsageKind) {
         let line = self.line_at(slot, promotion);
         let (usage, earlier) = (line.usage(kind), *line.earlier(kind));
+        if kind == UsageKind::Pin {
+            self.older_open_orders.remove(&(usage, slot));
+        }
         if kind == UsageKind::Pin
             && let chain = (usage, self.end_mark(earlier, promotion))
             && let Some(front) = self.older_chains.remove(&chain)

@@ -11,6 +11,7 @@ pub(super) mod holders;
 pub(super) mod index;
 pub(super) mod known_keys;
 pub(super) mod limit_usage;
+pub(super) mod member_lists;
 pub(super) mod networks;
 pub(super) mod orders;
 pub(super) mod original_grants;

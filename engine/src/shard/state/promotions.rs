@@ -170,11 +170,6 @@ impl Promotions {
         Some(&self[*number as usize])
     }
 
-    /// The pools of these promotions.
-    pub(crate) fn pools(&self) -> impl Iterator<Item = &PromotionId> {
-        self.pools.keys()
-    }
-
     /// Whether a promotion of this shard has this pool.
     pub(crate) fn has_member_of(&self, pool: &PromotionId) -> bool {
         self.pools.contains_key(pool)

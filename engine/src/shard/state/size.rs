@@ -34,7 +34,9 @@ impl Shard {
     pub fn heap_bytes(&self) -> usize {
         let orders = self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY);
         let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
-        let buyers = buyers + map_bytes::<(u32, u32)>(self.older_chains.len());
+        let buyers = buyers
+            + map_bytes::<(u32, u32)>(self.older_chains.len())
+            + map_bytes::<u32>(self.older_open_orders.len());
         // Each of these map entries owns a list, which is assumed to be short.
         let more_lines = map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len());
         let carts = map_bytes::<SubOrderLink>(self.carts.len())
@@ -52,6 +54,7 @@ impl Shard {
         extras
             + map_bytes::<(EntryKey, u32, u32)>(self.waiting.entry_count())
             + map_bytes::<u32>(self.waiting.pool_line_count())
+            + self.member_lists.bytes()
             + self.limit_usage.bytes()
     }
 }

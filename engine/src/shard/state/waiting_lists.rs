@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry_tree::{EntryKey, EntryTree};
 use crate::ids::{PromotionId, UnixMs};
 use crate::order::{CartRole, OrderState};
+use crate::promotion::Promotion;
 use crate::shard::Shard;
 use crate::waiting_list::{Draw, Ticket};
 
@@ -37,6 +38,49 @@ pub(crate) struct WaitingEntries {
     pub(crate) tree: EntryTree,
     /// The units that all entries wait for.
     pub(crate) units: u64,
+}
+
+/// The sort key that orders the entries of different lists. Older entries sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Age {
+    /// The entry's ticket. Entries of a draw count as having joined at the time of the draw.
+    /// Entries moved to the front count as older than all others.
+    joined: Ticket,
+    rank: [u64; 2],
+}
+
+impl Age {
+    pub(crate) fn of(key: EntryKey, promotion: &Promotion) -> Self {
+        let joined = match (key.ticket(), promotion.terms.draw) {
+            (ticket, _) if ticket.is_moved() => Ticket(0),
+            (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at),
+            (ticket, _) => ticket,
+        };
+        let rank = key.rank;
+        Age { joined, rank }
+    }
+
+    /// A shorter key in the same order, for a queue of candidates.
+    pub(crate) fn queue_rank(self) -> [u64; 2] {
+        let ([MOVED, rank] | [rank, _]) = self.rank;
+        [self.joined.0, rank]
+    }
+}
+
+impl WaitingEntries {
+    /// The first entry and its age. `None` while a draw is pending.
+    pub(crate) fn first_entry(&self, promotion: &Promotion) -> Option<(Age, EntryKey)> {
+        let key = self.tree.first_fit(u32::MAX)?;
+        let is_known = promotion.terms.pending_draw().is_none();
+        is_known.then(|| (Age::of(key, promotion), key))
+    }
+
+    /// The ticket that a new entry must exceed.
+    pub(crate) fn last_ticket(&self) -> Ticket {
+        let last = self.tree.last().map(EntryKey::ticket);
+        last.filter(|ticket| !ticket.is_moved())
+            .unwrap_or(Ticket::DRAW)
+    }
 }
 
 impl WaitingLists {
@@ -90,8 +134,9 @@ impl WaitingLists {
         self.pool_lines.len()
     }
 
-    pub(crate) fn promotions(&self) -> impl Iterator<Item = u32> {
-        self.lists.keys().copied()
+    /// The promotions that have entries, starting at the number `from`.
+    pub(crate) fn promotions(&self, from: u32) -> impl Iterator<Item = u32> {
+        self.lists.range(from..).map(|(number, _)| *number)
     }
 
     /// The members of a pool that have entries.
@@ -154,6 +199,7 @@ impl Shard {
             if entries.tree.len() == 0 {
                 self.waiting.lists.remove(&item.promotion);
             }
+            self.index_member_list(item.promotion);
         }
         if !is_first || order.has_more_lines() {
             let member =

@@ -11,6 +11,7 @@
 mod availability;
 mod commands;
 mod coverage;
+mod crowded_pools;
 mod earlier_revenue;
 mod entries;
 mod large_dismissal;

@@ -2,7 +2,7 @@
 //! for every question.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::command::{Basis, CallerLimits, Code};
 use qiang_engine::order::{OrderExtras, OrderState, ReturnReason, SubOrder};
@@ -127,14 +127,20 @@ impl Model {
     ) -> Result<(), Rejection> {
         let mut remaining = self.remaining(id);
         let is_in_stock = remaining >= units;
+        let mut by_pools = BTreeMap::<_, u64>::new();
         for list in self.sales.keys().filter(|_| is_in_stock) {
             if (list == id || self.pools_of(list).contains(id)) && self.can_serve(list, now) {
                 let (entries, available) = (self.entries(list), self.available(list));
                 if self.is_strict(list) || entries.iter().any(|entry| size(entry) <= available) {
                     let wanted = entries.into_iter().map(size).sum();
-                    remaining = remaining.saturating_sub(available.min(wanted));
+                    *by_pools.entry(&self.sales[list].terms.pools).or_default() +=
+                        available.min(wanted);
                 }
             }
+        }
+        for (pools, claimed) in by_pools {
+            let stocks = pools.iter().map(|pool| self.remaining(pool));
+            remaining = remaining.saturating_sub(stocks.fold(claimed, u64::min));
         }
         if remaining < units {
             return refuse(Code::SoldOut { remaining }, Some(id));

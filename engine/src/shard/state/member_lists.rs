@@ -1,0 +1,166 @@
+//! Indexes the waiting lists of a shard's pool members by pool, so that no rule has to visit all
+//! lists of a pool.
+//!
+//! A *candidate* is an entry that may be the next of its list, depending on the stock of the pools.
+//! A member that is sold out or stopped has no candidates. Members with the same pools share one
+//! queue of candidates, because the pools' stock limits all of them alike.
+//!
+//! Invariants:
+//! - The index depends only on this shard, and never on the state of a pool.
+//! - If a list can use some free units, its queue has a candidate that fits those units. That
+//!   candidate is not newer than the list's next entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
+
+use super::entry_tree::{EntryKey, EntryTree};
+use super::waiting_lists::{Age, WaitingEntries};
+use crate::ids::PromotionId;
+use crate::promotion::Promotion;
+use crate::shard::Shard;
+use crate::waiting_list::Ticket;
+
+/// The most candidates of one list. It bounds the work for each change of that list.
+const CANDIDATES_MAX: usize = 8;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MemberLists {
+    by_pool: BTreeMap<PromotionId, PoolLists>,
+    /// By promotion number: what each list has added to `by_pool`.
+    summaries: BTreeMap<u32, ListSummary>,
+}
+
+/// The lists on this shard that take units from one pool.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PoolLists {
+    /// The first entry of each list that has no pending draw.
+    pub(crate) first_entries: BTreeSet<(Age, EntryKey)>,
+    /// The last ticket of each list, with the number of its promotion.
+    pub(crate) last_tickets: BTreeSet<(Ticket, u32)>,
+    /// The units that the lists would claim if their pools had unlimited stock.
+    pub(crate) claim_max: u64,
+    /// The candidates, oldest first, by the pools of their promotion. No queue is empty.
+    pub(crate) queues: BTreeMap<Vec<PromotionId>, EntryTree>,
+}
+
+/// One list's share of [`PoolLists`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct ListSummary {
+    first_entry: Option<(Age, EntryKey)>,
+    last_ticket: (Ticket, u32),
+    claim_max: u64,
+    /// Each candidate's key in its queue, and the free units that it needs.
+    candidates: Vec<(EntryKey, u32)>,
+}
+
+impl MemberLists {
+    pub(crate) fn of_pool(&self, pool: &PromotionId) -> Option<&PoolLists> {
+        self.by_pool.get(pool)
+    }
+
+    /// The approximate memory of the index.
+    pub(crate) fn bytes(&self) -> usize {
+        super::size::entries_bytes::<[ListSummary; 2]>(self.summaries.len())
+    }
+}
+
+impl PoolLists {
+    fn add(&mut self, list: &ListSummary, pools: &[PromotionId]) {
+        self.first_entries.extend(list.first_entry);
+        self.last_tickets.insert(list.last_ticket);
+        self.claim_max += list.claim_max;
+        for &(key, units) in &list.candidates {
+            self.queues
+                .entry(pools.to_vec())
+                .or_default()
+                .insert(key, units);
+        }
+    }
+
+    fn remove(&mut self, list: &ListSummary, pools: &[PromotionId]) {
+        if let Some(first) = &list.first_entry {
+            self.first_entries.remove(first);
+        }
+        self.last_tickets.remove(&list.last_ticket);
+        self.claim_max -= list.claim_max;
+        for (key, _) in &list.candidates {
+            let queue = self.queues.get_mut(pools).expect("the candidate was added");
+            queue.remove(*key);
+            if queue.len() == 0 {
+                self.queues.remove(pools);
+            }
+        }
+    }
+}
+
+impl ListSummary {
+    fn of(number: u32, member: &Promotion, entries: &WaitingEntries) -> Self {
+        let may_serve = member.closed.is_none()
+            && !member.stopped
+            && member.terms.waiting_list.is_some()
+            && member.terms.pending_draw().is_none();
+        let stock = if may_serve {
+            member.counters.remaining
+        } else {
+            0
+        };
+        ListSummary {
+            first_entry: entries.first_entry(member),
+            last_ticket: (entries.last_ticket(), number),
+            claim_max: entries.units.min(stock),
+            candidates: candidates(member, &entries.tree, stock.try_into().unwrap_or(u32::MAX)),
+        }
+    }
+}
+
+/// The first entry that fits the member's own stock, then the first smaller entry, and so on.
+fn candidates(member: &Promotion, entries: &EntryTree, stock: u32) -> Vec<(EntryKey, u32)> {
+    let queued = |key: EntryKey, units| {
+        let rank = Age::of(key, member).queue_rank();
+        (EntryKey { rank, ..key }, units)
+    };
+    if member.has_strict_list() {
+        // The first entry keeps even a single free unit.
+        let first = entries.first_fit(u32::MAX).filter(|_| stock > 0);
+        return Vec::from_iter(first.map(|key| queued(key, 1)));
+    }
+    let smaller = |(_, units): &(EntryKey, u32)| entries.next_fit(None, units.checked_sub(1)?);
+    let found = successors(entries.next_fit(None, stock), smaller).take(CANDIDATES_MAX);
+    let mut candidates: Vec<_> = found.map(|(key, units)| queued(key, units)).collect();
+    // The last candidate also represents those beyond the limit.
+    if let Some((_, units)) = candidates.last_mut() {
+        *units = entries.units_min();
+    }
+    candidates
+}
+
+impl Shard {
+    /// Updates the index after a promotion or its list has changed. The pools are still the same,
+    /// because they are fixed while the promotion has orders.
+    pub(crate) fn index_member_list(&mut self, number: u32) {
+        let (member, index) = (&self.promotions[number as usize], &mut self.member_lists);
+        let pools = &member.terms.pools;
+        if pools.is_empty() {
+            return;
+        }
+        let entries = self.waiting.get(number);
+        let new = entries.map(|entries| ListSummary::of(number, member, entries));
+        if index.summaries.get(&number) == new.as_ref() {
+            return;
+        }
+        let old = index.summaries.remove(&number);
+        for pool in pools {
+            let lists = index.by_pool.entry(pool.clone()).or_default();
+            if let Some(old) = &old {
+                lists.remove(old, pools);
+            }
+            if let Some(new) = &new {
+                lists.add(new, pools);
+            }
+            if lists.last_tickets.is_empty() {
+                index.by_pool.remove(pool);
+            }
+        }
+        index.summaries.extend(new.map(|new| (number, new)));
+    }
+}
