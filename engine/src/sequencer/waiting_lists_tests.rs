@@ -252,3 +252,22 @@ fn after_a_clock_is_set_back_entries_are_served_once_their_pool_starts_again() {
     idle_batch_at(sequencer, 50_000);
     assert!(is_served(sequencer, "ann"));
 }
+
+#[test]
+fn lists_with_the_same_pools_claim_a_free_unit_once_and_are_not_visited_for_it() {
+    let reads_with = |members: usize| {
+        let sequencer = &mut leader();
+        create(sequencer, "hall", 9, Terms::default());
+        create(sequencer, "stalls", 9, Terms::default());
+        grab_units(sequencer, "stalls", "ann", 8, false);
+        for number in 0..members {
+            let (id, mut terms) = (format!("seat-{number}"), with_list(&["hall", "stalls"]));
+            terms.pools.rotate_left(number % 2);
+            terms.waiting_list.as_mut().unwrap().strict = true;
+            create(sequencer, &id, 9, terms);
+            grab_units(sequencer, &id, &id, 2, true);
+        }
+        grab_units(sequencer, "hall", "bob", 8, false)
+    };
+    assert_eq!(reads_with(200), reads_with(1_000));
+}

@@ -308,6 +308,8 @@ fn a_new_ipv6_prefix_reads_no_addresses_that_were_purged() {
     };
     hold_others(&mut shard, "B");
     assert_eq!(refusal_of(&mut shard, from("o-1", "2001:db8::1")), None);
+    // With more orders than addresses, the recount reads the addresses.
+    assert_eq!(refusal_of(&mut shard, from("o-0", "2001:db8::1")), None);
     for number in 0..OTHERS {
         remove(&mut shard, &format!("other-{number}"));
     }

@@ -4,14 +4,13 @@
 //! Invariant: members that cannot use any free unit are not visited one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::successors;
 
 use super::shard_set::ShardSet;
 use super::waiting::{KeptUnits, ListRef, NextEntry};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::promotion::Promotion;
-use crate::shard::state::entry_tree::{EntryKey, EntryTree};
-use crate::shard::state::member_lists::PoolLists;
+use crate::shard::state::entry_tree::EntryKey;
+use crate::shard::state::member_lists::{PoolLists, Queue, queue_key};
 use crate::waiting_list::Ticket;
 
 /// A position in a queue of candidates. Older candidates sort first.
@@ -28,14 +27,6 @@ impl Candidate {
     }
 }
 
-/// The candidates of one shard's members that have exactly these pools.
-#[derive(Clone, Copy)]
-struct Queue<'a> {
-    shard_index: ShardIndex,
-    pools: &'a [PromotionId],
-    candidates: &'a EntryTree,
-}
-
 impl<'a> ShardSet<'a> {
     /// The lists of a pool's members, for each shard that has any. A command that calls this
     /// requires all those shards. See [`ShardSet::related_shards`].
@@ -47,26 +38,26 @@ impl<'a> ShardSet<'a> {
         shards.filter_map(|(index, shard)| Some((index, shard.member_lists.of_pool(pool)?)))
     }
 
-    fn queues_of(&self, pool: &PromotionId) -> impl Iterator<Item = Queue<'a>> {
+    /// The queues of a pool, each with its shard and all its pools.
+    fn queues_of(
+        &self,
+        pool: &PromotionId,
+    ) -> impl Iterator<Item = (ShardIndex, &'a [PromotionId], &'a Queue)> {
         self.member_lists(pool).flat_map(|(shard_index, lists)| {
             let queues = lists.queues.iter();
-            queues.map(move |(pools, candidates)| Queue {
-                shard_index,
-                pools,
-                candidates,
-            })
+            queues.map(move |(pools, queue)| (shard_index, &pools[..], queue))
         })
     }
 
     /// The first candidate behind `after` that needs at most `free` units.
     fn candidate_in(
         &self,
-        queue: Queue<'_>,
+        shard_index: ShardIndex,
+        queue: &Queue,
         after: Option<EntryKey>,
         free: u32,
     ) -> Option<Candidate> {
         let (key, _) = queue.candidates.next_fit(after, free)?;
-        let shard_index = queue.shard_index;
         let number = self.shard(shard_index).orders.get(key.slot).line.promotion;
         let list = ListRef {
             shard_index,
@@ -83,21 +74,13 @@ impl<'a> ShardSet<'a> {
         now: UnixMs,
     ) -> Option<Candidate> {
         let shard_index = after.list.shard_index;
-        let pools = &self.promotion_of(after.list)?.terms.pools;
+        let pools = &queue_key(self.promotion_of(after.list)?);
         let lists = self.shard(shard_index).member_lists.of_pool(&pools[0])?;
-        let queue = Queue {
-            shard_index,
-            pools,
-            candidates: lists.queues.get(pools)?,
-        };
-        self.candidate_in(
-            queue,
-            Some(after.key),
-            self.free_in_pools(pools, kept, now)?,
-        )
+        let free = self.free_in_pools(pools, kept, now)?;
+        self.candidate_in(shard_index, lists.queues.get(pools)?, Some(after.key), free)
     }
 
-    /// An upper bound of [`ShardSet::claimed_by_members`] that visits no list.
+    /// An upper bound of [`ShardSet::claimed_by_members`] that visits no queue.
     pub(super) fn claimed_by_members_max(&self, pool: &PromotionId) -> u64 {
         self.member_lists(pool)
             .map(|(_, lists)| lists.claim_max)
@@ -105,24 +88,14 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units of a pool that the entries of its members could use now. Together, members with
-    /// the same pools claim at most the units that are free in all of those pools.
+    /// the same pools claim at most the units that are free in all of those pools. A member whose
+    /// end time has passed keeps its claim until it is closed, a moment later.
     pub(super) fn claimed_by_members(&self, pool: &PromotionId, now: UnixMs) -> u64 {
         let mut claims: BTreeMap<&[PromotionId], u64> = BTreeMap::new();
-        let mut counted = BTreeSet::new();
-        for queue in self.queues_of(pool) {
-            let Some(free @ 1..) = self.free_in_pools(queue.pools, &KeptUnits::new(), now) else {
-                continue;
-            };
-            let claim = claims.entry(queue.pools).or_default();
-            let next = |after| self.candidate_in(queue, after, free);
-            for Candidate { list, .. } in successors(next(None), |last| next(Some(last.key))) {
-                if *claim == u64::from(free) {
-                    break;
-                }
-                if counted.insert(list) {
-                    let units = self.claimed_by(self.shard(list.shard_index), list.number, now);
-                    *claim = (*claim + units).min(free.into());
-                }
+        for (_, pools, queue) in self.queues_of(pool) {
+            if let Some(free @ 1..) = self.free_in_pools(pools, &KeptUnits::new(), now) {
+                let claim = claims.entry(pools).or_default();
+                *claim = (*claim + queue.claim(free)).min(free.into());
             }
         }
         claims.values().sum()
@@ -165,7 +138,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The promotions whose changes in this batch may require serving or dismissing an entry. A
-    /// grant or a payment never does, because it leaves the claimed units in stock.
+    /// pool is left out after grants and payments, because those leave the claimed units in stock.
     pub(crate) fn changed_lists(&self, now: UnixMs) -> impl Iterator<Item = ListRef> {
         let has_entries = self
             .included_shards()
@@ -203,16 +176,31 @@ impl<'a> ShardSet<'a> {
             let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
                 continue;
             };
-            open.extend(lists_of(&promotion.terms.pools));
-            for queue in self.queues_of(&promotion.id) {
-                open.extend(lists_of(queue.pools));
+            if !self.stays_sold_out(&promotion.terms.pools) {
+                open.extend(lists_of(&promotion.terms.pools));
+            }
+            let queues = self.queues_of(&promotion.id);
+            for (index, pools, queue) in queues.filter(|(_, pools, _)| !self.stays_sold_out(pools))
+            {
+                open.extend(lists_of(pools));
                 // Each of the pools has a copy of the queue.
-                if queue.pools[0] == promotion.id {
-                    let free = self.free_in_pools(queue.pools, &KeptUnits::new(), now);
-                    candidates.extend(free.and_then(|free| self.candidate_in(queue, None, free)));
+                if pools[0] == promotion.id
+                    && let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now)
+                {
+                    candidates.extend(self.candidate_in(index, queue, None, free));
                 }
             }
         }
         (lists, candidates)
+    }
+
+    /// Whether one of these pools has had no units during the whole batch. The lists that need it
+    /// then have no effect on their other pools.
+    fn stays_sold_out(&self, pools: &[PromotionId]) -> bool {
+        pools.iter().filter_map(|id| self.list_of(id)).any(|pool| {
+            let shard = self.shard(pool.shard_index);
+            shard.promotion_at(pool.number).counters.remaining == 0
+                && !shard.promotions.derived(pool.number).is_dirty
+        })
     }
 }

@@ -90,7 +90,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units that the entries of a promotion's own list could use now.
-    pub(super) fn claimed_by(&self, shard: &Shard, number: u32, now: UnixMs) -> u64 {
+    fn claimed_by(&self, shard: &Shard, number: u32, now: UnixMs) -> u64 {
         shard.waiting.get(number).map_or(0, |entries| {
             let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
             entries.units.min(free.unwrap_or(0).into())

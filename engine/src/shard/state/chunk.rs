@@ -66,7 +66,7 @@ impl<T: Copy + Default> Chunks<T> {
 }
 
 /// The items in each chunk of a [`ChunkedVec`]. Growing copies at most half as many.
-const VEC_CHUNK_ITEMS: usize = 1024;
+const VEC_CHUNK_ITEMS: usize = 256;
 
 /// A vector that grows in chunks, so that a push never copies all its items.
 #[derive(Debug, Clone)]

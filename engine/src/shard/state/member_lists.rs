@@ -6,7 +6,7 @@
 //! queue of candidates, because the pools' stock limits all of them alike.
 //!
 //! Invariants:
-//! - The index depends only on this shard, and never on the state of a pool.
+//! - The index depends only on this shard, and never on the state of a pool or on the time.
 //! - If a list can use some free units, its queue has a candidate that fits those units. That
 //!   candidate is not newer than the list's next entry.
 
@@ -22,6 +22,9 @@ use crate::waiting_list::Ticket;
 
 /// The most candidates of one list. It bounds the work for each change of that list.
 const CANDIDATES_MAX: usize = 8;
+
+/// The memory of a small [`PoolLists`]: one node of each tree.
+const POOL_BYTES: usize = 2048;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberLists {
@@ -39,8 +42,31 @@ pub(crate) struct PoolLists {
     pub(crate) last_tickets: BTreeSet<(Ticket, u32)>,
     /// The units that the lists would claim if their pools had unlimited stock.
     pub(crate) claim_max: u64,
-    /// The candidates, oldest first, by the pools of their promotion. No queue is empty.
-    pub(crate) queues: BTreeMap<Vec<PromotionId>, EntryTree>,
+    /// By [`queue_key`]. No queue is empty.
+    pub(crate) queues: BTreeMap<Vec<PromotionId>, Queue>,
+}
+
+/// The lists on this shard that have candidates and the same pools.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Queue {
+    /// Oldest first.
+    pub(crate) candidates: EntryTree,
+    /// The units that the lists could use, by the fewest free units that a list needs.
+    claims: BTreeMap<u32, u64>,
+}
+
+impl Queue {
+    /// The units that the lists could use if the pools have `free` units. It may exceed `free`.
+    pub(crate) fn claim(&self, free: u32) -> u64 {
+        self.claims.range(..=free).map(|(_, units)| units).sum()
+    }
+}
+
+/// A member's pools, sorted.
+pub(crate) fn queue_key(member: &Promotion) -> Vec<PromotionId> {
+    let mut pools = member.terms.pools.clone();
+    pools.sort_unstable();
+    pools
 }
 
 /// One list's share of [`PoolLists`].
@@ -49,7 +75,7 @@ struct ListSummary {
     first_entry: Option<(Age, EntryKey)>,
     last_ticket: (Ticket, u32),
     claim_max: u64,
-    /// Each candidate's key in its queue, and the free units that it needs.
+    /// Each candidate's key in its queue, and the free units that it needs. The last needs fewest.
     candidates: Vec<(EntryKey, u32)>,
 }
 
@@ -61,6 +87,7 @@ impl MemberLists {
     /// The approximate memory of the index.
     pub(crate) fn bytes(&self) -> usize {
         super::size::entries_bytes::<[ListSummary; 2]>(self.summaries.len())
+            + self.by_pool.len() * POOL_BYTES
     }
 }
 
@@ -68,12 +95,14 @@ impl PoolLists {
     fn add(&mut self, list: &ListSummary, pools: &[PromotionId]) {
         self.first_entries.extend(list.first_entry);
         self.last_tickets.insert(list.last_ticket);
+        let Some(&(_, needed)) = list.candidates.last() else {
+            return;
+        };
         self.claim_max += list.claim_max;
+        let queue = self.queues.entry(pools.to_vec()).or_default();
+        *queue.claims.entry(needed).or_default() += list.claim_max;
         for &(key, units) in &list.candidates {
-            self.queues
-                .entry(pools.to_vec())
-                .or_default()
-                .insert(key, units);
+            queue.candidates.insert(key, units);
         }
     }
 
@@ -82,13 +111,21 @@ impl PoolLists {
             self.first_entries.remove(first);
         }
         self.last_tickets.remove(&list.last_ticket);
+        let Some(&(_, needed)) = list.candidates.last() else {
+            return;
+        };
         self.claim_max -= list.claim_max;
+        let queue = self.queues.get_mut(pools).expect("the list was added");
+        let claim = queue.claims.entry(needed).or_default();
+        *claim -= list.claim_max;
+        if *claim == 0 {
+            queue.claims.remove(&needed);
+        }
         for (key, _) in &list.candidates {
-            let queue = self.queues.get_mut(pools).expect("the candidate was added");
-            queue.remove(*key);
-            if queue.len() == 0 {
-                self.queues.remove(pools);
-            }
+            queue.candidates.remove(*key);
+        }
+        if queue.candidates.len() == 0 {
+            self.queues.remove(pools);
         }
     }
 }
@@ -127,7 +164,8 @@ fn candidates(member: &Promotion, entries: &EntryTree, stock: u32) -> Vec<(Entry
     let smaller = |(_, units): &(EntryKey, u32)| entries.next_fit(None, units.checked_sub(1)?);
     let found = successors(entries.next_fit(None, stock), smaller).take(CANDIDATES_MAX);
     let mut candidates: Vec<_> = found.map(|(key, units)| queued(key, units)).collect();
-    // The last candidate also represents those beyond the limit.
+    // The limit may have cut off smaller entries. The last candidate takes the smallest quantity,
+    // so that the list is still found.
     if let Some((_, units)) = candidates.last_mut() {
         *units = entries.units_min();
     }
@@ -139,8 +177,7 @@ impl Shard {
     /// because they are fixed while the promotion has orders.
     pub(crate) fn index_member_list(&mut self, number: u32) {
         let (member, index) = (&self.promotions[number as usize], &mut self.member_lists);
-        let pools = &member.terms.pools;
-        if pools.is_empty() {
+        if member.terms.pools.is_empty() {
             return;
         }
         let entries = self.waiting.get(number);
@@ -148,7 +185,7 @@ impl Shard {
         if index.summaries.get(&number) == new.as_ref() {
             return;
         }
-        let old = index.summaries.remove(&number);
+        let (old, pools) = (index.summaries.remove(&number), &queue_key(member));
         for pool in pools {
             let lists = index.by_pool.entry(pool.clone()).or_default();
             if let Some(old) = &old {

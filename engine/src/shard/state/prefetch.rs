@@ -105,10 +105,6 @@ impl<'a> Prefetcher<'a> {
         load_all(promotions().map(load_promotion));
         load_all(searches().map(Search::prefetch_entries));
         load_all(promotions().map(|promotion| load_terms(&promotion.terms)));
-        let orders = self.promotions.iter();
-        let last_slots =
-            orders.filter_map(|(shard, number)| shard.promotions.orders(*number).max());
-        load_all(last_slots.map(u64::from));
     }
 
     /// Adds the lookup of an order id on `shard`.

@@ -221,10 +221,10 @@ impl Promotions {
     pub(crate) fn index_order(&mut self, number: u32, slot: u32, add: bool) {
         let orders = &mut self.slots[number as usize].orders;
         let was_empty = orders.is_empty();
-        if !add {
-            orders.remove(slot);
-        } else if orders.try_push(slot).is_err() {
+        if add {
             orders.insert(slot);
+        } else {
+            orders.remove(slot);
         }
         if was_empty != orders.is_empty()
             && let Some((_, closed_at)) = self[number as usize].closed

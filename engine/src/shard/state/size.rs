@@ -16,6 +16,9 @@ use crate::shard::Shard;
 /// an address set of the minimum size.
 const NETWORK_BYTES: usize = 160;
 
+/// The typical bytes of an order in the bitmap of its promotion.
+const BITMAP_BYTES: usize = 3;
+
 /// A promotion is stored in its shard, in the read view and in several lists.
 const PROMOTION_BYTES: usize = 3 * size_of::<Promotion>();
 
@@ -32,7 +35,8 @@ fn map_bytes<T>(entries: usize) -> usize {
 impl Shard {
     /// The approximate memory that the shard's promotions and orders take, in bytes.
     pub fn heap_bytes(&self) -> usize {
-        let orders = self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY);
+        let orders =
+            self.orders.len() * (size_of::<OrderSlot>() + INDEX_BYTES_PER_ENTRY + BITMAP_BYTES);
         let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
         let buyers = buyers
             + map_bytes::<(u32, u32)>(self.older_chains.len())

@@ -62,6 +62,7 @@ impl Age {
 
     /// A shorter key in the same order, for a queue of candidates.
     pub(crate) fn queue_rank(self) -> [u64; 2] {
+        // Moved entries differ in the second word of their rank, and those of a draw in the first.
         let ([MOVED, rank] | [rank, _]) = self.rank;
         [self.joined.0, rank]
     }

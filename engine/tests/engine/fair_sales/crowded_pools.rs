@@ -31,7 +31,7 @@ prop_compose! {
         quantity in select(&[0, 1, 2, 5, 20][..]),
         strict in prop::bool::weighted(0.25),
         seed in prop::option::weighted(0.1, any::<u8>()),
-        of in prop_oneof![Just(pools()[..1].to_vec()), subsequence(pools(), 1..=3)],
+        of in prop_oneof![Just(pools()[..1].to_vec()), subsequence(pools(), 1..=3).prop_shuffle()],
     ) -> Step {
         let terms = Box::new(Terms {
             waiting_list: Some(WaitingList { strict, ..WaitingList::of(99) }),

@@ -105,16 +105,28 @@ impl Model {
 
     /// Whether the promotion has a list, and it and all its pools may grant units now.
     fn can_serve(&self, id: &PromotionId, now: UnixMs) -> bool {
-        let may_grant = |id: &PromotionId| {
-            self.sales.get(id).is_some_and(|sale| {
-                let state = self.state(id, now);
-                matches!(state, PromotionState::Active | PromotionState::SoldOut)
-                    && sale.terms.draw.is_none_or(|draw| draw.drawn)
-            })
-        };
-        self.sales[id].terms.waiting_list.is_some()
-            && may_grant(id)
-            && self.pools_of(id).iter().all(may_grant)
+        self.may_grant(id, now) && self.may_claim_pools(id, now)
+    }
+
+    /// Like `can_serve`, but ignores the promotion's own start and end time.
+    fn may_claim_pools(&self, id: &PromotionId, now: UnixMs) -> bool {
+        let sale = &self.sales[id];
+        sale.terms.waiting_list.is_some()
+            && sale.terms.pending_draw().is_none()
+            && sale.closed.is_none()
+            && !sale.stopped
+            && self
+                .pools_of(id)
+                .iter()
+                .all(|pool| self.may_grant(pool, now))
+    }
+
+    fn may_grant(&self, id: &PromotionId, now: UnixMs) -> bool {
+        self.sales.get(id).is_some_and(|sale| {
+            let state = self.state(id, now);
+            matches!(state, PromotionState::Active | PromotionState::SoldOut)
+                && sale.terms.draw.is_none_or(|draw| draw.drawn)
+        })
     }
 
     /// Checks that these units remain, besides those that waiting entries are going to get at the
@@ -129,12 +141,15 @@ impl Model {
         let is_in_stock = remaining >= units;
         let mut by_pools = BTreeMap::<_, u64>::new();
         for list in self.sales.keys().filter(|_| is_in_stock) {
-            if (list == id || self.pools_of(list).contains(id)) && self.can_serve(list, now) {
+            if list == id && self.can_serve(list, now)
+                || self.pools_of(list).contains(id) && self.may_claim_pools(list, now)
+            {
                 let (entries, available) = (self.entries(list), self.available(list));
                 if self.is_strict(list) || entries.iter().any(|entry| size(entry) <= available) {
                     let wanted = entries.into_iter().map(size).sum();
-                    *by_pools.entry(&self.sales[list].terms.pools).or_default() +=
-                        available.min(wanted);
+                    *by_pools
+                        .entry(self.pools_of(list).iter().cloned().collect::<BTreeSet<_>>())
+                        .or_default() += available.min(wanted);
                 }
             }
         }
