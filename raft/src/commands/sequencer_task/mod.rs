@@ -220,7 +220,8 @@ impl SequencerTask {
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
         self.manage_memory(sequencer);
-        let has_more = self.should_run_batch(sequencer) && !self.group.mailbox.idle();
+        let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
+        let has_more = has_work && self.should_run_batch(sequencer);
         Ok(had_events || had_commands || had_actions || has_more)
     }
 
