@@ -6,6 +6,8 @@
 //!
 //! Invariant: the filters in use contain every order that is committed or pending.
 
+use std::sync::Arc;
+
 use super::Sequencer;
 use crate::change_set::ChangeSetId;
 use crate::key_filter::{CHUNK_KEYS, Filters};
@@ -47,12 +49,19 @@ pub(super) struct Rebuild {
 impl<R> Sequencer<R> {
     /// Replaces the filters with ones that contain all orders of a new replica.
     pub(super) fn register_keys(&mut self) {
-        self.rebuild = None;
+        if let Some(rebuild) = self.rebuild.take() {
+            self.discarded.push(Arc::new(rebuild));
+        }
         if self.replica.filters.is_none() {
             self.replica.build_filters(&*self.executor);
         }
         let filters = self.replica.filters.take();
-        self.known_keys.replace(filters.expect("they were built"));
+        self.replace_filters(filters.expect("they were built"));
+    }
+
+    fn replace_filters(&mut self, filters: Filters) {
+        let old = self.known_keys.replace(filters);
+        self.discarded.push(Arc::new(old));
     }
 
     /// Does one step of rebuilding the filters, if they need it. Call it between batches.
@@ -82,7 +91,7 @@ impl<R> Sequencer<R> {
             }
             rebuild.waits_for = pending.next_back();
         } else if pending.all(|change_set_id| Some(change_set_id) != rebuild.waits_for) {
-            self.known_keys.replace(rebuild.filters);
+            self.replace_filters(rebuild.filters);
             for actor in &mut self.replica.actors {
                 actor.shard.use_next_filters();
             }

@@ -319,8 +319,11 @@ fn filters_drop_only_orders_whose_purge_is_committed() {
     }
     assert!(host.may_know_order("o-7"), "it may be taken back");
     host.commit_all();
+    host.sequencer.take_discarded();
     host.sequencer.rebuild_filters();
     assert!(!host.may_know_order("o-7"));
+    let discarded = host.sequencer.take_discarded();
+    assert_eq!(discarded.len(), 1, "another thread frees the old filters");
     host.batch([Some(buy("held-100", "A"))]);
     assert!((0..=100).all(|number| host.may_know_order(&format!("held-{number}"))));
     assert_eq!(host.known_keys.filters().keys(), 2 * 101 + 1);
