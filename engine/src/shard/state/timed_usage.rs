@@ -5,6 +5,7 @@
 //! clock is set back.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Range;
 
 use crossbeam::atomic::AtomicCell;
 
@@ -84,31 +85,46 @@ impl<B: Ord + Copy> TimedUsage<B> {
     }
 
     /// The units that a buyer was granted at `start` or later.
+    ///
+    /// The last query may be long ago, for example on a new leader. So this reads two ranges of
+    /// grants in turns: the period, and the time between its old and its new start. The shorter
+    /// range gives the result.
     pub(crate) fn units_since(&self, buyer: B, start: UnixMs) -> u64 {
         let Some(total) = self.totals.get(&buyer) else {
             return 0;
         };
-        let between = |from: u64, to: u64| -> u64 {
-            let range = (buyer, UnixMs(from), 0)..(buyer, UnixMs(to), 0);
-            let grants = self.grants.range(range);
-            grants.map(|(_, units)| u64::from(*units)).sum()
-        };
         let Earlier { than, units } = total.earlier.load();
-        let units = if than <= start.0 {
-            units + between(than, start.0)
-        } else {
-            units - between(start.0, than)
+        let key = |at: u64| (buyer, UnixMs(at), 0);
+        let mut between = (self.grants).range(key(than.min(start.0))..key(than.max(start.0)));
+        let mut recent = self.grants_since(buyer, start);
+        let (mut between_units, mut recent_units) = (0, 0);
+        let units = loop {
+            #[cfg(test)]
+            super::slab::SLOT_READS.set(super::slab::SLOT_READS.get() + 1);
+            match (between.next(), recent.next()) {
+                (None, _) if than <= start.0 => break units + between_units,
+                (None, _) => break units - between_units,
+                (_, None) => break total.units - recent_units,
+                (Some((_, between)), Some((_, recent))) => {
+                    between_units += u64::from(*between);
+                    recent_units += u64::from(*recent);
+                }
+            }
         };
         let than = start.0;
         total.earlier.store(Earlier { than, units });
         total.units - units
     }
 
+    fn grants_since(&self, buyer: B, start: UnixMs) -> Range<'_, (B, UnixMs, u32), u32> {
+        (self.grants).range((buyer, start, 0)..=(buyer, UnixMs(u64::MAX), u32::MAX))
+    }
+
     /// The order slots of a buyer's grants at `start` or later, newest first. An order appears once
     /// for each of its grants.
     pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = u32> {
-        let range = (buyer, start, 0)..=(buyer, UnixMs(u64::MAX), u32::MAX);
-        self.grants.range(range).rev().map(|((.., slot), _)| *slot)
+        let grants = self.grants_since(buyer, start);
+        grants.rev().map(|((.., slot), _)| *slot)
     }
 
     #[cfg(test)]
@@ -128,6 +144,23 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::shard::state::slab::SLOT_READS;
+
+    #[test]
+    fn a_query_reads_neither_a_long_history_nor_a_long_period() {
+        let mut usage = TimedUsage::default();
+        for slot in 0..2_000 {
+            let (at, units) = (UnixMs(slot.into()), 1);
+            usage.count((), TimedUnits { at, slot, units }, true);
+        }
+        let query = |start| {
+            let before = SLOT_READS.get();
+            let units = usage.units_since((), UnixMs(start));
+            (units, SLOT_READS.get() - before)
+        };
+        assert_eq!(query(2), (1_998, 3));
+        assert_eq!(query(1_995), (5, 6));
+    }
 
     proptest! {
         #[test]
