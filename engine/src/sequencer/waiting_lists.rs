@@ -146,9 +146,8 @@ impl<R> Sequencer<R> {
         }
         self.perform_draws()?;
         let (now, shards) = (self.batch.context.now, ShardSet::new(self.replica.shards()));
-        let mut changed = self.lists_to_visit.take(&shards, now);
-        changed.extend(shards.changed_lists(now));
-        let (lists, candidates) = shards.connected_lists(changed, now);
+        let unfinished = self.lists_to_visit.take(&shards, now);
+        let (lists, candidates) = shards.lists_to_serve(unfinished, now);
         let starts = lists
             .iter()
             .filter_map(|list| shards.future_start(*list, now));

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use super::Sequencer;
 use crate::codec::Since;
 use crate::command::{
-    CallerLimits, Command, CommandChunk, Grab, GrabOptions, PromotionChange, sum_items,
+    CallerLimits, ChangeOptions, Command, CommandChunk, ExtraTermsChange, Grab, GrabOptions,
+    OrderChange, PromotionChange, sum_items,
 };
 use crate::executor::SingleThread;
 use crate::ids::{PromotionId, UnixMs};
 use crate::key_filter::KnownKeys;
 use crate::limits::LISTS_SCAN_BUDGET;
+use crate::order::{Items, ReturnReason};
 use crate::promotion::{Channel, Terms};
 use crate::replica::Replica;
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::{DecisionContext, PROMOTION_READS};
-use crate::waiting_list::WaitingList;
+use crate::waiting_list::{Draw, WaitingList};
 
 fn leader() -> Sequencer<()> {
     let shards = usize::from(SHARDS);
@@ -122,10 +124,15 @@ fn the_last_member_of_a_pool_takes_as_much_work_as_the_first() {
 }
 
 fn add_units(sequencer: &mut Sequencer<()>, id: &str, units: i64) -> u64 {
-    let change = Box::new(PromotionChange {
+    let change = PromotionChange {
         add_quantity: Some(units),
         ..PromotionChange::default()
-    });
+    };
+    change_promotion(sequencer, id, change)
+}
+
+fn change_promotion(sequencer: &mut Sequencer<()>, id: &str, change: PromotionChange) -> u64 {
+    let change = Box::new(change);
     reads_of(sequencer, id.parse().unwrap(), |promotion_id| {
         Command::ChangePromotion {
             promotion_id,
@@ -270,4 +277,107 @@ fn lists_with_the_same_pools_claim_a_free_unit_once_and_are_not_visited_for_it()
         grab_units(sequencer, "hall", "bob", 8, false)
     };
     assert_eq!(reads_with(200), reads_with(1_000));
+}
+
+#[test]
+fn an_entry_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
+    let sequencer = &mut leader();
+    create(sequencer, "hall", 0, Terms::default());
+    let draw = Some(Draw::new(UnixMs(9_000), [7; 32]));
+    create(
+        sequencer,
+        "drawn",
+        9,
+        Terms {
+            draw,
+            ..with_list(&["hall"])
+        },
+    );
+    create(sequencer, "seat", 9, with_list(&["hall"]));
+    for buyer in ["ann", "bob", "cai", "dan"] {
+        grab(sequencer, "drawn", buyer, true);
+    }
+    grab(sequencer, "seat", "eve", true);
+    let extras = Since(Some(ExtraTermsChange {
+        draw_at: Some(UnixMs(0)),
+        ..ExtraTermsChange::default()
+    }));
+    change_promotion(
+        sequencer,
+        "drawn",
+        PromotionChange {
+            extras,
+            ..PromotionChange::default()
+        },
+    );
+    reads_of(sequencer, "seat".parse().unwrap(), |id| {
+        Command::ChangeOrder(Box::new(OrderChange {
+            order_id: "eve".parse().unwrap(),
+            promotion_hint: Some(id),
+            items: Items::new(),
+            reason: ReturnReason::User,
+            refund: false,
+            restock: true,
+            pay_by: None,
+            pin: None,
+            exchange: Since(None),
+            options: Since(Some(ChangeOptions {
+                to_front: true,
+                ..ChangeOptions::default()
+            })),
+        }))
+    });
+    add_units(sequencer, "hall", 1);
+    assert!(is_served(sequencer, "eve"));
+}
+
+fn cancel(sequencer: &mut Sequencer<()>, id: &str, order: &str) -> u64 {
+    reads_of(sequencer, id.parse().unwrap(), |id| Command::Cancel {
+        order_id: order.parse().unwrap(),
+        reason: ReturnReason::User,
+        refund: false,
+        promotion_ids: Vec::new(),
+        promotion_hint: Some(id),
+    })
+}
+
+#[test]
+fn a_release_does_not_visit_the_other_lists_of_an_ample_pool() {
+    let reads_with = |members: usize| {
+        let sequencer = &mut leader();
+        create(sequencer, "day", 1_000_000, Terms::default());
+        for number in 0..members {
+            let (size, id) = (format!("size-{number}"), format!("shirt-{number}"));
+            let mut terms = with_list(&["day", &size]);
+            let is_strict = number % 2 == 1;
+            terms.waiting_list.as_mut().unwrap().strict = is_strict;
+            create(sequencer, &size, 2, Terms::default());
+            create(sequencer, &id, 9, terms);
+            grab(sequencer, &id, &format!("first-{id}"), false);
+            grab_units(sequencer, &id, &id, 2, true);
+        }
+        ["shirt-0", "shirt-1"].map(|id| {
+            assert!(!is_served(sequencer, id));
+            let reads = cancel(sequencer, id, &format!("first-{id}"));
+            assert!(is_served(sequencer, id));
+            reads
+        })
+    };
+    assert_eq!(reads_with(20), reads_with(200));
+}
+
+#[test]
+fn a_pool_that_becomes_ample_when_a_strict_entry_leaves_serves_the_blocked_entry() {
+    let sequencer = &mut leader();
+    create(sequencer, "hall", 4, Terms::default());
+    let mut strict = with_list(&["hall"]);
+    strict.waiting_list.as_mut().unwrap().strict = true;
+    create(sequencer, "box", 4, strict);
+    create(sequencer, "seat", 9, with_list(&["hall"]));
+    grab(sequencer, "box", "ann", false);
+    grab_units(sequencer, "box", "bob", 4, true);
+    grab(sequencer, "seat", "cai", true);
+    assert!(!is_served(sequencer, "cai"));
+    cancel(sequencer, "box", "bob");
+    assert!(is_served(sequencer, "cai"));
 }

@@ -77,8 +77,8 @@ struct RefusalBasis {
 pub(crate) struct Dirty {
     pub(crate) number: u32,
     before: Option<RefusalBasis>,
-    /// Whether its strict list may have kept free units for the first entry.
-    pub(crate) kept_units: bool,
+    /// The most free units that its strict list can have kept for the first entry.
+    pub(crate) kept_max: u64,
 }
 
 /// A change of what readers see of one promotion.
@@ -206,24 +206,19 @@ impl Shard {
                 .waiting
                 .get(number)
                 .and_then(|_| self.promotions.get(number));
-            let keeps = |promotion: &Promotion| {
-                promotion.has_strict_list() && promotion.counters.remaining > 0
-            };
+            let strict = promotion.filter(|promotion| promotion.has_strict_list());
             self.dirty.push(Dirty {
                 number,
                 before: self.refusal_basis(number),
-                kept_units: promotion.is_some_and(keeps),
+                kept_max: strict.map_or(0, |promotion| promotion.counters.remaining),
             });
         }
     }
 
-    /// Whether a changed promotion has more remaining units than before, or a new version.
-    pub(crate) fn may_have_released(&self, dirty: &Dirty) -> bool {
-        let both = dirty.before.zip(self.refusal_basis(dirty.number));
-        both.is_none_or(|(old, new)| {
-            (old.generation, old.version) != (new.generation, new.version)
-                || old.remaining < new.remaining
-        })
+    /// A promotion's remaining units before it was changed. `None` if it also has a new version.
+    pub(crate) fn remaining_before(&self, dirty: &Dirty) -> Option<u64> {
+        let (old, new) = dirty.before.zip(self.refusal_basis(dirty.number))?;
+        ((old.generation, old.version) == (new.generation, new.version)).then_some(old.remaining)
     }
 
     /// Adds an update for each promotion that has changed since the last call. Each must later be

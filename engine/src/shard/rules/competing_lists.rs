@@ -1,7 +1,9 @@
 //! The waiting lists that compete for the units of a pool: how many units they claim, and which of
 //! them a batch must visit. They are found through the candidates in `member_lists`.
 //!
-//! Invariant: members that cannot use any free unit are not visited one by one.
+//! Invariants:
+//! - Members that are sold out or stopped, or whose pools are, are not visited one by one.
+//! - Lists do not compete for an *ample* pool, which has enough units for all their entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,8 +90,10 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units of a pool that the entries of its members could use now. Together, members with
-    /// the same pools claim at most the units that are free in all of those pools. A member whose
-    /// end time has passed keeps its claim until it is closed, a moment later.
+    /// the same pools claim at most the units that are free in all of those pools.
+    ///
+    /// The claims ignore the members' own start and end times. So a member that has ended keeps its
+    /// claim until it is closed, a moment later. A member also keeps it if the clock is set back.
     pub(super) fn claimed_by_members(&self, pool: &PromotionId, now: UnixMs) -> u64 {
         let mut claims: BTreeMap<&[PromotionId], u64> = BTreeMap::new();
         for (_, pools, queue) in self.queues_of(pool) {
@@ -137,56 +141,97 @@ impl<'a> ShardSet<'a> {
         Some((shard_index, key))
     }
 
-    /// The promotions whose changes in this batch may require serving or dismissing an entry. A
-    /// pool is left out after grants and payments, because those leave the claimed units in stock.
-    pub(crate) fn changed_lists(&self, now: UnixMs) -> impl Iterator<Item = ListRef> {
-        let has_entries = self
+    /// The promotions whose lists a batch must visit, and the first fitting candidate in each queue
+    /// that it must visit. `unfinished` has the lists that earlier batches left over.
+    pub(crate) fn lists_to_serve(
+        &self,
+        mut unfinished: Vec<ListRef>,
+        now: UnixMs,
+    ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
+        if self
             .included_shards()
-            .any(|(_, shard)| !shard.waiting.is_empty());
-        let shards = self.included_shards().filter(move |_| has_entries);
-        shards.flat_map(move |(shard_index, shard)| {
-            shard.dirty.iter().filter_map(move |dirty| {
-                let (number, promotion) = (dirty.number, shard.promotions.get(dirty.number)?);
-                let list = ListRef {
-                    shard_index,
-                    number,
-                };
-                let has_next = || {
-                    promotion.counters.remaining > 0
-                        && self.next_entry(list, &KeptUnits::new(), now).is_some()
-                };
-                let must_visit = dirty.kept_units
-                    || shard.waiting.depends_on(number)
-                        && (shard.may_have_released(dirty) || has_next());
-                must_visit.then_some(list)
-            })
-        })
+            .all(|(_, shard)| shard.waiting.is_empty())
+        {
+            return Default::default();
+        }
+        // A list that was left over stands for all lists behind it, so no pool may be skipped.
+        let margin = if unfinished.is_empty() {
+            let dirty = self.included_shards().flat_map(|(_, shard)| &shard.dirty);
+            dirty.map(|dirty| dirty.kept_max).sum()
+        } else {
+            u64::MAX
+        };
+        unfinished.extend(self.changed_lists(margin, now));
+        self.connected_lists(unfinished, margin, now)
     }
 
-    /// Returns the promotions in `open`, and all pools that are connected to them. Also returns the
-    /// first fitting candidate in each queue of those pools.
-    pub(crate) fn connected_lists(
+    /// Whether a promotion with `remaining` units has enough for every entry that depends on it. It
+    /// then blocks no entry. `margin` covers the units that strict lists kept before this batch.
+    fn is_ample(&self, list: ListRef, remaining: u64, margin: u64) -> bool {
+        let own = self.entries_on(list).map_or(0, |entries| entries.units);
+        let id = &self.shard(list.shard_index).promotion_at(list.number).id;
+        remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
+    }
+
+    /// The promotions whose changes in this batch may require serving or dismissing an entry. A
+    /// grant or a payment is not such a change, because it takes no units that entries claim.
+    fn changed_lists(&self, margin: u64, now: UnixMs) -> impl Iterator<Item = ListRef> {
+        self.included_shards()
+            .flat_map(move |(shard_index, shard)| {
+                shard.dirty.iter().filter_map(move |dirty| {
+                    let number = dirty.number;
+                    let remaining = shard.promotions.get(number)?.counters.remaining;
+                    let list = ListRef {
+                        shard_index,
+                        number,
+                    };
+                    let may_unblock = || {
+                        let before = shard.remaining_before(dirty);
+                        before
+                            .is_none_or(|old| old < remaining && !self.is_ample(list, old, margin))
+                    };
+                    let has_next =
+                        || remaining > 0 && self.next_entry(list, &KeptUnits::new(), now).is_some();
+                    let must_visit = dirty.kept_max > 0
+                        || shard.waiting.depends_on(number) && (may_unblock() || has_next());
+                    must_visit.then_some(list)
+                })
+            })
+    }
+
+    /// Returns the promotions in `changed`, and the pools that are connected to them. Also returns
+    /// the first fitting candidate in each queue of those pools. An ample pool connects no lists,
+    /// unless it is in `changed` itself.
+    fn connected_lists(
         &self,
-        mut open: Vec<ListRef>,
+        changed: Vec<ListRef>,
+        margin: u64,
         now: UnixMs,
-    ) -> (BTreeSet<ListRef>, Vec<Candidate>) {
-        let (mut lists, mut candidates) = (BTreeSet::new(), Vec::new());
-        let lists_of = |ids: &'a [PromotionId]| ids.iter().filter_map(|id| self.list_of(id));
-        while let Some(list) = open.pop() {
+    ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
+        let (mut lists, mut candidates) = (BTreeSet::new(), BTreeSet::new());
+        // The caller needs the pools that have not started, to plan a scan for their start.
+        let may_block = |pool: &ListRef| {
+            let promotion = self.shard(pool.shard_index).promotion_at(pool.number);
+            !self.is_ample(*pool, promotion.counters.remaining, margin)
+                || self.future_start(*pool, now).is_some()
+        };
+        let blocking_among = |pools: &'a [PromotionId]| {
+            let pools = pools.iter().filter_map(|id| self.list_of(id));
+            pools.filter(may_block)
+        };
+        let mut to_visit = changed;
+        while let Some(list) = to_visit.pop() {
             let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
                 continue;
             };
             if !self.stays_sold_out(&promotion.terms.pools) {
-                open.extend(lists_of(&promotion.terms.pools));
+                to_visit.extend(blocking_among(&promotion.terms.pools));
             }
             let queues = self.queues_of(&promotion.id);
             for (index, pools, queue) in queues.filter(|(_, pools, _)| !self.stays_sold_out(pools))
             {
-                open.extend(lists_of(pools));
-                // Each of the pools has a copy of the queue.
-                if pools[0] == promotion.id
-                    && let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now)
-                {
+                to_visit.extend(blocking_among(pools));
+                if let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now) {
                     candidates.extend(self.candidate_in(index, queue, None, free));
                 }
             }

@@ -24,13 +24,18 @@ use crate::waiting_list::Ticket;
 const CANDIDATES_MAX: usize = 8;
 
 /// The memory of a small [`PoolLists`]: one node of each tree.
-const POOL_BYTES: usize = 2048;
+const POOL_BYTES: usize = 1024;
+
+/// The memory of a small [`Queue`] with its key.
+const QUEUE_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemberLists {
     by_pool: BTreeMap<PromotionId, PoolLists>,
     /// By promotion number: what each list has added to `by_pool`.
     summaries: BTreeMap<u32, ListSummary>,
+    /// The number of queues in `by_pool`.
+    queue_count: usize,
 }
 
 /// The lists on this shard that take units from one pool.
@@ -88,6 +93,7 @@ impl MemberLists {
     pub(crate) fn bytes(&self) -> usize {
         super::size::entries_bytes::<[ListSummary; 2]>(self.summaries.len())
             + self.by_pool.len() * POOL_BYTES
+            + self.queue_count * QUEUE_BYTES
     }
 }
 
@@ -188,12 +194,14 @@ impl Shard {
         let (old, pools) = (index.summaries.remove(&number), &queue_key(member));
         for pool in pools {
             let lists = index.by_pool.entry(pool.clone()).or_default();
+            index.queue_count -= lists.queues.len();
             if let Some(old) = &old {
                 lists.remove(old, pools);
             }
             if let Some(new) = &new {
                 lists.add(new, pools);
             }
+            index.queue_count += lists.queues.len();
             if lists.last_tickets.is_empty() {
                 index.by_pool.remove(pool);
             }

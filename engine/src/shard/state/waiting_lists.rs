@@ -53,7 +53,7 @@ impl Age {
     pub(crate) fn of(key: EntryKey, promotion: &Promotion) -> Self {
         let joined = match (key.ticket(), promotion.terms.draw) {
             (ticket, _) if ticket.is_moved() => Ticket(0),
-            (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at),
+            (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at).max(Ticket(1)),
             (ticket, _) => ticket,
         };
         let rank = key.rank;

@@ -28,7 +28,7 @@ fn members() -> Vec<PromotionId> {
 
 prop_compose! {
     fn create(id: PromotionId)(
-        quantity in select(&[0, 1, 2, 5, 20][..]),
+        quantity in select(&[0, 1, 2, 5, 20, 60][..]),
         strict in prop::bool::weighted(0.25),
         seed in prop::option::weighted(0.1, any::<u8>()),
         of in prop_oneof![Just(pools()[..1].to_vec()), subsequence(pools(), 1..=3).prop_shuffle()],
