@@ -51,7 +51,7 @@ struct IncomingSnapshot {
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        // Deleting a large file is slow. It fails for an installed snapshot, which was moved away.
+        // Deleting a large file is slow. An installed snapshot was moved away, so ignore errors.
         let path = std::mem::take(&mut self.path);
         in_background(|| drop(std::fs::remove_file(path)));
     }
@@ -278,6 +278,7 @@ fn write_chunk(
         )));
     }
     // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
+    // Close the file again, because the last close of a deleted file does the work of deleting it.
     let appended = File::options()
         .append(true)
         .open(&transfer.path)

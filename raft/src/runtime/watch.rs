@@ -15,6 +15,12 @@ use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver,
 use openraft::{OptionalSend, OptionalSync};
 use tokio::sync::Notify;
 
+use super::in_background;
+
+/// The most receivers that the sender's thread wakes itself. Every long poll is a receiver, and
+/// waking thousands would delay Raft's thread.
+const WAKE_DIRECTLY_MAX: usize = 64;
+
 /// The channel implementation for openraft.
 pub struct OrderedWatch;
 
@@ -35,7 +41,7 @@ struct WatchState<T> {
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
-    changed: Notify,
+    changed: Arc<Notify>,
 }
 
 impl<T> WatchState<T> {
@@ -56,9 +62,18 @@ impl<T> WatchState<T> {
         }
         drop(value);
         if modified {
-            self.changed.notify_waiters();
+            self.wake_receivers();
         }
         modified
+    }
+
+    fn wake_receivers(&self) {
+        if self.receivers.load(Ordering::Relaxed) <= WAKE_DIRECTLY_MAX {
+            self.changed.notify_waiters();
+        } else {
+            let changed = self.changed.clone();
+            in_background(move || changed.notify_waiters());
+        }
     }
 }
 
@@ -78,7 +93,7 @@ impl<T> Sender<T> {
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
-            changed: Notify::new(),
+            changed: Arc::default(),
         }))
     }
 
@@ -98,7 +113,7 @@ impl<T> Clone for Sender<T> {
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.changed.notify_waiters();
+            self.0.wake_receivers();
         }
     }
 }
@@ -216,9 +231,41 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::task::{Context, Wake, Waker};
+    use std::thread::{self, ThreadId};
     use std::time::Duration;
 
     use super::*;
+
+    /// Reports the thread that wakes it.
+    struct ReportThread(mpsc::Sender<ThreadId>);
+
+    impl Wake for ReportThread {
+        fn wake(self: Arc<Self>) {
+            self.0.send(thread::current().id()).expect("watched");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_senders_thread_does_not_wake_a_crowd_of_receivers() {
+        for (count, expected) in [(WAKE_DIRECTLY_MAX, WAKE_DIRECTLY_MAX), (1_000, 0)] {
+            let (sender, (report, threads)) = (Sender::new(0), mpsc::channel());
+            let waker = Waker::from(Arc::new(ReportThread(report)));
+            let mut receivers: Vec<_> = (0..count).map(|_| sender.subscribe()).collect();
+            let waiting = receivers.iter_mut().map(|one| Box::pin(one.next()));
+            let mut waiting: Vec<_> = waiting.collect();
+            for next in &mut waiting {
+                let polled = next.as_mut().poll(&mut Context::from_waker(&waker));
+                assert!(polled.is_pending());
+            }
+            sender.send(1).expect("watched");
+            let woken_by = (0..count).map(|_| threads.recv_timeout(Duration::from_secs(30)));
+            let woken_by = woken_by.map(|id| id.expect("every receiver is woken"));
+            let directly = woken_by.filter(|id| *id == thread::current().id());
+            assert_eq!(directly.count(), expected);
+        }
+    }
 
     #[tokio::test]
     async fn each_change_is_seen_once_even_after_the_last_sender_is_dropped() {

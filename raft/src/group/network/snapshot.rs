@@ -4,6 +4,7 @@
 //! failed to install the snapshot. A damaged file is quarantined: it is renamed, so that it is not
 //! used again.
 
+use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::RaftConnection;
 use crate::group::messages::{SnapshotChunk, SnapshotInstall};
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::MessageKind;
-use crate::runtime::{blocking, capacity};
+use crate::runtime::{blocking, capacity, in_background};
 use crate::snapshot::SnapshotFile;
 
 /// Size of a chunk in KiB. The next chunk is sent after the previous one is acknowledged.
@@ -27,6 +28,26 @@ const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of the installation, during which the follower reads the whole snapshot.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// A snapshot file that is being sent. Newer snapshots may replace it meanwhile. Closing it then
+/// frees its disk space, which is too slow for Raft's thread.
+struct OutgoingFile(Option<File>);
+
+impl OutgoingFile {
+    fn read_chunk(&self, bytes_max: u64) -> std::io::Result<Vec<u8>> {
+        let file = self.0.as_ref().expect("only `drop` takes the file");
+        let mut bytes = Vec::new();
+        file.take(bytes_max).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+impl Drop for OutgoingFile {
+    fn drop(&mut self) {
+        let file = self.0.take();
+        in_background(|| drop(file));
+    }
+}
 
 impl RaftConnection {
     /// Sends a snapshot file one chunk at a time, then requests its installation.
@@ -39,18 +60,14 @@ impl RaftConnection {
         let broken = |error: std::io::Error| StreamingError::from(NetworkError::new(&error));
         let opened = blocking(move || SnapshotReader::open_for_sending(&path)).await;
         let (file, bytes) = opened.and_then(|opened| opened).map_err(broken)?;
-        let file = Arc::new(file);
+        let file = Arc::new(OutgoingFile(Some(file)));
         let index = snapshot.snapshot.index;
         let chunk_bytes = (capacity(SNAPSHOT_CHUNK_KIB) << 10) as u64;
         let mut offset = 0;
         loop {
             let chunk_bytes = (bytes - offset).min(chunk_bytes);
             let reading = file.clone();
-            let read = blocking(move || -> std::io::Result<Vec<u8>> {
-                let mut bytes = Vec::new();
-                (&*reading).take(chunk_bytes).read_to_end(&mut bytes)?;
-                Ok(bytes)
-            });
+            let read = blocking(move || reading.read_chunk(chunk_bytes));
             let bytes = match read.await.and_then(|read| read) {
                 Ok(bytes) => bytes,
                 Err(error) => {
