@@ -7,9 +7,8 @@
 //!   the node stops. Each request checks its own token, so revocation does not wait for a visit.
 //! - An iteration handles a bounded number of events, messages and timeout checks.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
@@ -21,7 +20,6 @@ use mio::{Events, Interest, Poll, Token};
 use super::connection::{Connection, NextAction};
 use super::http::HeaderCache;
 use super::inbox::{Inbox, Message, NewConnection};
-use super::slab::Slab;
 use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::stream::ClientStream;
 use crate::frontend::{Phase, ServerContext};
@@ -47,16 +45,16 @@ pub(super) struct EventLoop<'a> {
     context: &'a Arc<ServerContext>,
     poll: &'a mut Poll,
     inbox: &'a Arc<Inbox>,
-    /// The connections are boxed, so that free slots are small.
-    connections: Slab<Box<Connection<'a>>>,
+    /// A tree, because a hash table would pause the thread each time it doubles.
+    connections: BTreeMap<Token, Box<Connection<'a>>>,
     /// The connections to process in this iteration.
     ready: Vec<Token>,
     /// The connections that were processed since the last timeout check, or that have a deadline.
     watched: VecDeque<Token>,
     /// How many connections at the front of `watched` are still to be checked in this tick.
     checks_due: usize,
-    /// The slots that a check of all connections has not reached yet.
-    sweep: Range<usize>,
+    /// Where a check of all connections continues. `None` unless such a check is running.
+    full_check_from: Option<Token>,
     /// Whether the node was stopping at the last timeout check.
     is_stopping: bool,
     /// The generation of the authentication tokens at the last timeout check.
@@ -78,11 +76,11 @@ impl<'a> EventLoop<'a> {
             context,
             poll,
             inbox,
-            connections: Slab::new(),
+            connections: BTreeMap::new(),
             ready: Vec::new(),
             watched: VecDeque::new(),
             checks_due: 0,
-            sweep: 0..0,
+            full_check_from: None,
             is_stopping: false,
             token_generation: context.auth.token_generation(),
             redis_master: None,
@@ -134,7 +132,7 @@ impl<'a> EventLoop<'a> {
     fn deliver(&mut self, results: SubmissionResults) {
         for (reply_to, result) in results {
             let token = Token(reply_to.connection);
-            if let Some(connection) = self.connections.get_mut(token) {
+            if let Some(connection) = self.connections.get_mut(&token) {
                 connection.pipeline.on_result(reply_to.sequence, result);
                 if !std::mem::replace(&mut connection.is_ready, true) {
                     self.ready.push(token);
@@ -144,7 +142,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn register(&mut self, new_connection: NewConnection) {
-        let token = self.connections.next_token(self.inbox.next_serial());
+        let token = self.inbox.next_token();
         let mut connection = Connection::new(self.context, token, new_connection, self.inbox);
         let interests = Interest::READABLE | Interest::WRITABLE;
         let registry = self.poll.registry();
@@ -161,7 +159,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn on_event(&mut self, event: &Event) {
-        if let Some(connection) = self.connections.get_mut(event.token()) {
+        if let Some(connection) = self.connections.get_mut(&event.token()) {
             if event.is_readable() || event.is_read_closed() {
                 connection.on_readable(event.is_read_closed());
             }
@@ -171,7 +169,7 @@ impl<'a> EventLoop<'a> {
 
     /// Adds the connection to the ready list.
     fn on_ready(&mut self, token: Token) {
-        let connection = self.connections.get_mut(token);
+        let connection = self.connections.get_mut(&token);
         if connection.is_some_and(|connection| !std::mem::replace(&mut connection.is_ready, true)) {
             self.ready.push(token);
         }
@@ -189,24 +187,26 @@ impl<'a> EventLoop<'a> {
         let is_stopping = *self.context.phase.borrow() > Phase::Serving;
         let starts_to_stop = std::mem::replace(&mut self.is_stopping, is_stopping) != is_stopping;
         if were_reloaded || has_new_master || starts_to_stop {
-            self.sweep = 0..self.connections.capacity();
+            self.full_check_from = Some(Token(0));
         }
         self.checks_due = self.watched.len();
     }
 
     fn has_checks(&self) -> bool {
-        self.checks_due > 0 || !self.sweep.is_empty()
+        self.checks_due > 0 || self.full_check_from.is_some()
     }
 
     /// Checks the timeouts of the next [`CHECKS_MAX`] connections that are due.
     fn check_timeouts(&mut self) {
-        for slot in self.sweep.by_ref().take(CHECKS_MAX) {
-            if let Some((token, connection)) = self.connections.entry_at(slot)
-                && !std::mem::replace(&mut connection.is_watched, true)
-            {
-                self.watched.push_front(token);
-                self.checks_due += 1;
+        if let Some(from) = self.full_check_from {
+            let mut rest = self.connections.range_mut(from..);
+            for (token, connection) in rest.by_ref().take(CHECKS_MAX) {
+                if !std::mem::replace(&mut connection.is_watched, true) {
+                    self.watched.push_front(*token);
+                    self.checks_due += 1;
+                }
             }
+            self.full_check_from = rest.next().map(|(token, _)| *token);
         }
         let (now, checks) = (Instant::now(), self.checks_due.min(CHECKS_MAX));
         self.checks_due -= checks;
@@ -217,7 +217,7 @@ impl<'a> EventLoop<'a> {
         }
         for _ in 0..checks {
             let token = self.watched.pop_front().expect("due checks are queued");
-            let Some(connection) = self.connections.get_mut(token) else {
+            let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
             let has_changed = connection.check_timeouts(now, self.redis_master.as_ref());
@@ -236,7 +236,7 @@ impl<'a> EventLoop<'a> {
         let ready = std::mem::take(&mut self.ready);
         self.submission.begin(Instant::now());
         for token in &ready {
-            if let Some(connection) = self.connections.get_mut(*token) {
+            if let Some(connection) = self.connections.get_mut(token) {
                 connection.read_requests(&mut self.submission, buffer);
             }
             if self.submission.is_full() {
@@ -247,7 +247,7 @@ impl<'a> EventLoop<'a> {
         self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
-            let Some(connection) = self.connections.get_mut(token) else {
+            let Some(connection) = self.connections.get_mut(&token) else {
                 continue;
             };
             connection.is_ready = false;
@@ -287,7 +287,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn remove(&mut self, token: Token) -> Option<(ClientStream, ClientInfo)> {
-        let (mut stream, client) = self.connections.remove(token)?.into_parts();
+        let (mut stream, client) = self.connections.remove(&token)?.into_parts();
         self.inbox.connections.fetch_sub(1, Ordering::Relaxed);
         if let Err(error) = self.poll.registry().deregister(&mut stream.socket) {
             tracing::warn!(%error, "cannot deregister a connection from the fast path; closing it");

@@ -68,10 +68,10 @@ impl Inbox {
         }))
     }
 
-    /// The serial number for a new connection's token. The count continues after a panic of the
-    /// event loop, because results for the lost connections may still arrive.
-    pub(super) fn next_serial(&self) -> usize {
-        self.tokens_issued.fetch_add(1, Ordering::Relaxed)
+    /// A token for a new connection. Tokens are never reused, so a late result cannot reach the
+    /// wrong connection.
+    pub(super) fn next_token(&self) -> Token {
+        Token(self.tokens_issued.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Assigns a connection to the thread.

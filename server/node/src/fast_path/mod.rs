@@ -22,7 +22,6 @@ mod http_request;
 mod inbox;
 mod parsed;
 mod redis;
-mod slab;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
