@@ -35,6 +35,10 @@ const SCAN_PAUSE_FACTOR: u32 = 19;
 /// pause.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// The pause between two chunks of an update. An update blocks the feed's readers, and without a
+/// pause, the scanner would take the lock again before they wake up.
+const CHUNK_PAUSE: Duration = Duration::from_millis(1);
+
 /// How often an idle subscriber gets a heartbeat. Proxies close connections that are silent for a
 /// minute.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
@@ -185,27 +189,41 @@ async fn scan_loop(context: &ServerContext) {
             let now = context.service.now();
             let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
             let (changes, closed) = known.scan(states, state_of);
-            // Update the feed in chunks, because each update blocks the readers.
+            let feed = &context.event_feed;
             for part in changes.chunks(MESSAGES_MAX) {
-                let add =
-                    |feed: &mut EventFeed| part.iter().for_each(|change| feed.add(change, now));
-                context.event_feed.send_modify(add);
+                feed.send_modify(|feed| part.iter().for_each(|change| feed.add(change, now)));
+                pause_if_full(part).await;
             }
-            let (mut closed, mut has_more) = (closed.chunks(MESSAGES_MAX), true);
-            while has_more {
-                context.event_feed.send_if_modified(|feed| {
-                    feed.close(closed.next().unwrap_or_default(), started_at);
-                    has_more = feed.expire(started_at) || closed.len() > 0;
-                    false
-                });
+            for part in closed.chunks(MESSAGES_MAX) {
+                modify_silently(feed, |feed| feed.close(part, started_at));
+                pause_if_full(part).await;
             }
-            context
-                .event_feed
-                .borrow()
-                .scanned_at
-                .send_replace(started_at);
+            while modify_silently(feed, |feed| feed.expire(started_at)) {
+                sleep(CHUNK_PAUSE).await;
+            }
+            feed.borrow().scanned_at.send_replace(started_at);
         }
         let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
         sleep(SCAN_INTERVAL.max(pause)).await;
     }
+}
+
+/// Pauses after a chunk that another may follow.
+async fn pause_if_full<T>(chunk: &[T]) {
+    if chunk.len() == MESSAGES_MAX {
+        sleep(CHUNK_PAUSE).await;
+    }
+}
+
+/// Changes the feed without waking the subscribers.
+fn modify_silently<T: Default>(
+    feed: &watch::Sender<EventFeed>,
+    modify: impl FnOnce(&mut EventFeed) -> T,
+) -> T {
+    let mut result = T::default();
+    feed.send_if_modified(|feed| {
+        result = modify(feed);
+        false
+    });
+    result
 }
