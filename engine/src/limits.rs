@@ -87,8 +87,8 @@ pub const PURGE_SCAN_BUDGET: usize = 2048;
 
 /// A limit period can be set only while the promotion has at most this many orders. Setting it
 /// indexes the orders by time, which stalls every replica. This bound also applies to a change that
-/// recounts waiting orders. It applies to a new IPv6 prefix too, unless the shard tracks at most
-/// this many IP addresses.
+/// recounts waiting orders. A new IPv6 prefix is refused only if the promotion's orders and the
+/// shard's IP addresses both exceed it.
 pub const ORDERS_INDEXED_MAX: usize = 100_000;
 
 /// Orders that one `FindHolders` command scans. This delays other commands by a few hundred
@@ -101,8 +101,8 @@ pub const HOLDERS_MAX: usize = 1_024;
 /// Orders that one search command scans. This delays grabs by about a hundred microseconds.
 pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 
-/// Open promotions that one command examines to list those in a state. This delays grabs by about
-/// as long as an order search.
+/// The most open promotions that one command scans when it lists promotions by state. The scan
+/// delays grabs about as long as an order search does.
 pub const PROMOTIONS_SCAN_BUDGET: usize = 1_024;
 
 /// The most orders that one search command returns.

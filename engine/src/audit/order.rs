@@ -47,7 +47,7 @@ pub struct AuditedItem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedEntry {
     pub order_id: OrderId,
-    /// The promotion of its list, and then its pools.
+    /// The promotion that the order waits for, followed by that promotion's pools.
     pub promotion_ids: Vec<PromotionId>,
     /// The requested quantity before and after the change.
     pub quantity: (u32, u32),

@@ -42,7 +42,8 @@ pub enum MetaRequest {
 /// The response to a meta request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaResponse {
-    /// Success, with the new version or revision, or the assigned number.
+    /// Success. Holds the new configuration version, the new revision of the desired state, or the
+    /// assigned node number.
     Done(u64),
     /// The current version differs from the expected one.
     Conflict(u64),

@@ -14,8 +14,8 @@ use crate::pool::{PoolLink, units_from, units_in};
 use crate::promotion::Promotion;
 use crate::shard::{Shard, ShardMask};
 
-/// If more members of a pool have waiting entries, a grab requires all shards. So many members
-/// occupy a large share of the shards anyway.
+/// If more than this many members of a pool have waiting entries, a grab requires all shards. That
+/// many members occupy a large share of the shards anyway.
 const MEMBERS_ROUTED_MAX: usize = 8;
 
 /// The promotion and its pools, if the command sets pools.

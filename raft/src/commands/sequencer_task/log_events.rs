@@ -1,6 +1,7 @@
 //! Passes the log's events to the sequencer, in order.
 //!
-//! Invariant: Raft keeps running during a snapshot or a reset, whose work grows with the state.
+//! Invariant: Raft keeps running while a snapshot is installed or the shards are reset. That work
+//! grows with the state.
 
 use std::sync::atomic::Ordering;
 

@@ -189,9 +189,8 @@ impl Node {
 }
 
 /// Checks that the lost nodes are not a majority of any group. Otherwise committed entries might
-/// exist only on them. The voters are taken from the longest surviving log. No later membership
-/// change can have been committed: the commit would have needed a survivor, so the change would be
-/// in that survivor's log.
+/// exist only on them. The voters come from the longest surviving log. That log has every committed
+/// membership change, because each commit needed at least one survivor.
 pub(super) fn check_majorities<'a>(
     ends: impl Iterator<Item = &'a GroupEnd>,
     is_lost: impl Fn(&u64) -> bool,

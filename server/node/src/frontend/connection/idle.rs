@@ -29,8 +29,8 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// which would pile up under a long header timeout. It must advance faster than the schedule grows.
 const SWEEP_STEPS: usize = 4;
 
-/// The maximum number of connections that one idle check visits. No connection is accepted
-/// meanwhile.
+/// The maximum number of connections that one idle check visits. The check runs on the thread that
+/// accepts connections.
 const CHECKS_MAX: usize = 1024;
 
 /// All open connections.
