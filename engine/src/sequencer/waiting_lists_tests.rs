@@ -141,6 +141,12 @@ fn change_promotion(sequencer: &mut Sequencer<()>, id: &str, change: PromotionCh
     })
 }
 
+fn idle_batch_at(sequencer: &mut Sequencer<()>, now: u64) {
+    sequencer.begin_batch(DecisionContext::at(UnixMs(now)));
+    sequencer.serve_waiting_lists().unwrap();
+    sequencer.end_batch(true);
+}
+
 fn with_list(pools: &[&str]) -> Terms {
     Terms {
         waiting_list: Some(WaitingList::of(9)),
@@ -234,11 +240,6 @@ fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
 #[test]
 fn after_a_clock_is_set_back_entries_are_served_once_their_pool_starts_again() {
     let sequencer = &mut leader();
-    let idle_batch_at = |sequencer: &mut Sequencer<()>, now| {
-        sequencer.begin_batch(DecisionContext::at(UnixMs(now)));
-        sequencer.serve_waiting_lists().unwrap();
-        sequencer.end_batch(true);
-    };
     idle_batch_at(sequencer, 60_000);
     let starts_at = Some(UnixMs(50_000));
     create(
@@ -352,7 +353,7 @@ fn a_release_does_not_visit_the_other_lists_of_an_ample_pool() {
             let is_strict = number % 2 == 1;
             terms.waiting_list.as_mut().unwrap().strict = is_strict;
             create(sequencer, &size, 2, Terms::default());
-            create(sequencer, &id, 9, terms);
+            create(sequencer, &id, 1_000_000, terms);
             grab(sequencer, &id, &format!("first-{id}"), false);
             grab_units(sequencer, &id, &id, 2, true);
         }
@@ -380,4 +381,58 @@ fn a_pool_that_becomes_ample_when_a_strict_entry_leaves_serves_the_blocked_entry
     assert!(!is_served(sequencer, "cai"));
     cancel(sequencer, "box", "bob");
     assert!(is_served(sequencer, "cai"));
+}
+
+#[test]
+fn a_resumed_ample_pool_serves_more_lists_than_fit_in_one_batch() {
+    let sequencer = &mut leader();
+    let set_stopped = |sequencer: &mut Sequencer<()>, stopped| {
+        reads_of(sequencer, "day".parse().unwrap(), |promotion_id| {
+            Command::StopPromotion {
+                promotion_id,
+                stopped,
+            }
+        })
+    };
+    create(sequencer, "day", 1_000_000, Terms::default());
+    let ids: Vec<_> = (0..1_200).map(|number| format!("seat-{number}")).collect();
+    for id in &ids {
+        create(sequencer, id, 0, with_list(&["day"]));
+        grab(sequencer, id, id, true);
+    }
+    set_stopped(sequencer, true);
+    for id in &ids {
+        add_units(sequencer, id, 1);
+    }
+    set_stopped(sequencer, false);
+    assert!(!ids.iter().all(|id| is_served(sequencer, id)));
+    for _ in 0..3 {
+        idle_batch_at(sequencer, 1_000);
+    }
+    assert!(ids.iter().all(|id| is_served(sequencer, id)));
+}
+
+#[test]
+fn entries_are_served_at_the_start_of_a_pool_that_became_ample_before_it() {
+    let sequencer = &mut leader();
+    idle_batch_at(sequencer, 60_000);
+    let starts_at = Some(UnixMs(50_000));
+    create(
+        sequencer,
+        "hall",
+        1,
+        Terms {
+            starts_at,
+            ..Terms::default()
+        },
+    );
+    create(sequencer, "seat", 0, with_list(&["hall"]));
+    grab(sequencer, "hall", "ann", false);
+    grab(sequencer, "seat", "bob", true);
+    idle_batch_at(sequencer, 10_000);
+    cancel(sequencer, "hall", "ann");
+    add_units(sequencer, "seat", 1);
+    assert!(!is_served(sequencer, "bob"));
+    idle_batch_at(sequencer, 50_000);
+    assert!(is_served(sequencer, "bob"));
 }

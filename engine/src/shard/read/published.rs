@@ -202,15 +202,17 @@ impl Shard {
     /// Notes that a promotion is about to be changed, or was just created.
     pub(crate) fn mark_dirty(&mut self, number: u32) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
-            let promotion = self
-                .waiting
-                .get(number)
-                .and_then(|_| self.promotions.get(number));
-            let strict = promotion.filter(|promotion| promotion.has_strict_list());
+            let kept_max = self.waiting.get(number).and_then(|entries| {
+                let strict = self
+                    .promotions
+                    .get(number)
+                    .filter(|one| one.has_strict_list())?;
+                Some(entries.units.min(strict.counters.remaining))
+            });
             self.dirty.push(Dirty {
                 number,
                 before: self.refusal_basis(number),
-                kept_max: strict.map_or(0, |promotion| promotion.counters.remaining),
+                kept_max: kept_max.unwrap_or(0),
             });
         }
     }

@@ -2,8 +2,9 @@
 //! them a batch must visit. They are found through the candidates in `member_lists`.
 //!
 //! Invariants:
-//! - Members that are sold out or stopped, or whose pools are, are not visited one by one.
-//! - Lists do not compete for an *ample* pool, which has enough units for all their entries.
+//! - Members that are sold out or stopped are not visited. Neither are the members of a queue whose
+//!   pools have no free units.
+//! - An *ample* pool has enough units for all entries, so its stock limits none of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -154,7 +155,8 @@ impl<'a> ShardSet<'a> {
         {
             return Default::default();
         }
-        // A list that was left over stands for all lists behind it, so no pool may be skipped.
+        // Only the next list of each queue was saved. Its pools lead to the others, so no pool may
+        // be skipped.
         let margin = if unfinished.is_empty() {
             let dirty = self.included_shards().flat_map(|(_, shard)| &shard.dirty);
             dirty.map(|dirty| dirty.kept_max).sum()
@@ -173,8 +175,8 @@ impl<'a> ShardSet<'a> {
         remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
     }
 
-    /// The promotions whose changes in this batch may require serving or dismissing an entry. A
-    /// grant or a payment is not such a change, because it takes no units that entries claim.
+    /// The promotions whose changes in this batch may require serving or dismissing an entry. Any
+    /// change of a strict list that keeps units counts, because it may have freed them.
     fn changed_lists(&self, margin: u64, now: UnixMs) -> impl Iterator<Item = ListRef> {
         self.included_shards()
             .flat_map(move |(shard_index, shard)| {

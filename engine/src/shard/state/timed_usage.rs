@@ -86,7 +86,7 @@ impl<B: Ord + Copy> TimedUsage<B> {
 
     /// The units that a buyer was granted at `start` or later.
     ///
-    /// The last query may be long ago, for example on a new leader. So this reads two ranges of
+    /// The cached query may be old, for example on a new leader. So this reads two ranges of
     /// grants in turns: the period, and the time between its old and its new start. The shorter
     /// range gives the result.
     pub(crate) fn units_since(&self, buyer: B, start: UnixMs) -> u64 {
