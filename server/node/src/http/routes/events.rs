@@ -15,12 +15,14 @@ use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::reply::streamed::{Block, STALL_TIMEOUT};
 use qiang_api::request::query::Query;
-use qiang_engine::PromotionId;
+use qiang_engine::{PromotionId, UnixMs};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 
 use crate::frontend::connection::probes::Probes;
-use crate::frontend::event_feed::{EventFeed, LastStates, MESSAGES_MAX, remaining_message};
+use crate::frontend::event_feed::{
+    EventFeed, LastStates, MESSAGES_MAX, StateChange, remaining_message,
+};
 use crate::frontend::{ApiRequest, Phase, ServerContext, wait_past_phase};
 use crate::service::Service;
 
@@ -183,12 +185,9 @@ async fn scan_loop(context: &ServerContext) {
     let mut known = LastStates::default();
     loop {
         let started_at = Instant::now();
-        if context.event_feed.receiver_count() > 0
-            && let Some(states) = context.service.node().promotion_states().await
-        {
-            let now = context.service.now();
-            let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
-            let (changes, closed) = known.scan(states, state_of);
+        let scanned = scan(context, &mut known).await;
+        let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
+        if let Some((changes, closed, now)) = scanned {
             let feed = &context.event_feed;
             for part in changes.chunks(MESSAGES_MAX) {
                 feed.send_modify(|feed| part.iter().for_each(|change| feed.add(change, now)));
@@ -203,12 +202,27 @@ async fn scan_loop(context: &ServerContext) {
             }
             feed.borrow().scanned_at.send_replace(started_at);
         }
-        let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
         sleep(SCAN_INTERVAL.max(pause)).await;
     }
 }
 
-/// Pauses after a chunk that another may follow.
+/// The state changes and the closed promotions since the last scan, and the time of this scan.
+/// `None` if there is no subscriber, or the states are not available.
+async fn scan(
+    context: &ServerContext,
+    known: &mut LastStates,
+) -> Option<(Vec<StateChange>, Vec<PromotionId>, UnixMs)> {
+    if context.event_feed.receiver_count() == 0 {
+        return None;
+    }
+    let states = context.service.node().promotion_states().await?;
+    let now = context.service.now();
+    let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
+    let (changes, closed) = known.scan(states, state_of);
+    Some((changes, closed, now))
+}
+
+/// Pauses after a full chunk, because more may follow.
 async fn pause_if_full<T>(chunk: &[T]) {
     if chunk.len() == MESSAGES_MAX {
         sleep(CHUNK_PAUSE).await;
