@@ -26,7 +26,7 @@ use crate::log::types::{LogId, TypeConfig};
 use crate::node::Node;
 use crate::options::PolicyCell;
 use crate::runtime::{blocking, spawn};
-use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
+use crate::snapshot::{BuildError, SHARDS_AT_ONCE, SNAPSHOTS_KEPT, SnapshotBuilder};
 
 /// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -293,22 +293,25 @@ async fn write_snapshot(
             "no space on the disk: {needed} bytes are needed, but only {free} are free. Enlarge the disk. Until then, a lower flow_retention_ms deletes only the flows that two existing snapshots cover"
         )));
     }
-    let builder = SnapshotBuilder {
-        log: groups
-            .store
-            .log(group)
-            .map_err(|error| fail(error.to_string()))?,
-        snapshots: groups.store.snapshots(group),
-        executor: groups.shards.threads.snapshots.clone(),
-        last_log_id,
-        is_written: false,
+    let log = groups.store.log(group);
+    let log = log.map_err(|error| fail(error.to_string()))?;
+    let (snapshots, threads) = (groups.store.snapshots(group), groups.shards.threads.clone());
+    let build = move |executor| {
+        let builder = SnapshotBuilder {
+            log,
+            snapshots,
+            executor,
+            last_log_id,
+            is_written: false,
+        };
+        builder.build()
     };
     let _copy = match groups.shard_group(group) {
         Some(shards) => Some(shards.memory.wait_for_copy().await),
         None => None,
     };
-    let built = blocking(move || builder.build()).await;
-    built.map_err(BuildError::Write)?
+    let built = blocking(move || threads.at_low_priority(SHARDS_AT_ONCE, build)).await;
+    built.flatten().map_err(BuildError::Write)?
 }
 
 /// Writes a snapshot of everything that the group has applied, and waits for Raft to adopt it.

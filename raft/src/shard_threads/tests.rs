@@ -480,3 +480,33 @@ fn a_job_finishes_while_every_worker_is_stuck_in_another() {
         leader.assert_same_as(&play_sale(Leader::serial(), 3), "without workers");
     });
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn background_threads_have_a_lower_priority_and_leave_their_caller_unchanged() {
+    /// A job that waits for all threads, and collects their nice values.
+    struct Survey(std::sync::Barrier, std::sync::Mutex<Vec<i32>>);
+
+    impl Job for Survey {
+        fn step(&self, _preferred: ShardIndex) -> Step {
+            self.1.lock().unwrap().push(niceness());
+            self.0.wait();
+            Step::Done
+        }
+    }
+
+    fn niceness() -> i32 {
+        rustix::process::getpriority_process(None).unwrap()
+    }
+
+    let (before, threads) = (niceness(), ShardThreads::start(8).unwrap());
+    let survey = Arc::new(Survey(std::sync::Barrier::new(4), Default::default()));
+    let run = |executor: Arc<dyn Executor>| {
+        assert_eq!(executor.threads(), 4);
+        executor.run(survey.clone(), 3);
+    };
+    threads.at_low_priority(4, run).unwrap();
+    let lowered = (before + BACKGROUND_NICENESS).min(19);
+    assert_eq!(*survey.1.lock().unwrap(), [lowered; 4]);
+    assert_eq!(niceness(), before);
+}

@@ -38,7 +38,7 @@ const REPLAY_READ_BYTES: usize = 4 << 20;
 
 /// How many shards are replayed at a time while a snapshot is built. The log is read once for each
 /// such set.
-const SHARDS_AT_ONCE: usize = 4;
+pub const SHARDS_AT_ONCE: usize = 4;
 
 const _: () = assert!((SHARDS as usize).is_multiple_of(SHARDS_AT_ONCE));
 

@@ -206,7 +206,7 @@ section! {
         /// all requests.
         batch_bytes_max: usize = qiang_storage::Options::default().batch_bytes_max,
         /// The number of log entries after which the next snapshot is built, unless the log's
-        /// growth in bytes triggers one earlier.
+        /// growth in bytes triggers one earlier. After a large snapshot, more entries are needed.
         snapshot_entries: u64 = 100_000,
         /// The size of the cache for reading old flows from disk.
         block_cache_bytes: usize = qiang_storage::Options::default().block_cache_bytes,
