@@ -2,6 +2,7 @@
 //! snapshots must equal those of one thread that decides one command at a time.
 
 use std::net::Ipv4Addr;
+use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -460,7 +461,7 @@ fn only_the_shards_that_work_have_decisions_and_busy_time() {
 #[test]
 fn a_job_finishes_while_every_worker_is_stuck_in_another() {
     /// A job that blocks every thread that runs it, until the barrier has been passed twice.
-    struct Stuck(std::sync::Barrier);
+    struct Stuck(Barrier);
 
     impl Job for Stuck {
         fn step(&self, _preferred: ShardIndex) -> Step {
@@ -471,7 +472,7 @@ fn a_job_finishes_while_every_worker_is_stuck_in_another() {
     }
 
     let pool = threads(2);
-    let stuck = Arc::new(Stuck(std::sync::Barrier::new(3)));
+    let stuck = Arc::new(Stuck(Barrier::new(3)));
     std::thread::scope(|scope| {
         scope.spawn(|| pool.run(stuck.clone(), 1));
         stuck.0.wait();
@@ -485,7 +486,7 @@ fn a_job_finishes_while_every_worker_is_stuck_in_another() {
 #[cfg(target_os = "linux")]
 fn background_threads_have_a_lower_priority_and_leave_their_caller_unchanged() {
     /// A job that waits for all threads, and collects their nice values.
-    struct Survey(std::sync::Barrier, std::sync::Mutex<Vec<i32>>);
+    struct Survey(Barrier, Mutex<Vec<i32>>);
 
     impl Job for Survey {
         fn step(&self, _preferred: ShardIndex) -> Step {
@@ -500,7 +501,7 @@ fn background_threads_have_a_lower_priority_and_leave_their_caller_unchanged() {
     }
 
     let (before, threads) = (niceness(), ShardThreads::start(8).unwrap());
-    let survey = Arc::new(Survey(std::sync::Barrier::new(4), Default::default()));
+    let survey = Arc::new(Survey(Barrier::new(4), Mutex::default()));
     let run = |executor: Arc<dyn Executor>| {
         assert_eq!(executor.threads(), 4);
         executor.run(survey.clone(), 3);
