@@ -127,6 +127,8 @@ pub fn replay_start(log: &GroupLog, snapshot: Option<u64>) -> io::Result<u64> {
 }
 
 /// Applies the committed entries of `log` from `from` to `to` inclusive to `state`.
+///
+/// Fails once the store is closed, so that a stopping node does not finish a snapshot or a backup.
 pub fn replay(
     state: &mut ReplayState,
     log: &GroupLog,
@@ -137,6 +139,9 @@ pub fn replay(
     let read_bytes = capacity(REPLAY_READ_BYTES);
     let mut next = from;
     while next <= to {
+        if log.is_closed() {
+            return Err(io::Error::other("the node is stopping"));
+        }
         let values = log
             .read(next, to + 1, read_bytes)
             .map_err(io::Error::other)?;

@@ -27,7 +27,7 @@ const GROUP: GroupId = GroupId(0);
 struct LogWithSnapshots {
     log: GroupLog,
     snapshots: SnapshotDir,
-    _store: Store,
+    store: Store,
     _dir: TempDir,
 }
 
@@ -37,7 +37,7 @@ impl LogWithSnapshots {
         LogWithSnapshots {
             log: store.log(GROUP).expect("a new log"),
             snapshots: store.snapshots(GROUP),
-            _store: store,
+            store,
             _dir: dir,
         }
     }
@@ -127,6 +127,18 @@ fn a_log_with_deleted_flows_is_replayed_only_on_top_of_a_snapshot() {
     let told = "no intact snapshot covers log index 4";
     assert!(why.contains(told), "{why}");
     assert!(test_log.snapshots.list().expect("none").is_empty());
+}
+
+#[test]
+fn a_stopping_node_abandons_its_snapshot_and_keeps_the_previous_one() {
+    let test_log = LogWithSnapshots::new();
+    test_log.append(0..10);
+    test_log.committed(9);
+    test_log.build(6).expect("all is there");
+    test_log.store.clone().close();
+    assert_eq!(test_log.build(9), Err("the node is stopping".to_owned()));
+    assert_eq!(test_log.snapshots.list().expect("snapshots").len(), 1);
+    assert_eq!(test_log.promotions(6), 7);
 }
 
 #[test]

@@ -306,6 +306,12 @@ impl GroupLog {
         Ok(())
     }
 
+    /// Whether the store was opened for writing and has been closed since.
+    pub fn is_closed(&self) -> bool {
+        let queue = self.inner.queue.read();
+        !self.inner.read_only && queue.unwrap_or_else(PoisonError::into_inner).is_none()
+    }
+
     /// Whether the writer's queue is at most half full, so that the next few calls will not block.
     pub fn has_queue_capacity(&self) -> bool {
         let queue = self.inner.queue.read();
