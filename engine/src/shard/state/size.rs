@@ -49,7 +49,7 @@ impl Shard {
         let refunds = map_bytes::<Refund>(self.refunds.len());
         let promotions = self.promotions.len() * PROMOTION_BYTES;
         let rare = more_lines + carts + changed + refunds + self.extras_bytes();
-        orders + self.texts.bytes() + buyers + rare + promotions
+        orders + self.texts.bytes() + buyers + rare + promotions + self.erased_pins.bytes()
     }
 
     /// The memory for pools, keys, waiting lists and limits per period.
