@@ -67,5 +67,6 @@ pub const CALL_OFFS: u16 = 15;
 /// order, reading a waiting list in order, and swaps at the paid price.
 pub const LIST_OPTIONS: u16 = 15;
 
-/// Lists of promotions and flows that are read from another node may end at a scan limit.
+/// Lists of promotions, their states and flows that are read from another node may end at a scan
+/// limit.
 pub const SCAN_LIMITS: u16 = 15;

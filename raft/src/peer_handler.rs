@@ -415,12 +415,14 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
             reply(&Ok(node.local_stale_read(&promotion_id)))
         }
         ShardRequest::States => states(node).await,
+        ShardRequest::StatesPage { after } => reply(&Ok(node.local_states_page(after).await)),
         ShardRequest::Timeline { request } => reply(&Ok(node.local_timeline(request).await)),
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
 }
 
-/// The response lists all open promotions, so it is encoded on the blocking pool.
+/// For nodes before protocol 15. The response lists all open promotions, so
+/// it is encoded on the blocking pool.
 async fn states(node: &Node) -> Bytes {
     let states = node.local_states().await;
     let encoded = blocking(move || reply(&Ok(states))).await;

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use qiang_engine::PromotionId;
 use qiang_engine::promotion::{Promotion, PromotionState};
+use qiang_engine::{PromotionId, protocol};
+use serde::de::DeserializeOwned;
 
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
@@ -16,8 +17,15 @@ use crate::runtime::blocking;
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
+/// The most open promotions in a response to another node. That is at most about 256 KiB.
+const PAGE_PROMOTIONS: usize = 4_096;
+
 /// Promotions, each with its state.
 pub type States = Vec<(PromotionId, PromotionState)>;
+
+/// Some states, and the id after which the next page starts. The last page has no such id, and also
+/// lists the recently closed promotions.
+type Page = (States, Option<PromotionId>);
 
 impl Node {
     /// The promotion states from the local replica, or from another node if there is no local
@@ -27,37 +35,70 @@ impl Node {
             return Some(states);
         }
         for node in self.cluster().voters().to_vec() {
-            let response = self.call_node(
-                node,
-                MessageKind::Shard,
-                &ShardRequest::States,
-                REQUEST_TIMEOUT,
-            );
-            if let Ok(Some(states)) = response.await {
+            if let Some(states) = self.remote_states(node).await {
                 return Some(states);
             }
         }
         None
     }
 
+    /// The promotion states from the replica of another node, which sends them in pages.
+    pub async fn remote_states(&self, node: u64) -> Option<States> {
+        if self.protocol_version() < protocol::SCAN_LIMITS {
+            return self.call_for_states(node, ShardRequest::States).await;
+        }
+        let (mut states, mut after) = (States::new(), None);
+        loop {
+            let request = ShardRequest::StatesPage { after };
+            let (page, next): Page = self.call_for_states(node, request).await?;
+            states.extend(page);
+            if next.is_none() {
+                return Some(states);
+            }
+            after = next;
+        }
+    }
+
+    /// `None` if the node does not respond, or has no replica.
+    async fn call_for_states<T: DeserializeOwned>(
+        &self,
+        node: u64,
+        request: ShardRequest,
+    ) -> Option<T> {
+        let response = self.call_node(node, MessageKind::Shard, &request, REQUEST_TIMEOUT);
+        response.await.ok()?
+    }
+
     /// The promotion states from the local replica. `None` if there is no local replica.
     pub(crate) async fn local_states(&self) -> Option<States> {
+        Some(self.read_states(None, usize::MAX).await?.0)
+    }
+
+    /// One page of [`Node::local_states`].
+    pub(crate) async fn local_states_page(&self, after: Option<PromotionId>) -> Option<Page> {
+        self.read_states(after, PAGE_PROMOTIONS).await
+    }
+
+    async fn read_states(&self, after: Option<PromotionId>, open_max: usize) -> Option<Page> {
         if !self.groups().shards.is_alive() {
             return None;
         }
         let (read_view, now) = (self.read_view().clone(), self.now());
-        let inspect = move || {
-            let mut states = States::new();
-            let mut note = |promotion: &Promotion| {
-                let state = promotion.state_with_pools(read_view.pool_remaining(promotion), now);
-                states.push((promotion.id.clone(), state));
+        let read = move || {
+            let state_of = |promotion: Promotion| {
+                let state = promotion.state_with_pools(read_view.pool_remaining(&promotion), now);
+                (promotion.id, state)
             };
-            read_view.for_each_open(&mut note);
-            read_view.for_each_closed_last(note);
-            states
+            let open = read_view.open_after(after).take(open_max);
+            let mut states: States = open.map(state_of).collect();
+            let next = states.get(open_max - 1).map(|(id, _)| id.clone());
+            if next.is_none() {
+                states.extend(read_view.closed_last().map(state_of));
+            }
+            (states, next)
         };
         // Use a blocking thread: a scan of many promotions would delay the sequencer, which may
         // share the current thread.
-        blocking(inspect).await.ok()
+        blocking(read).await.ok()
     }
 }

@@ -3,6 +3,9 @@
 //! reply. It never shows a state that a failover could undo.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::ops::{Bound, Deref};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
@@ -16,19 +19,27 @@ use qiang_engine::{PromotionId, UnixMs};
 /// another node can then still learn that they have closed.
 const CLOSED_LAST_MAX: usize = 1_000;
 
-/// The number of lock stripes in a map. An insertion may have to rehash its stripe, or wait for a
-/// reader to copy the stripe's pointers. Both block the sequencer, so each stripe must be small.
+/// Promotions are hashed into this many buckets, and each bucket is a tree. So the hash table stops
+/// growing early, and the sequencer never waits for a large rehash.
+const BUCKETS: u64 = 4_096;
+
+/// The number of locks for the buckets.
 const STRIPES: usize = 256;
 
-type ById = DashMap<PromotionId, Arc<PublishedPromotion>, FxBuildHasher>;
+/// The most promotions that a scan copies at once, while it holds a lock that the sequencer needs.
+const PAGE_PROMOTIONS: usize = 256;
+
+type ById = BTreeMap<PromotionId, Arc<PublishedPromotion>>;
 type ByClosing = BTreeMap<(UnixMs, PromotionId), Arc<PublishedPromotion>>;
 
 /// The committed counters of all promotions of this node's shards.
 #[derive(Debug, Clone)]
 pub struct ReadView {
-    promotions: Arc<ById>,
+    buckets: Arc<DashMap<u64, ById, FxBuildHasher>>,
+    /// The number of promotions in all buckets.
+    count: Arc<AtomicUsize>,
     /// The promotions that are not closed.
-    open: Arc<ById>,
+    open: Arc<Mutex<ById>>,
     /// The most recently closed promotions.
     closed_last: Arc<Mutex<ByClosing>>,
 }
@@ -43,21 +54,39 @@ pub(crate) fn own_view(published: &PublishedPromotion, attempts: u64) -> Promoti
     }
 }
 
-/// Copies the pointers first, so that `inspect` runs without a lock that the sequencer needs.
-fn visit(promotions: &ById, mut inspect: impl FnMut(&Promotion)) {
-    let mut all = Vec::with_capacity(promotions.len());
-    all.extend(promotions.iter().map(|entry| entry.value().clone()));
-    for published in all {
-        inspect(&published.promotion());
-    }
+fn bucket_of(promotion_id: &PromotionId) -> u64 {
+    FxBuildHasher.hash_one(promotion_id) % BUCKETS
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Iterates over the promotions after an id, in the order of their ids. `lock_tree` is called for
+/// each page, so no lock is held while the caller works.
+fn scan<Guard: Deref<Target = ById>>(
+    after: Option<PromotionId>,
+    lock_tree: impl Fn() -> Option<Guard>,
+) -> impl Iterator<Item = Arc<PublishedPromotion>> {
+    let mut start = Some(after.map_or(Bound::Unbounded, Bound::Excluded));
+    let next_page = move || {
+        let (range, tree) = ((start.take()?, Bound::Unbounded), lock_tree()?);
+        let page = tree.range(range).take(PAGE_PROMOTIONS);
+        let page: Vec<_> = page.map(|(_, published)| published.clone()).collect();
+        let last = page.get(PAGE_PROMOTIONS - 1);
+        start = last.map(|last| Bound::Excluded(last.id().clone()));
+        Some(page)
+    };
+    std::iter::from_fn(next_page).flatten()
 }
 
 impl Default for ReadView {
     fn default() -> Self {
-        let by_id = || ById::with_hasher_and_shard_amount(FxBuildHasher, STRIPES);
+        let buckets = DashMap::with_hasher_and_shard_amount(FxBuildHasher, STRIPES);
         ReadView {
-            promotions: Arc::new(by_id()),
-            open: Arc::new(by_id()),
+            buckets: Arc::new(buckets),
+            count: Arc::default(),
+            open: Arc::default(),
             closed_last: Arc::default(),
         }
     }
@@ -74,19 +103,20 @@ impl ReadView {
 
     /// Removes all promotions, when the shards are reset.
     pub fn clear(&self) {
-        self.promotions.clear();
-        self.open.clear();
-        self.closed_last().clear();
+        self.buckets.clear();
+        self.count.store(0, Ordering::Relaxed);
+        lock(&self.open).clear();
+        lock(&self.closed_last).clear();
     }
 
     /// How many promotions there are, in any state.
     pub fn count(&self) -> usize {
-        self.promotions.len()
+        self.count.load(Ordering::Relaxed)
     }
 
     /// How many promotions are not closed.
     pub fn open_count(&self) -> usize {
-        self.open.len()
+        lock(&self.open).len()
     }
 
     /// A promotion as it was last committed.
@@ -122,40 +152,48 @@ impl ReadView {
         promotion_id: &PromotionId,
         inspect: impl FnOnce(&PublishedPromotion) -> T,
     ) -> Option<T> {
-        let published = self.promotions.get(promotion_id)?;
-        Some(inspect(&published))
+        let bucket = self.buckets.get(&bucket_of(promotion_id))?;
+        Some(inspect(bucket.get(promotion_id)?))
     }
 
     /// Visits every promotion, in no particular order.
-    pub fn for_each(&self, inspect: impl FnMut(&Promotion)) {
-        visit(&self.promotions, inspect);
-    }
-
-    /// Visits the promotions that are not closed. The cost does not depend on the closed ones.
-    pub fn for_each_open(&self, inspect: impl FnMut(&Promotion)) {
-        visit(&self.open, inspect);
-    }
-
-    /// Visits the most recently closed promotions, oldest first.
-    pub(crate) fn for_each_closed_last(&self, mut inspect: impl FnMut(&Promotion)) {
-        let last: Vec<_> = self.closed_last().values().cloned().collect();
-        for published in last {
-            inspect(&published.promotion());
+    pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
+        let numbers: Vec<u64> = self.buckets.iter().map(|bucket| *bucket.key()).collect();
+        for number in numbers {
+            for published in scan(None, || self.buckets.get(&number)) {
+                inspect(&published.promotion());
+            }
         }
+    }
+
+    /// The promotions that are not closed and follow `after`, in the order of their ids. The cost
+    /// does not depend on the closed ones.
+    pub(crate) fn open_after(&self, after: Option<PromotionId>) -> impl Iterator<Item = Promotion> {
+        scan(after, || Some(lock(&self.open))).map(|published| published.promotion())
+    }
+
+    /// The most recently closed promotions, oldest first.
+    pub(crate) fn closed_last(&self) -> impl Iterator<Item = Promotion> {
+        let last: Vec<_> = lock(&self.closed_last).values().cloned().collect();
+        last.into_iter().map(|published| published.promotion())
     }
 
     fn put(&self, published: &Arc<PublishedPromotion>) {
         let id = published.id();
-        let before = self.promotions.insert(id.clone(), published.clone());
-        let mut closed_last = self.closed_last();
+        let mut bucket = self.buckets.entry(bucket_of(id)).or_default();
+        let before = bucket.insert(id.clone(), published.clone());
+        drop(bucket);
+        let added = usize::from(before.is_none());
+        self.count.fetch_add(added, Ordering::Relaxed);
+        let mut closed_last = lock(&self.closed_last);
         if let Some((_, at)) = before.and_then(|before| before.closed()) {
             closed_last.remove(&(at, id.clone()));
         }
         let Some((_, at)) = published.closed() else {
-            self.open.insert(id.clone(), published.clone());
+            lock(&self.open).insert(id.clone(), published.clone());
             return;
         };
-        self.open.remove(id);
+        lock(&self.open).remove(id);
         closed_last.insert((at, id.clone()), published.clone());
         if closed_last.len() > CLOSED_LAST_MAX {
             closed_last.pop_first();
@@ -163,19 +201,19 @@ impl ReadView {
     }
 
     fn take(&self, published: &Arc<PublishedPromotion>) {
-        let taken = self
-            .promotions
-            .remove_if(published.id(), |_, there| Arc::ptr_eq(there, published));
-        let Some((id, _)) = taken else { return };
-        self.open.remove(&id);
+        let id = published.id();
+        let is_current = |there: &_| Arc::ptr_eq(there, published);
+        let bucket = self.buckets.get_mut(&bucket_of(id));
+        let Some(mut bucket) = bucket.filter(|bucket| bucket.get(id).is_some_and(is_current))
+        else {
+            return;
+        };
+        bucket.remove(id);
+        drop(bucket);
+        self.count.fetch_sub(1, Ordering::Relaxed);
+        lock(&self.open).remove(id);
         if let Some((_, at)) = published.closed() {
-            self.closed_last().remove(&(at, id));
+            lock(&self.closed_last).remove(&(at, id.clone()));
         }
-    }
-
-    fn closed_last(&self) -> MutexGuard<'_, ByClosing> {
-        self.closed_last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -95,6 +95,11 @@ pub enum ShardRequest {
     /// Like [`ShardRequest::Flows`], up to the scan limit. The response has the flows, and the
     /// cursor from which to continue if that limit has ended them. Since protocol 15.
     PartialFlows { query: FlowQuery },
+    /// One page of [`ShardRequest::States`]. The response has the states, and the `after` of the
+    /// next page, if there is one. Since protocol 15.
+    StatesPage {
+        after: Option<qiang_engine::PromotionId>,
+    },
 }
 
 /// An entry that a node has committed.

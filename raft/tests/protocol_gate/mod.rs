@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::GrabOptions;
+use qiang_engine::promotion::PromotionState;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Refusal, protocol};
 use qiang_raft::ClusterChange;
@@ -66,6 +67,14 @@ async fn changes_by_a_named_token_succeed_without_an_audit_trail() {
     }
     let trails = cluster.nodes[&1].audit_trails().await.expect("a replica");
     assert_eq!((trails.sales.last_seq(), trails.meta.last_seq()), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promotion_states_are_fetched_without_pages() {
+    let cluster = older_cluster().await;
+    let leader = cluster.nodes[&1].node_id();
+    let states = cluster.nodes[&2].remote_states(leader).await;
+    assert_eq!(states, Some(vec![(promotion("A"), PromotionState::Active)]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

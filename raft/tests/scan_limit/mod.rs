@@ -1,10 +1,10 @@
-//! The scan limit of a filtered read also applies to flows that another node has to serve.
+//! Reads that another node has to serve end at a limit, and are resumed.
 
 use std::time::Duration;
 
 use qiang_engine::command::PromotionChange;
 use qiang_engine::limits::{ID_BYTES_MAX, SKUS_MAX};
-use qiang_engine::promotion::Terms;
+use qiang_engine::promotion::{PromotionState, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, OrderId};
 use qiang_raft::{FlowQuery, ScanLimit};
@@ -70,4 +70,44 @@ async fn a_read_from_another_node_ends_at_the_scan_limit_and_is_resumed() {
     assert_eq!(first.flows, []);
     let rest = read(first.scanned_to.expect("a cursor")).await;
     assert_eq!((rest.flows.len(), rest.scanned_to), (1, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_of_promotion_states_list_each_promotion_once() {
+    // After one has ended, the open promotions fill exactly two pages.
+    const PROMOTIONS: usize = 2 * 4_096 + 1;
+    let cluster = Cluster::electing_after(2_000, 2).await;
+    let (leader, follower) = (&cluster.nodes[&1], &cluster.nodes[&2]);
+    let ids = (0..PROMOTIONS).map(|number| promotion(&format!("P{number:05}")));
+    let ids: Vec<_> = ids.collect();
+    let creates = ids.iter().map(|id| Command::CreatePromotion {
+        promotion_id: id.clone(),
+        quantity: 1,
+        terms: Box::default(),
+    });
+    let promotion_id = ids[0].clone();
+    let end = Command::EndPromotion { promotion_id };
+    let commands: Vec<_> = creates.chain([end]).collect();
+    for part in commands.chunks(256) {
+        let outcomes = leader.execute_in_order(part.to_vec(), deadline()).await;
+        assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    }
+    let open = ids[1..]
+        .iter()
+        .map(|id| (id.clone(), PromotionState::Active));
+    let expected: Vec<_> = open
+        .chain([(ids[0].clone(), PromotionState::Ended)])
+        .collect();
+    let remote = until("the leader sends all pages", async || {
+        let states = follower.remote_states(leader.node_id()).await;
+        states.ok_or_else(|| "a request timed out".to_owned())
+    });
+    assert!(remote.await == expected);
+    assert!(leader.promotion_states().await == Some(expected));
+    let (read_view, mut visited) = (leader.read_view(), Vec::new());
+    read_view.for_each(|promotion| visited.push(promotion.id.clone()));
+    visited.sort();
+    assert!(visited == ids);
+    let counts = (read_view.count(), read_view.open_count());
+    assert_eq!(counts, (PROMOTIONS, PROMOTIONS - 1));
 }
