@@ -8,7 +8,7 @@
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::ShardIndex;
 use crate::key_filter::KnownKeys;
-use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes};
+use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes, network_of};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EarlyRefusal {
@@ -91,7 +91,7 @@ pub fn refuse(
     }
     let per_ip = lower_of(limits.per_ip, grab.caller_limits.per_ip);
     if per_ip.is_some() {
-        let key = if let Some(network) = limits.network_of(grab.ip) {
+        let key = if let Some(network) = network_of(grab.ip, limits.ipv6_prefix) {
             buyers.network(network)
         } else {
             let (ip, bytes) = ip_bytes(grab.ip);

@@ -24,10 +24,13 @@ use crate::limits::{
 };
 use crate::order::Order;
 use crate::routing::shard_of;
-use crate::shard::{ApplyError, Shard, ViewUpdate};
+use crate::shard::{ApplyError, RemovedLimit, Shard, ViewUpdate};
 
 /// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
+
+/// The limits that a change set has removed, each with its shard.
+pub(crate) type RemovedLimits = Vec<(ShardIndex, RemovedLimit)>;
 
 /// The state of all shards, or of a range of them.
 #[derive(Debug)]
@@ -339,6 +342,23 @@ impl Replica {
             for update in updates.into_iter().rev() {
                 self.shard_mut(shard).withdraw(update);
             }
+        }
+    }
+
+    /// Takes the limits that were removed since the last call. Their tables still exist.
+    pub(crate) fn take_removed_limits(&mut self) -> RemovedLimits {
+        let mut removed = RemovedLimits::new();
+        for actor in &mut self.actors {
+            let limits = actor.shard.take_removed_limits();
+            removed.extend(limits.into_iter().map(|limit| (actor.index, limit)));
+        }
+        removed
+    }
+
+    /// Frees the tables of limits whose removal can no longer be reverted.
+    pub(crate) fn free_tables_of(&mut self, removed: RemovedLimits) {
+        for (shard, limit) in removed {
+            self.shard_mut(shard).free_table_of(limit);
         }
     }
 

@@ -113,6 +113,7 @@ impl<R> Sequencer<R> {
             bytes: bytes.clone(),
             changes: std::mem::take(&mut self.batch.changes),
             updates: self.replica.take_updates(),
+            removed_limits: self.replica.take_removed_limits(),
             replies: std::mem::replace(&mut self.batch.replies, next_replies),
         });
         self.actions.push(SequencerAction::Propose {

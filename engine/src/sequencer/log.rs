@@ -105,6 +105,10 @@ impl<R> Sequencer<R> {
     /// Takes the tables and the replicas that are no longer needed. They may be large, so drop
     /// them on another thread.
     pub fn take_discarded(&mut self) -> Discarded {
+        if self.pending.is_empty() && self.batch.is_empty() {
+            let removed = self.replica.take_removed_limits();
+            self.replica.free_tables_of(removed);
+        }
         let mut discarded = std::mem::take(&mut self.discarded);
         discarded.extend(self.replica.shards_mut().flat_map(Shard::take_discarded));
         discarded
@@ -147,6 +151,7 @@ impl<R> Sequencer<R> {
             .pop_front()
             .expect("the caller checked that a change set is pending");
         self.replica.last_change_set = committed.change_set_id;
+        self.replica.free_tables_of(committed.removed_limits);
         self.publish(committed.updates);
         self.actions
             .extend(committed.replies.into_iter().map(DeferredReply::send));

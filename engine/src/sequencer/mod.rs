@@ -34,7 +34,7 @@ use crate::command::{CommandResults, Refusal};
 use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::key_filter::KnownKeys;
-use crate::replica::{Fatal, Replica, Updates};
+use crate::replica::{Fatal, RemovedLimits, Replica, Updates};
 use crate::shard::{DecisionContext, Discarded, ViewUpdate};
 
 /// An action that the caller must perform. Actions must be performed in queue order. `R` is the
@@ -86,6 +86,8 @@ struct Pending<R> {
     changes: usize,
     /// Updates for the promotions that it changed. They are published after the commit.
     updates: Updates,
+    /// The limits that it removed. Their tables are freed after the commit.
+    removed_limits: RemovedLimits,
     replies: Vec<DeferredReply<R>>,
 }
 

@@ -132,16 +132,19 @@ fn erased(orders: u32) -> Answer {
     Answer::Erased(ErasureStep::Orders(orders))
 }
 
-/// Changes a promotion's limits. Returns the work that it took.
-fn set_limits(shard: &mut Shard, id: &str, limits: Limits) -> u64 {
-    let change = Command::ChangePromotion {
+fn change_of_limits(id: &str, limits: Limits) -> Command {
+    Command::ChangePromotion {
         promotion_id: id.parse().unwrap(),
         change: Box::new(PromotionChange {
             limits: Some(limits),
             ..PromotionChange::default()
         }),
-    };
-    count_work(|| execute(shard, &change).unwrap()).1
+    }
+}
+
+/// Changes a promotion's limits. Returns the work that it took.
+fn set_limits(shard: &mut Shard, id: &str, limits: Limits) -> u64 {
+    count_work(|| execute(shard, &change_of_limits(id, limits)).unwrap()).1
 }
 
 fn refusal_of(shard: &mut Shard, grab: Grab) -> Option<Code> {
@@ -388,25 +391,93 @@ fn a_search_and_a_call_off_read_only_the_paid_orders_of_their_promotion() {
     assert!(work < 500, "{work}");
 }
 
-#[test]
-fn the_tables_of_removed_limits_are_left_for_another_thread_to_free() {
-    let mut replayed = shard_with(&["A"]);
+/// A sequencer's shard, whose promotion `A` has many orders, a period and an IPv6 prefix.
+fn live_shard_with_limits() -> Shard {
+    let mut shard = shard_with(&["A"]);
     let limits = Limits {
         per_ip: Some(1),
         ipv6_prefix: Some(64),
         period_ms: Some(60_000),
         ..Limits::default()
     };
-    set_limits(&mut replayed, "A", limits);
-    hold_others(&mut replayed, "A");
-    let mut live = replayed.clone();
-    live.register_keys(&Filters::sized_for([&replayed].into_iter()), ShardIndex(0));
+    set_limits(&mut shard, "A", limits);
+    hold_others(&mut shard, "A");
+    shard.register_keys(&Filters::sized_for([&shard].into_iter()), ShardIndex(0));
+    shard
+}
+
+#[test]
+fn the_tables_of_removed_limits_are_left_for_another_thread_to_free() {
+    let mut live = live_shard_with_limits();
+    let mut replayed = live.clone();
+    replayed.key_filters = None;
     let discarded = [&mut live, &mut replayed].map(|shard| {
         set_limits(shard, "A", Limits::default());
+        for limit in shard.take_removed_limits() {
+            shard.free_table_of(limit);
+        }
         assert_eq!((shard.networks.len(), shard.limit_usage.bytes()), (0, 0));
         shard.take_discarded().len()
     });
     assert_eq!(discarded, [2, 0]);
+}
+
+#[test]
+fn reverting_the_removal_of_limits_reads_no_orders() {
+    let mut shard = live_shard_with_limits();
+    let removal = change_of_limits("A", Limits::default());
+    let decision = ShardSet::new([&shard]).decide(ShardIndex(0), &removal, &context());
+    let Ok(Decision::Records(records)) = decision else {
+        panic!("{decision:?}");
+    };
+    shard.apply(&records[0].1).unwrap();
+    // Filters that are rebuilt meanwhile must still know the networks.
+    let filters = Filters::sized_for([&shard].into_iter());
+    shard.register_keys(&filters, ShardIndex(0));
+    let ((), work) = count_work(|| shard.revert(&records[0].1).unwrap());
+    assert!(work < 500, "{work}");
+    let (buyers, network) = (filters.buyers(ShardIndex(0)), Ipv6Addr::from_bits(7 << 64));
+    assert!(buyers.may_have(buyers.network(network)));
+    let ip = Ipv6Addr::from_bits(network.to_bits() + 1).into();
+    let neighbour = grab("A", "o-1", "alice");
+    let refusal = refusal_of(&mut shard, Grab { ip, ..neighbour });
+    assert_eq!(refusal, Some(Code::IpLimit));
+}
+
+#[test]
+fn an_account_is_found_in_all_its_promotions_after_the_index_was_split() {
+    let mut shard = Shard::new(1);
+    for number in 0..20_000 {
+        let (id, name) = (format!("p-{}", number / 100), format!("other-{number}"));
+        if number % 100 == 0 {
+            create(&mut shard, &id, 101, Terms::default());
+            buy(&mut shard, &id, &id, "alice");
+        }
+        hold(&mut shard, &id, &name, &name);
+    }
+    assert_eq!(erase(&mut shard, "alice"), Ok(erased(200)));
+}
+
+#[test]
+fn a_later_step_of_an_erasure_reads_only_the_promotions_that_it_erases() {
+    let step_with = |promotions, hash_seed| {
+        let mut shard = Shard::new(hash_seed);
+        for number in 0..promotions {
+            let id = format!("p-{number}");
+            create(&mut shard, &id, 1, Terms::default());
+            buy(&mut shard, &id, &id, "alice");
+        }
+        let erase = Command::ErasePin {
+            pin: "alice".parse().unwrap(),
+            is_resumed: true,
+            may_complete: false,
+        };
+        count_work(|| ShardSet::new([&shard]).decide(ShardIndex(0), &erase, &context()))
+    };
+    let (step, work) = step_with(OTHERS, 1);
+    assert_eq!(step_with(4 * OTHERS, 1).1, work);
+    assert!(matches!(step, Ok(Decision::Records(_))));
+    assert_eq!(step_with(OTHERS, 2).0, step, "the hash seed has no effect");
 }
 
 #[test]

@@ -185,7 +185,7 @@ impl Shard {
         self.update_price(number);
         self.attempts_of(number).reset();
         self.watch_refunds(number);
-        self.index_period(number, &Limits::default());
+        self.index_limits(number, &Limits::default());
         self.promotion_index
             .insert(self.hasher.hash(promotion.id.as_bytes()), number);
         self.mark_dirty(number);
@@ -203,6 +203,7 @@ impl Shard {
         self.digest = self.digest.wrapping_sub(both);
         self.promotions.remove(number);
         self.limit_usage.set_period(number, None);
+        self.recount_networks(number, None);
         self.promotion_index
             .remove(self.hasher.hash(promotion_id.as_bytes()), number);
         Ok(())
@@ -313,12 +314,8 @@ impl Shard {
             counters.remaining = remaining.unwrap_or_default();
             remaining.is_some()
         })?;
-        let terms = self.promotion_at(number).terms.clone();
         self.update_price(number);
-        if terms.limits.ipv6_prefix != before.limits.ipv6_prefix {
-            self.recount_networks(number);
-        }
-        self.index_period(number, &before.limits);
+        self.index_limits(number, &before.limits);
         Ok(())
     }
 

@@ -163,21 +163,21 @@ impl Shard {
     /// originally granted to the account and changed later. A slot may appear repeatedly.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
         let chained = |(usage, promotion)| self.chained(usage, promotion, UsageKind::Pin);
-        let current = self.usages_of(pin).into_iter().flat_map(chained);
+        let current = self.usages_of(pin).flat_map(chained);
         current.chain(self.as_granted.slots_of(pin))
     }
 
     /// The slots of the account's open orders, and of a few closed ones.
     fn possibly_open_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let usages = self.usages_of(pin).into_iter();
+        let usages = self.usages_of(pin);
         usages.flat_map(|(usage, promotion)| self.possibly_open(usage, promotion))
     }
 
     /// The account's usage slots, each with the number of its promotion.
-    fn usages_of(&self, pin: &Pin) -> Vec<(u32, u32)> {
+    fn usages_of(&self, pin: &Pin) -> impl Iterator<Item = (u32, u32)> {
         let (hasher, texts, end) = (&self.hasher, &self.texts, self.promotions.end());
-        let usages = || self.pins.entries_of(hasher, texts, pin.as_bytes(), end);
-        self.may_have_pin(pin).then(usages).unwrap_or_default()
+        let usages = || self.pins.entries_of_pin(hasher, texts, pin.as_bytes(), end);
+        self.may_have_pin(pin).then(usages).into_iter().flatten()
     }
 
     /// The original buyer of the order whose first sub-order is at `slot`.

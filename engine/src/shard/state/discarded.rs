@@ -10,10 +10,14 @@ use crate::shard::Shard;
 pub type Discarded = Vec<Arc<dyn Any + Send + Sync>>;
 
 impl Shard {
-    /// Keeps a table until the sequencer collects it. A shard without Bloom filters has no
-    /// sequencer, so it frees the table at once.
+    /// Whether a sequencer owns this shard. Only then does it have Bloom filters.
+    pub(crate) fn has_sequencer(&self) -> bool {
+        self.key_filters.is_some()
+    }
+
+    /// Keeps a table until the sequencer collects it. Without a sequencer, frees it at once.
     pub(crate) fn discard(&mut self, table: Option<impl Any + Send + Sync>) {
-        if let Some(table) = table.filter(|_| self.key_filters.is_some()) {
+        if let Some(table) = table.filter(|_| self.has_sequencer()) {
             self.discarded.push(Arc::new(table));
         }
     }

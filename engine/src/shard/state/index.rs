@@ -1,19 +1,24 @@
 //! A hash index from keys to slot numbers. An entry takes eight bytes, and the keys are stored
 //! elsewhere.
 //!
-//! The index is partitioned by hash. Each partition uses ordered linear probing: it is an array
-//! with gaps, sorted by *tag*, the upper half of the hash. An entry's *home* is its tag, scaled to
-//! the size of the partition. The entry is at its home or to the right of it. So a search scans
-//! right from the home until it meets a gap or a greater tag.
+//! An entry has a *tag*, the upper half of its key's hash. The tag's low bits select a partition.
+//! As the index grows, its partitions are split one after the other (linear hashing). So their size
+//! is bounded, and a request waits at most for a copy of one or two of them.
 //!
-//! An entry contains its tag, so a partition can be resized without reading any key: its entries
-//! are copied in order. A partition grows by 50 % each time, so an entry is copied two to three
-//! times on average. A request waits at most for the resize of one small partition.
+//! Each partition uses ordered linear probing: it is an array with gaps, sorted by tag. An entry's
+//! *home* is its tag, scaled to the size of the partition. The entry is at its home or to the right
+//! of it. So a search scans right from the home until it meets a gap or a greater tag. Copying a
+//! partition keeps that order, and reads no key.
 //!
 //! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
-/// The number of partitions of a large index.
-pub(crate) const PARTITIONS: usize = 256;
+/// The average number of entries per partition at which one more is split. The partition that is
+/// split has up to twice as many. Partitions are merged below a quarter of this average.
+const PARTITION_ENTRIES: usize = 4_096;
+
+/// The most low bits of a tag that select its partition. They allow enough partitions for four
+/// times `ORDERS_MAX` entries.
+pub(super) const PARTITION_BITS: u32 = 16;
 
 /// The typical memory per entry. A partition is between 58 % and 88 % full while it grows.
 pub(crate) const INDEX_BYTES_PER_ENTRY: usize = 12;
@@ -36,7 +41,11 @@ const GAP: u64 = u64::MAX;
 /// An index of slots by the hash of their keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Index {
+    /// Never empty.
     partitions: Vec<Partition>,
+    /// The tag bits that select a partition. Partitions that are not split yet ignore the top one.
+    mask: usize,
+    len: usize,
 }
 
 /// The position at which a missing key would be inserted.
@@ -72,13 +81,9 @@ fn entry_of(hash: u64, slot: u32) -> u64 {
     hash >> 32 << 32 | u64::from(slot)
 }
 
-/// Selects a partition by the lower bits of the hash. Keys are spread unevenly on purpose: the last
-/// partition gets twice as many as the first. So the partitions grow at different times, and a
-/// growing partition can reuse the memory that the last resize freed.
-fn partition_of(hash: u64, partitions: usize) -> usize {
-    let share = hash & 0xffff;
-    let bent = share + ((share * (0x1_0000 - share)) >> 16) / 3;
-    usize::try_from((bent * partitions as u64) >> 16).expect("the partition number fits")
+fn home(tag: u32, homes: usize) -> usize {
+    usize::try_from((u64::from(tag) * homes as u64) >> 32)
+        .expect("the position is below the table size")
 }
 
 /// A prepared search: the key's partition and tag.
@@ -106,10 +111,11 @@ impl Search<'_> {
 }
 
 impl Index {
-    /// An empty index with the given number of partitions, from 1 to [`PARTITIONS`].
-    pub(crate) fn new(partitions: usize) -> Self {
+    pub(crate) fn new() -> Self {
         Index {
-            partitions: vec![Partition::default(); partitions],
+            partitions: vec![Partition::default()],
+            mask: 0,
+            len: 0,
         }
     }
 
@@ -132,21 +138,26 @@ impl Index {
         }
     }
 
-    /// The tag and the slot of each entry in the partition that this hash selects.
+    /// The tag and the slot of each entry in the partition that this hash selects. The tags ascend
+    /// from the hash's own, and then wrap around.
     pub(crate) fn partition(&self, hash: u64) -> impl Iterator<Item = (u32, u32)> {
-        self.search(hash).partition.tags_and_slots()
+        let Search { partition, tag } = self.search(hash);
+        let (Ok(first) | Err(first)) = partition.find(tag, |_| true);
+        let (before, after) = partition.entries.split_at(first);
+        let entries = after.iter().chain(before).filter(|entry| **entry != GAP);
+        entries.map(|entry| (tag_of(*entry), slot_of(*entry)))
     }
 
     /// All slots, in no particular order.
     pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
-        let entries = self.partitions.iter().flat_map(Partition::tags_and_slots);
-        entries.map(|(_, slot)| slot)
+        let entries = self.partitions.iter().flat_map(Partition::entries);
+        entries.map(slot_of)
     }
 
     /// Prepares a search for this hash without reading the partition.
     pub(crate) fn search(&self, hash: u64) -> Search<'_> {
         Search {
-            partition: &self.partitions[partition_of(hash, self.partitions.len())],
+            partition: &self.partitions[self.partition_of(hash)],
             tag: tag_of_hash(hash),
         }
     }
@@ -171,33 +182,95 @@ impl Index {
             "the index must not change between a search and the insertion"
         );
         if partition.used * 8 >= partition.homes * 7 {
-            partition.resize(partition.homes + partition.homes / 2);
+            partition.resize();
             position = partition.position(tag_of_hash(hash));
         }
         partition.insert(position, entry);
+        self.len += 1;
+        let partitions = self.partitions.len();
+        if self.len > partitions * PARTITION_ENTRIES && partitions < 1 << PARTITION_BITS {
+            self.split();
+        }
     }
 
     pub(crate) fn remove(&mut self, hash: u64, slot: u32) {
         let partition = self.partition_mut(hash);
         let position = partition.find(tag_of_hash(hash), |other| other == slot);
         partition.remove(position.expect("every taken slot is in its index"));
+        self.len -= 1;
+        if self.len < (self.partitions.len() - 1) * (PARTITION_ENTRIES / 4) {
+            self.merge();
+        }
     }
 
     fn partition_mut(&mut self, hash: u64) -> &mut Partition {
-        let partitions = self.partitions.len();
-        &mut self.partitions[partition_of(hash, partitions)]
+        let number = self.partition_of(hash);
+        &mut self.partitions[number]
+    }
+
+    fn partition_of(&self, hash: u64) -> usize {
+        let number = tag_of_hash(hash) as usize & self.mask;
+        let exists = number < self.partitions.len();
+        std::hint::select_unpredictable(exists, number, number & (self.mask >> 1))
+    }
+
+    /// Adds a partition. It takes over half of the partition whose number lacks its top bit.
+    #[cold]
+    fn split(&mut self) {
+        let bit = 1 << self.partitions.len().ilog2();
+        let source = self.partitions.len() - bit;
+        let half = |bits: usize| {
+            let entries = self.partitions[source].entries();
+            let entries = entries.filter(move |entry| tag_of(*entry) as usize & bit == bits);
+            Partition::of_sorted(entries.clone().count(), entries)
+        };
+        let (kept, moved) = (half(0), half(bit));
+        self.partitions[source] = kept;
+        self.partitions.push(moved);
+        self.mask |= bit;
+    }
+
+    /// Undoes the last split.
+    #[cold]
+    fn merge(&mut self) {
+        let last = self.partitions.pop().expect("there are several partitions");
+        let count = self.partitions.len();
+        let target = &mut self.partitions[count - (1 << count.ilog2())];
+        let mut entries: Vec<u64> = target.entries().chain(last.entries()).collect();
+        entries.sort_by_key(|entry| tag_of(*entry));
+        *target = Partition::of_sorted(entries.len(), entries.into_iter());
+        self.mask = count.next_power_of_two() - 1;
     }
 }
 
 impl Partition {
-    fn tags_and_slots(&self) -> impl Iterator<Item = (u32, u32)> {
-        let entries = self.entries.iter().filter(|entry| **entry != GAP);
-        entries.map(|entry| (tag_of(*entry), slot_of(*entry)))
+    /// A partition of `used` entries, with room for half as many more. Each entry is as close to
+    /// its home as the sort order allows.
+    fn of_sorted(used: usize, sorted: impl Iterator<Item = u64>) -> Self {
+        let homes = HOMES_MIN.max(used * 12 / 7);
+        let mut entries = vec![GAP; homes + SPILL];
+        let mut free = 0;
+        for entry in sorted {
+            let position = home(tag_of(entry), homes).max(free);
+            if position >= entries.len() {
+                entries.resize(position + SPILL, GAP);
+            }
+            entries[position] = entry;
+            free = position + 1;
+        }
+        Partition {
+            entries: entries.into_boxed_slice(),
+            homes,
+            used,
+        }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = u64> + Clone {
+        self.entries.iter().copied().filter(|entry| *entry != GAP)
     }
 
     fn home(&self, tag: u32) -> usize {
-        usize::try_from((u64::from(tag) * self.homes as u64) >> 32)
-            .expect("the position is below the table size")
+        home(tag, self.homes)
     }
 
     /// Finds the position of the entry that has this tag (the upper half of the hash) and whose
@@ -265,128 +338,15 @@ impl Partition {
         self.entries[position + length] = GAP;
         self.used -= 1;
         if self.homes > HOMES_MIN && self.used * 8 < self.homes {
-            self.resize(self.homes / 4);
+            self.resize();
         }
     }
 
-    /// Changes the nominal size to `homes`. Each entry moves as close to its new home as the sort
-    /// order allows.
-    fn resize(&mut self, homes: usize) {
-        self.homes = HOMES_MIN.max(homes);
-        let mut entries = vec![GAP; self.homes + SPILL];
-        let mut free = 0;
-        for entry in self.entries.iter().filter(|entry| **entry != GAP) {
-            let position = self.home(tag_of(*entry)).max(free);
-            if position >= entries.len() {
-                entries.resize(position + SPILL, GAP);
-            }
-            entries[position] = *entry;
-            free = position + 1;
-        }
-        self.entries = entries.into_boxed_slice();
+    fn resize(&mut self) {
+        *self = Partition::of_sorted(self.used, self.entries());
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Hashes with many collisions in their upper or lower half.
-    fn hash_of(slot: u32) -> u64 {
-        let tag = u64::from(slot % 97) * 0x0400_0000 + u64::from(slot / 500);
-        tag << 32 | u64::from(slot % 3)
-    }
-
-    #[test]
-    fn every_slot_is_found_until_it_is_removed() {
-        let mut index = Index::new(PARTITIONS);
-        let mut slots: Vec<u32> = Vec::new();
-        // Grows to 3,000 slots and shrinks again, removing from the middle.
-        for turn in 0..9_000u32 {
-            if turn < 3_000 || turn % 3 == 0 && turn < 6_000 {
-                index.insert(hash_of(turn), turn);
-                slots.push(turn);
-            } else if let Some(position) = (turn as usize * 31).checked_rem(slots.len()) {
-                let slot = slots.swap_remove(position);
-                index.remove(hash_of(slot), slot);
-                assert_eq!(index.find(hash_of(slot), |other| other == slot), None);
-            }
-            if turn % 100 == 0 {
-                for slot in &slots {
-                    let found = index.find(hash_of(*slot), |other| other == *slot);
-                    assert_eq!(found, Some(*slot), "in turn {turn}");
-                }
-                let used: usize = index
-                    .partitions
-                    .iter()
-                    .map(|partition| partition.used)
-                    .sum();
-                assert_eq!(used, slots.len());
-            }
-        }
-        assert!(slots.len() < 10, "{} are left", slots.len());
-        assert!(
-            index
-                .partitions
-                .iter()
-                .all(|partition| partition.homes <= 80)
-        );
-    }
-
-    #[test]
-    fn entries_pushed_beyond_the_last_place_are_found() {
-        let mut index = Index::new(1);
-        // All hashes point to the last position, and each new entry pushes all earlier ones right.
-        let hash = |slot: u32| u64::from(u32::MAX - slot) << 32;
-        for slot in 0..200 {
-            index.insert(hash(slot), slot);
-            for slot in 0..=slot {
-                assert_eq!(index.find(hash(slot), |other| other == slot), Some(slot));
-            }
-        }
-        for slot in 0..200 {
-            index.remove(hash(slot), slot);
-            assert_eq!(index.find(hash(slot), |_| true), None);
-        }
-    }
-
-    #[test]
-    #[should_panic(expected = "must not change between a search")]
-    fn a_vacancy_is_filled_before_anything_else_is_put_in() {
-        let mut index = Index::new(1);
-        let hash = 7 << 32;
-        let vacancy = index.find_or_vacancy(hash, |_| true);
-        let vacancy = vacancy.expect_err("it is empty");
-        (0..9).for_each(|slot| index.insert(hash, slot));
-        index.fill(vacancy, 9);
-    }
-
-    #[test]
-    fn parts_stay_sorted_and_without_gaps_before_an_entry() {
-        let mut index = Index::new(PARTITIONS);
-        for slot in 0..2_000 {
-            index.insert(hash_of(slot), slot);
-        }
-        for slot in (0..2_000).step_by(3) {
-            index.remove(hash_of(slot), slot);
-        }
-        for partition in &index.partitions {
-            let tags = partition.entries.iter().filter(|entry| **entry != GAP);
-            assert!(tags.clone().map(|entry| tag_of(*entry)).is_sorted());
-            for (position, entry) in partition
-                .entries
-                .iter()
-                .enumerate()
-                .filter(|(_, entry)| **entry != GAP)
-            {
-                let home = partition.home(tag_of(*entry));
-                assert!(
-                    home <= position
-                        && partition.entries[home..position]
-                            .iter()
-                            .all(|entry| *entry != GAP)
-                );
-            }
-        }
-    }
-}
+#[path = "index_tests.rs"]
+mod tests;

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::networks::network_of;
 use super::prefetch::prefetch_keys;
 use crate::ids::{OrderId, Pin, ShardIndex};
 use crate::key_filter::{Filters, Key, KeyFilter};
@@ -99,7 +100,8 @@ impl Shard {
         keys.push(buyers.stored_pin(self.pins.key(&self.texts, first.pin)));
         keys.push(buyers.ip(ip));
         for line in self.lines(slot) {
-            if let Some(network) = self.network_from(line.promotion, ip_of(ip)) {
+            let prefix = self.promotions.derived(line.promotion).ipv6_prefix;
+            if let Some(network) = network_of(ip_of(ip), prefix) {
                 keys.push(buyers.network(network));
             }
         }

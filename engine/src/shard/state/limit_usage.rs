@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::networks::network_of;
 use super::orders::Line;
 use super::timed_usage::{TimedUnits, TimedUsage};
 use crate::ids::UnixMs;
@@ -22,7 +23,7 @@ const WHILE_WAITING: UnixMs = UnixMs(u64::MAX);
 /// A shard's usage for three kinds of limit: per period, per key, and on abandoned orders.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LimitUsage {
-    /// By promotion number, for exactly those promotions that have a period.
+    /// By promotion number, for the promotions that have a period. See also `removed_limits`.
     pub(crate) periods: BTreeMap<u32, PeriodUsage>,
     periods_bytes: usize,
     /// The usage per key, for all promotions. Each promotion salts its key hashes differently.
@@ -33,6 +34,8 @@ pub(crate) struct LimitUsage {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeriodUsage {
+    /// The prefix by which `ips` groups the addresses.
+    ipv6_prefix: Option<u8>,
     /// By the slot of a pin's usage.
     pub(crate) pins: TimedUsage<u32>,
     /// By [counted address](Shard::counted_ip).
@@ -160,7 +163,8 @@ impl Shard {
     }
 
     fn count_in_period(&self, period: &mut PeriodUsage, slot: u32, line: Line, add: bool) {
-        let ip = self.counted_ip(line.promotion, self.ip_of(slot));
+        let ip = self.ip_of(slot);
+        let ip = network_of(ip, period.ipv6_prefix).map_or(ip, IpAddr::V6);
         for grant in self.grants_of(slot, line) {
             period.pins.count(line.pin, grant, add);
             period.ips.count(ip, grant, add);
@@ -189,23 +193,24 @@ impl Shard {
         })
     }
 
-    /// Updates a promotion's period index after the promotion was inserted or its limits changed.
-    /// `before` holds the previous limits.
-    pub(crate) fn index_period(&mut self, number: u32, before: &Limits) {
-        let limits = &self.promotion_at(number).terms.limits;
-        if limits.period_ms.is_none() {
-            let old = self.limit_usage.set_period(number, None);
-            self.discard(old);
-        } else if limits.reindexes_period(before) {
-            let mut period = PeriodUsage::default();
-            for slot in self.promotions.orders(number) {
-                let line = self.line_of(slot, number);
-                if self.counts(line, self.orders.get(slot).state()) {
-                    self.count_in_period(&mut period, slot, line, true);
-                }
-            }
-            let old = self.limit_usage.set_period(number, Some(period));
-            self.discard(old);
+    /// Builds the period index that a promotion's limits need, unless it exists already.
+    pub(crate) fn index_period(&mut self, number: u32) {
+        let ipv6_prefix = self.promotion_at(number).terms.limits.ipv6_prefix;
+        let existing = self.limit_usage.periods.get(&number);
+        if existing.is_some_and(|period| period.ipv6_prefix == ipv6_prefix) {
+            return;
         }
+        let mut period = PeriodUsage {
+            ipv6_prefix,
+            ..PeriodUsage::default()
+        };
+        for slot in self.promotions.orders(number) {
+            let line = self.line_of(slot, number);
+            if self.counts(line, self.orders.get(slot).state()) {
+                self.count_in_period(&mut period, slot, line, true);
+            }
+        }
+        let old = self.limit_usage.set_period(number, Some(period));
+        self.discard(old);
     }
 }

@@ -18,6 +18,7 @@ pub(super) mod original_grants;
 pub(super) mod prefetch;
 pub(super) mod prices;
 pub(super) mod promotions;
+pub(super) mod removed_limits;
 mod size;
 pub(super) mod slab;
 pub(super) mod slot_map;

@@ -1,14 +1,14 @@
 //! Usage per IPv6 network. A promotion with `ipv6_prefix` counts all addresses of a network as one.
 //!
-//! Invariant: only such promotions have entries. A network's units are the sum over all orders from
-//! its addresses that count towards limits.
+//! Invariant: a promotion's entries use the prefix in `Derived::ipv6_prefix`. That is the prefix in
+//! its terms, or one that was just removed (see `removed_limits`). A network's units are the sum
+//! over all orders from its addresses that count towards limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::orders::Line;
 use crate::erasure::known_ip;
-use crate::promotion::Limits;
 use crate::shard::{Shard, ip_bytes, ip_of};
 
 /// Usage by promotion and IPv6 network.
@@ -38,17 +38,15 @@ struct NetworkUsage {
     ips: BTreeSet<u32>,
 }
 
-impl Limits {
-    /// The network of this address, or `None` if the address is counted alone.
-    pub(crate) fn network_of(&self, ip: IpAddr) -> Option<Ipv6Addr> {
-        let prefix = self.ipv6_prefix?;
-        let IpAddr::V6(ip) = known_ip(ip)? else {
-            return None;
-        };
-        let mask = u128::MAX.checked_shl(128 - u32::from(prefix));
-        let is_shorter = prefix < 128;
-        is_shorter.then(|| Ipv6Addr::from_bits(ip.to_bits() & mask.unwrap_or(0)))
-    }
+/// The network of an address, or `None` if the address is counted alone.
+pub(crate) fn network_of(ip: IpAddr, ipv6_prefix: Option<u8>) -> Option<Ipv6Addr> {
+    let prefix = ipv6_prefix?;
+    let IpAddr::V6(ip) = known_ip(ip)? else {
+        return None;
+    };
+    let mask = u128::MAX.checked_shl(128 - u32::from(prefix));
+    let is_shorter = prefix < 128;
+    is_shorter.then(|| Ipv6Addr::from_bits(ip.to_bits() & mask.unwrap_or(0)))
 }
 
 impl Shard {
@@ -61,10 +59,10 @@ impl Shard {
             self.pins.subtract(line.pin, units);
             self.ips.subtract(line.ip, units);
         }
-        let limits = &self.promotions[line.promotion as usize].terms.limits;
-        if limits.ipv6_prefix.is_some() && units > 0 {
+        let prefix = self.promotions.derived(line.promotion).ipv6_prefix;
+        if prefix.is_some() && units > 0 {
             let ip = ip_of(self.ips.key(&self.texts, line.ip));
-            if let Some(network) = limits.network_of(ip) {
+            if let Some(network) = network_of(ip, prefix) {
                 self.count_in_network((line.promotion, network), line.ip, units, add);
             }
         }
@@ -122,9 +120,9 @@ impl Shard {
     }
 
     /// The network of this address under a promotion's limits, or `None` if it is counted alone.
-    pub(crate) fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
+    fn network_from(&self, promotion: u32, ip: IpAddr) -> Option<Ipv6Addr> {
         let limits = &self.promotions[promotion as usize].terms.limits;
-        limits.network_of(ip)
+        network_of(ip, limits.ipv6_prefix)
     }
 
     /// The address that a promotion's limits use for `ip`: its network address, or `ip` itself.
@@ -138,14 +136,17 @@ impl Shard {
         self.ips.entry(&self.hasher, &self.texts, promotion, bytes)
     }
 
-    /// Recounts a promotion's networks after its IPv6 prefix has changed. This reads the
-    /// promotion's orders or the shard's addresses, whichever are fewer. See `ORDERS_INDEXED_MAX`.
-    pub(crate) fn recount_networks(&mut self, promotion: u32) {
+    /// Counts a promotion's networks by another prefix, or by none. This reads the promotion's
+    /// orders or the shard's addresses, whichever are fewer. See `ORDERS_INDEXED_MAX`.
+    pub(crate) fn recount_networks(&mut self, promotion: u32, prefix: Option<u8>) {
+        let counted_by = &mut self.promotions.derived_mut(promotion).ipv6_prefix;
+        if std::mem::replace(counted_by, prefix) == prefix {
+            return;
+        }
         let old = self.networks.by_promotion.remove(&promotion);
         self.networks.len -= old.as_ref().map_or(0, BTreeMap::len);
         self.discard(old);
-        let limits = &self.promotions[promotion as usize].terms.limits;
-        if limits.ipv6_prefix.is_none() {
+        if prefix.is_none() {
             return;
         }
         let entries: BTreeSet<u32> = if self.promotions.order_count(promotion) <= self.ips.len() {
@@ -158,7 +159,7 @@ impl Shard {
                 .collect()
         };
         let usage = |entry| {
-            let network = limits.network_of(ip_of(self.ips.key(&self.texts, entry)))?;
+            let network = network_of(ip_of(self.ips.key(&self.texts, entry)), prefix)?;
             let (units, _) = self.ips.used(Some(entry));
             (units > 0).then_some((network, entry, units))
         };

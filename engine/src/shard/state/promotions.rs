@@ -84,6 +84,8 @@ pub(crate) struct Derived {
     pub(crate) digest: u64,
     /// The number of its current price. See `prices`.
     pub(crate) price: u32,
+    /// The prefix by which its networks are counted. See `networks`.
+    pub(crate) ipv6_prefix: Option<u8>,
     /// Whether the promotion is in `Shard::dirty`.
     pub(crate) is_dirty: bool,
     /// State shared with readers. A clone of the shard also shares it.

@@ -10,19 +10,24 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
-use super::index::{Index, PARTITIONS, Search, Vacancy, tag_of_hash};
+use super::holders::UsageKind;
+use super::index::{Index, PARTITION_BITS, Search, Vacancy, tag_of_hash};
 use super::orders::NONE;
 use super::slab::Slab;
 use super::texts::{TextAddress, Texts};
 
-/// The distance between the tags of one key in consecutive promotions. It is 2³² divided by the
-/// golden ratio, which spreads them evenly over their partition.
-const TAG_STEP: u32 = 0x9e37_79b9;
+/// The distance between the tags of one address in consecutive promotions. It is 2³² divided by the
+/// golden ratio, which spreads them evenly.
+const IP_TAG_STEP: u32 = 0x9e37_79b9;
 
-/// Multiplying by this undoes a multiplication by [`TAG_STEP`].
-const TAG_STEP_INVERSE: u32 = 0x144c_bc89;
+/// The same distance for a pin. It leaves the bits that select a partition unchanged, so all
+/// entries of a pin are in one partition. See [`Usages::entries_of_pin`].
+const PIN_TAG_STEP: u32 = IP_TAG_STEP >> PARTITION_BITS << PARTITION_BITS;
 
-const _: () = assert!(TAG_STEP.wrapping_mul(TAG_STEP_INVERSE) == 1);
+/// Multiplying the high bits of a distance between a pin's tags by this gives the number of steps.
+const PIN_TAG_STEP_INVERSE: u32 = 0x7787;
+
+const _: () = assert!(PIN_TAG_STEP.wrapping_mul(PIN_TAG_STEP_INVERSE) == 1 << PARTITION_BITS);
 
 #[cfg(test)]
 thread_local! {
@@ -52,15 +57,6 @@ impl KeyHasher {
     pub(crate) fn hash_value(&self, key: impl Hash) -> u64 {
         self.0.hash_one(key)
     }
-
-    /// The hash of a key within a promotion. The promotion changes only the tag, so all entries of
-    /// a key are in one partition of the index. See [`Usages::entries_of`].
-    fn hash_in(&self, promotion: u32, bytes: &[u8]) -> u64 {
-        #[cfg(test)]
-        KEY_HASHES.set(KEY_HASHES.get() + 1);
-        let offset = u64::from(promotion.wrapping_mul(TAG_STEP)) << 32;
-        self.hash(bytes).wrapping_add(offset)
-    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -79,14 +75,27 @@ struct Usage {
 pub(crate) struct Usages {
     slots: Slab<Usage>,
     index: Index,
+    tag_step: u32,
 }
 
 impl Usages {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(kind: UsageKind) -> Self {
         Usages {
             slots: Slab::new(),
-            index: Index::new(PARTITIONS),
+            index: Index::new(),
+            tag_step: match kind {
+                UsageKind::Pin => PIN_TAG_STEP,
+                UsageKind::Ip => IP_TAG_STEP,
+            },
         }
+    }
+
+    /// The hash of a key within a promotion.
+    fn hash(&self, hasher: &KeyHasher, promotion: u32, key: &[u8]) -> u64 {
+        #[cfg(test)]
+        KEY_HASHES.set(KEY_HASHES.get() + 1);
+        let offset = u64::from(promotion.wrapping_mul(self.tag_step)) << 32;
+        hasher.hash(key).wrapping_add(offset)
     }
 
     fn find(&self, texts: &Texts, hash: u64, promotion: u32, key: &[u8]) -> Result<u32, Vacancy> {
@@ -104,32 +113,32 @@ impl Usages {
         promotion: u32,
         key: &[u8],
     ) -> Option<u32> {
-        let hash = hasher.hash_in(promotion, key);
+        let hash = self.hash(hasher, promotion, key);
         self.find(texts, hash, promotion, key).ok()
     }
 
-    /// The entries of `key` in all promotions, sorted, each with its promotion. The promotion
-    /// numbers must be below `promotions_end`.
+    /// The entries of a pin in all promotions, each with its promotion. The promotion numbers must
+    /// be below `promotions_end`. The order of the entries does not depend on the hash seed.
     ///
-    /// This scans the tags of one partition. A tag reveals the promotion that its entry would have
-    /// if it belonged to the key. That rules out nearly all other entries without reading them.
-    pub(crate) fn entries_of(
+    /// This scans the tags of one partition. A tag reveals the low bits of the promotion that its
+    /// entry would have if it were the pin's. That rules out most others without reading them.
+    pub(crate) fn entries_of_pin(
         &self,
         hasher: &KeyHasher,
         texts: &Texts,
         key: &[u8],
         promotions_end: usize,
-    ) -> Vec<(u32, u32)> {
-        let hash = hasher.hash_in(0, key);
-        let entries = self.index.partition(hash).filter_map(|(tag, slot)| {
+    ) -> impl Iterator<Item = (u32, u32)> {
+        let hash = self.hash(hasher, 0, key);
+        let may_match = move |tag: u32| {
             let offset = tag.wrapping_sub(tag_of_hash(hash));
-            let promotion = offset.wrapping_mul(TAG_STEP_INVERSE);
-            let is_of_key = (promotion as usize) < promotions_end && self.key(texts, slot) == key;
-            is_of_key.then_some((slot, promotion))
-        });
-        let mut entries: Vec<_> = entries.collect();
-        entries.sort_unstable();
+            let promotion = offset.wrapping_mul(PIN_TAG_STEP_INVERSE) >> PARTITION_BITS;
+            offset.trailing_zeros() >= PARTITION_BITS && (promotion as usize) < promotions_end
+        };
+        let entries = self.index.partition(hash);
         entries
+            .filter(move |&(tag, slot)| may_match(tag) && self.key(texts, slot) == key)
+            .map(|(_, slot)| (slot, self.slots.get(slot).promotion))
     }
 
     /// An entry's units in live orders, and its number of orders that expired unpaid.
@@ -156,7 +165,7 @@ impl Usages {
 
     /// A search for `key`: see [`Index::search`].
     pub(crate) fn search(&self, hasher: &KeyHasher, promotion: u32, key: &[u8]) -> Search<'_> {
-        self.index.search(hasher.hash_in(promotion, key))
+        self.index.search(self.hash(hasher, promotion, key))
     }
 
     /// Increments the reference count of `key`, creating its entry if needed. Returns the entry's
@@ -168,7 +177,7 @@ impl Usages {
         promotion: u32,
         key: &[u8],
     ) -> u32 {
-        let hash = hasher.hash_in(promotion, key);
+        let hash = self.hash(hasher, promotion, key);
         let vacancy = match self.find(texts, hash, promotion, key) {
             Ok(slot) => {
                 self.slots.get_mut(slot).orders += 1;
@@ -196,7 +205,7 @@ impl Usages {
         if usage.orders == 0 {
             assert!(usage.units == 0, "an entry without orders has no units");
             let usage = self.slots.remove(slot);
-            let hash = hasher.hash_in(usage.promotion, texts.get(usage.key));
+            let hash = self.hash(hasher, usage.promotion, texts.get(usage.key));
             self.index.remove(hash, slot);
             texts.remove(usage.key);
         }

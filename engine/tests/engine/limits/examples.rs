@@ -5,8 +5,10 @@ use qiang_engine::command::{Basis, Code, Exchange, Grab, OrderChange};
 use qiang_engine::limits::ORDERS_INDEXED_MAX;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
+use qiang_engine::sequencer::SequencerAction;
+use qiang_engine::shard::Shard;
 use qiang_engine::waiting_list::WaitingList;
-use qiang_engine::{Answer, Command, Refusal};
+use qiang_engine::{Answer, Command, Refusal, Replica};
 
 use super::sale::{self, RETENTION_MS, Sale, card, code, per_card, with_options};
 use crate::support::{DrivenShard, create, grab, pin};
@@ -210,4 +212,45 @@ fn emptying_an_item_before_its_cart_expires_does_not_evade_the_limit() {
     assert_eq!(sale.grab(one("o-2", "alice")), Some(Code::UnpaidLimit));
     (0..32).for_each(|_| sale.wait(RETENTION_MS));
     assert_eq!(sale.grab(one("o-2", "alice")), None, "it was purged");
+}
+
+#[test]
+fn the_table_of_a_limit_is_freed_when_its_removal_is_committed() {
+    let only_prefix = Limits {
+        per_ip: Some(9),
+        ipv6_prefix: Some(64),
+        ..Limits::default()
+    };
+    let both = Limits {
+        period_ms: Some(60_000),
+        ..only_prefix.clone()
+    };
+    let mut sale = sale_of(9, &both);
+    for (order, promotion) in [("o-1", "A"), ("o-2", "C")] {
+        let grab = grab(order, "alice", "2001:db8::1", &[(promotion, 1)]);
+        assert_eq!(sale.grab(grab), None);
+    }
+    let freed = |sale: &mut Sale| sale.sequencer.take_discarded().len();
+    freed(&mut sale);
+    let proposals = [only_prefix, Limits::default()].map(|limits| {
+        match sale.propose(Some(&sale::set_limits("A", limits))).pop() {
+            Some(SequencerAction::Propose { bytes, .. }) => bytes,
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_eq!(freed(&mut sale), 0);
+    // A later batch is always pending, as it is under load.
+    sale.propose(Some(&sale::confirm("o-1")));
+    for bytes in proposals {
+        sale.commit(&bytes);
+        assert_eq!(freed(&mut sale), 1);
+    }
+
+    // A revert restores removed limits, and removes added ones.
+    sale.propose(Some(&sale::set_limits("C", Limits::default())));
+    sale.propose(Some(&sale::set_limits("A", both)));
+    sale.begin_write_session();
+    assert_eq!(freed(&mut sale), 2);
+    let bytes = |replica: &Replica| replica.shards().map(Shard::heap_bytes).sum::<usize>();
+    assert_eq!(bytes(sale.sequencer.replica()), bytes(&sale.follower));
 }

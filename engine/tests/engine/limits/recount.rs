@@ -150,7 +150,23 @@ impl Run {
         Command::ChangeOrder(Box::new(change))
     }
 
+    /// Proposes other limits and a few more batches, and then reverts them all.
+    fn lose_leadership(&mut self) {
+        for _ in 0..2 {
+            let change = sale::set_limits(self.pick(&PROMOTIONS), self.any_limits());
+            for command in [change, self.any_command(), self.any_command()] {
+                self.sale.propose(Some(&command));
+            }
+            self.sale.propose(None);
+        }
+        self.sale.begin_write_session();
+        self.sale.sequencer.take_actions(&mut Vec::new());
+    }
+
     fn step(&mut self) {
+        if self.random.next_u32().is_multiple_of(12) {
+            self.lose_leadership();
+        }
         let commits = !self.random.next_u32().is_multiple_of(6);
         if self.random.next_u32().is_multiple_of(5) {
             self.sale.now += self.pick(&[1, 499, 500, 500, 1_000, 1_000, 8_000]);

@@ -156,6 +156,26 @@ impl Sale {
 
     /// Decides a command, or runs the maintenance. Unless it `commits`, the batch is reverted.
     pub fn batch(&mut self, command: Option<&Command>, commits: bool) -> Option<Outcome> {
+        let mut actions = self.propose(command);
+        for action in &actions {
+            match action {
+                SequencerAction::Propose { bytes, .. } if commits => self.commit(bytes),
+                SequencerAction::Propose { change_set_id, .. } => {
+                    self.sequencer.handle_refused(*change_set_id).unwrap();
+                    self.begin_write_session();
+                }
+                _ => {}
+            }
+        }
+        self.sequencer.take_actions(&mut actions);
+        actions.into_iter().find_map(|action| match action {
+            SequencerAction::Reply { mut outcomes, .. } => outcomes.pop(),
+            _ => None,
+        })
+    }
+
+    /// Decides a command, or runs the maintenance. The batch stays pending.
+    pub fn propose(&mut self, command: Option<&Command>) -> Vec<SequencerAction<()>> {
         let sequencer = &mut self.sequencer;
         sequencer.begin_batch(DecisionContext::at(UnixMs(self.now)));
         if let Some(command) = command {
@@ -176,24 +196,10 @@ impl Sale {
         sequencer.end_batch(true);
         let mut actions = Vec::new();
         sequencer.take_actions(&mut actions);
-        for action in &actions {
-            match action {
-                SequencerAction::Propose { bytes, .. } if commits => self.commit(bytes),
-                SequencerAction::Propose { change_set_id, .. } => {
-                    self.sequencer.handle_refused(*change_set_id).unwrap();
-                    self.begin_write_session();
-                }
-                _ => {}
-            }
-        }
-        self.sequencer.take_actions(&mut actions);
-        actions.into_iter().find_map(|action| match action {
-            SequencerAction::Reply { mut outcomes, .. } => outcomes.pop(),
-            _ => None,
-        })
+        actions
     }
 
-    fn commit(&mut self, bytes: &[u8]) {
+    pub fn commit(&mut self, bytes: &[u8]) {
         self.index += 1;
         self.sequencer.handle_change_set(self.index, bytes).unwrap();
         let change_set = ChangeSet::decode(bytes).unwrap();
@@ -201,7 +207,8 @@ impl Sale {
         applied.unwrap();
     }
 
-    fn begin_write_session(&mut self) {
+    /// Reverts all pending batches.
+    pub fn begin_write_session(&mut self) {
         self.index += 1;
         let began = self.sequencer.handle_blank(self.index, Some(self.index));
         began.unwrap();
