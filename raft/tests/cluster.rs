@@ -219,6 +219,32 @@ impl Cluster {
         assert!(matches!(answer, Ok(Answer::Promotion { .. })), "{answer:?}");
     }
 
+    /// Creates promotions with one unit each. Returns their ids, sorted.
+    async fn create_many(&self, count: usize) -> Vec<PromotionId> {
+        let ids = (0..count).map(|number| promotion(&format!("P{number:05}")));
+        let ids: Vec<_> = ids.collect();
+        for part in ids.chunks(256) {
+            let creates = part.iter().map(|id| Command::CreatePromotion {
+                promotion_id: id.clone(),
+                quantity: 1,
+                terms: Box::default(),
+            });
+            let outcomes = self.nodes[&1].execute_in_order(creates.collect(), deadline());
+            let outcomes = outcomes.await;
+            assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+        }
+        ids
+    }
+
+    /// The first page of promotion states that node 2 gets from node 1.
+    async fn first_states_page(&self) -> (Vec<(PromotionId, PromotionState)>, Option<PromotionId>) {
+        until("node 1 sends a page", async || {
+            let page = self.nodes[&2].remote_states_page(self.nodes[&1].node_id(), None);
+            page.await.ok_or_else(|| "the request timed out".to_owned())
+        })
+        .await
+    }
+
     async fn grab(&self, by: u64, order: &str, id: &str) -> Result<Granted, Refusal> {
         let shard = shard_of(&promotion(id));
         match self.nodes[&by]

@@ -68,6 +68,7 @@ impl<R> Sequencer<R> {
     pub fn handle_blank(&mut self, index: u64, write_session: Option<u64>) -> Result<(), Fatal> {
         self.applied_index = index;
         self.abort_pending()?;
+        self.free_removed_limits();
         self.write_session = write_session;
         self.legacy_orders_from = Some((ShardIndex(0), 0));
         self.seq = 0;
@@ -105,13 +106,19 @@ impl<R> Sequencer<R> {
     /// Takes the tables and the replicas that are no longer needed. They may be large, so drop
     /// them on another thread.
     pub fn take_discarded(&mut self) -> Discarded {
+        self.free_removed_limits();
+        let mut discarded = std::mem::take(&mut self.discarded);
+        discarded.extend(self.replica.shards_mut().flat_map(Shard::take_discarded));
+        discarded
+    }
+
+    /// Frees the tables of limits that a revert or another node's entry has removed. This waits
+    /// until no change can be reverted.
+    fn free_removed_limits(&mut self) {
         if self.pending.is_empty() && self.batch.is_empty() {
             let removed = self.replica.take_removed_limits();
             self.replica.free_tables_of(removed);
         }
-        let mut discarded = std::mem::take(&mut self.discarded);
-        discarded.extend(self.replica.shards_mut().flat_map(Shard::take_discarded));
-        discarded
     }
 
     /// Handles a change set that Raft refused to append, or that the replicas skip. Each change set

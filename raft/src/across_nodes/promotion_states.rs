@@ -17,15 +17,15 @@ use crate::runtime::blocking;
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The most open promotions in a response to another node. That is at most about 256 KiB.
-const PAGE_PROMOTIONS: usize = 4_096;
+/// The most open promotions in a response to another node. They take at most 130 KiB.
+const PAGE_PROMOTIONS: usize = 1_024;
 
 /// Promotions, each with its state.
 pub type States = Vec<(PromotionId, PromotionState)>;
 
 /// Some states, and the id after which the next page starts. The last page has no such id, and also
 /// lists the recently closed promotions.
-type Page = (States, Option<PromotionId>);
+pub type Page = (States, Option<PromotionId>);
 
 impl Node {
     /// The promotion states from the local replica, or from another node if there is no local
@@ -44,19 +44,25 @@ impl Node {
 
     /// The promotion states from the replica of another node, which sends them in pages.
     pub async fn remote_states(&self, node: u64) -> Option<States> {
-        if self.protocol_version() < protocol::SCAN_LIMITS {
-            return self.call_for_states(node, ShardRequest::States).await;
-        }
         let (mut states, mut after) = (States::new(), None);
         loop {
-            let request = ShardRequest::StatesPage { after };
-            let (page, next): Page = self.call_for_states(node, request).await?;
+            let (page, next) = self.remote_states_page(node, after).await?;
             states.extend(page);
             if next.is_none() {
                 return Some(states);
             }
             after = next;
         }
+    }
+
+    /// One page of [`Node::remote_states`]. Older protocols have all states on the first page.
+    pub async fn remote_states_page(&self, node: u64, after: Option<PromotionId>) -> Option<Page> {
+        if self.protocol_version() < protocol::SCAN_LIMITS {
+            let states = self.call_for_states(node, ShardRequest::States).await?;
+            return Some((states, None));
+        }
+        let request = ShardRequest::StatesPage { after };
+        self.call_for_states(node, request).await
     }
 
     /// `None` if the node does not respond, or has no replica.

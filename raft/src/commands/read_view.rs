@@ -101,12 +101,15 @@ impl ReadView {
         });
     }
 
-    /// Removes all promotions, when the shards are reset.
+    /// Removes all promotions, when the shards are reset. No lock is held while they are freed.
     pub fn clear(&self) {
-        self.buckets.clear();
+        for number in self.bucket_numbers() {
+            self.buckets.remove(&number);
+        }
         self.count.store(0, Ordering::Relaxed);
-        lock(&self.open).clear();
         lock(&self.closed_last).clear();
+        let open = std::mem::take(&mut *lock(&self.open));
+        drop(open);
     }
 
     /// How many promotions there are, in any state.
@@ -158,8 +161,7 @@ impl ReadView {
 
     /// Visits every promotion, in no particular order.
     pub fn for_each(&self, mut inspect: impl FnMut(&Promotion)) {
-        let numbers: Vec<u64> = self.buckets.iter().map(|bucket| *bucket.key()).collect();
-        for number in numbers {
+        for number in self.bucket_numbers() {
             for published in scan(None, || self.buckets.get(&number)) {
                 inspect(&published.promotion());
             }
@@ -176,6 +178,10 @@ impl ReadView {
     pub(crate) fn closed_last(&self) -> impl Iterator<Item = Promotion> {
         let last: Vec<_> = lock(&self.closed_last).values().cloned().collect();
         last.into_iter().map(|published| published.promotion())
+    }
+
+    fn bucket_numbers(&self) -> Vec<u64> {
+        self.buckets.iter().map(|bucket| *bucket.key()).collect()
     }
 
     fn put(&self, published: &Arc<PublishedPromotion>) {

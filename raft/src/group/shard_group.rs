@@ -25,7 +25,7 @@ use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::ReplySender;
 use crate::mailbox::{LogEvent, Mailbox};
 use crate::memory::MemoryBudget;
-use crate::runtime::{random_u64, watch};
+use crate::runtime::{in_background, random_u64, watch};
 use crate::shard_threads::ShardThreads;
 
 /// The Raft group of all shards on this node. The shards share one log, one Raft instance and one
@@ -309,7 +309,10 @@ impl ShardGroup {
     fn publish_erased_pins(&self, erased_pins: &ErasedPins) {
         if !self.erased_pins().is_clone_of(erased_pins) {
             let published = self.erased_pins.write();
-            erased_pins.clone_into(&mut published.unwrap_or_else(PoisonError::into_inner));
+            let mut published = published.unwrap_or_else(PoisonError::into_inner);
+            let old = std::mem::replace(&mut *published, erased_pins.clone());
+            // After a reset, this is the last reference to the whole list.
+            in_background(|| drop(old));
         }
     }
 

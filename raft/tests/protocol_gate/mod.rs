@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::GrabOptions;
-use qiang_engine::promotion::PromotionState;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Refusal, protocol};
 use qiang_raft::ClusterChange;
@@ -72,9 +71,9 @@ async fn changes_by_a_named_token_succeed_without_an_audit_trail() {
 #[tokio::test(flavor = "multi_thread")]
 async fn promotion_states_are_fetched_without_pages() {
     let cluster = older_cluster().await;
-    let leader = cluster.nodes[&1].node_id();
-    let states = cluster.nodes[&2].remote_states(leader).await;
-    assert_eq!(states, Some(vec![(promotion("A"), PromotionState::Active)]));
+    cluster.create_many(1_500).await;
+    let (states, next) = cluster.first_states_page().await;
+    assert_eq!((states.len(), next), (1_501, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,23 +75,16 @@ async fn a_read_from_another_node_ends_at_the_scan_limit_and_is_resumed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pages_of_promotion_states_list_each_promotion_once() {
     // After one has ended, the open promotions fill exactly two pages.
-    const PROMOTIONS: usize = 2 * 4_096 + 1;
+    const PROMOTIONS: usize = 2 * 1_024 + 1;
     let cluster = Cluster::electing_after(2_000, 2).await;
     let (leader, follower) = (&cluster.nodes[&1], &cluster.nodes[&2]);
-    let ids = (0..PROMOTIONS).map(|number| promotion(&format!("P{number:05}")));
-    let ids: Vec<_> = ids.collect();
-    let creates = ids.iter().map(|id| Command::CreatePromotion {
-        promotion_id: id.clone(),
-        quantity: 1,
-        terms: Box::default(),
-    });
+    let ids = cluster.create_many(PROMOTIONS).await;
     let promotion_id = ids[0].clone();
     let end = Command::EndPromotion { promotion_id };
-    let commands: Vec<_> = creates.chain([end]).collect();
-    for part in commands.chunks(256) {
-        let outcomes = leader.execute_in_order(part.to_vec(), deadline()).await;
-        assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
-    }
+    let ended = leader.execute(shard_of(&ids[0]), end, deadline()).await;
+    ended.expect("it ends");
+    let (first, next) = cluster.first_states_page().await;
+    assert_eq!((first.len(), next.as_ref()), (1_024, Some(&ids[1_024])));
     let open = ids[1..]
         .iter()
         .map(|id| (id.clone(), PromotionState::Active));

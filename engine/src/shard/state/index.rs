@@ -3,7 +3,8 @@
 //!
 //! An entry has a *tag*, the upper half of its key's hash. The tag's low bits select a partition.
 //! As the index grows, its partitions are split one after the other (linear hashing). So their size
-//! is bounded, and a request waits at most for a copy of one or two of them.
+//! is bounded if the tags are spread evenly (`usage` has the one exception). A request waits at
+//! most for a copy of one or two partitions.
 //!
 //! Each partition uses ordered linear probing: it is an array with gaps, sorted by tag. An entry's
 //! *home* is its tag, scaled to the size of the partition. The entry is at its home or to the right
@@ -12,11 +13,11 @@
 //!
 //! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
-/// The average number of entries per partition at which one more is split. The partition that is
-/// split has up to twice as many. Partitions are merged below a quarter of this average.
+/// When the average partition exceeds this many entries, the next partition is split. It has up to
+/// twice as many. Partitions are merged below a quarter of this average.
 const PARTITION_ENTRIES: usize = 4_096;
 
-/// The most low bits of a tag that select its partition. They allow enough partitions for four
+/// The maximum number of tag bits that select a partition. That is enough partitions for four
 /// times `ORDERS_MAX` entries.
 pub(super) const PARTITION_BITS: u32 = 16;
 
@@ -214,7 +215,8 @@ impl Index {
         std::hint::select_unpredictable(exists, number, number & (self.mask >> 1))
     }
 
-    /// Adds a partition. It takes over half of the partition whose number lacks its top bit.
+    /// Adds a partition, and moves half of its source's entries there. The source has the same
+    /// number with the top bit cleared.
     #[cold]
     fn split(&mut self) {
         let bit = 1 << self.partitions.len().ilog2();

@@ -1,7 +1,7 @@
 //! Usage that only some promotions need: the time of each grant (for `period_ms`), the units per
 //! key, and the abandoned orders per pin.
 //!
-//! Invariant: this usage is derived from the shard's orders and the current terms. An order is
+//! Invariant: this usage is derived from the shard's orders and the promotions' limits. An order is
 //! subtracted from the usage before the order changes, and added again afterwards.
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub(crate) struct PeriodUsage {
     ipv6_prefix: Option<u8>,
     /// By the slot of a pin's usage.
     pub(crate) pins: TimedUsage<u32>,
-    /// By [counted address](Shard::counted_ip).
+    /// By address, or by network if `ipv6_prefix` is set.
     pub(crate) ips: TimedUsage<IpAddr>,
 }
 

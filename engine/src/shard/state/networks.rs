@@ -136,8 +136,8 @@ impl Shard {
         self.ips.entry(&self.hasher, &self.texts, promotion, bytes)
     }
 
-    /// Counts a promotion's networks by another prefix, or by none. This reads the promotion's
-    /// orders or the shard's addresses, whichever are fewer. See `ORDERS_INDEXED_MAX`.
+    /// Counts a promotion's networks by another prefix. `None` frees the table. Counting reads the
+    /// promotion's orders or the shard's addresses, whichever are fewer. See `ORDERS_INDEXED_MAX`.
     pub(crate) fn recount_networks(&mut self, promotion: u32, prefix: Option<u8>) {
         let counted_by = &mut self.promotions.derived_mut(promotion).ipv6_prefix;
         if std::mem::replace(counted_by, prefix) == prefix {

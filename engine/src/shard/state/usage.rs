@@ -15,16 +15,17 @@ use super::index::{Index, PARTITION_BITS, Search, Vacancy, tag_of_hash};
 use super::orders::NONE;
 use super::slab::Slab;
 use super::texts::{TextAddress, Texts};
+use crate::ids::ERASED_PIN;
 
-/// The distance between the tags of one address in consecutive promotions. It is 2³² divided by the
+/// The distance between the tags of one key in consecutive promotions. It is 2³² divided by the
 /// golden ratio, which spreads them evenly.
-const IP_TAG_STEP: u32 = 0x9e37_79b9;
+const SPREAD_TAG_STEP: u32 = 0x9e37_79b9;
 
 /// The same distance for a pin. It leaves the bits that select a partition unchanged, so all
 /// entries of a pin are in one partition. See [`Usages::entries_of_pin`].
-const PIN_TAG_STEP: u32 = IP_TAG_STEP >> PARTITION_BITS << PARTITION_BITS;
+const PIN_TAG_STEP: u32 = SPREAD_TAG_STEP >> PARTITION_BITS << PARTITION_BITS;
 
-/// Multiplying the high bits of a distance between a pin's tags by this gives the number of steps.
+/// The inverse of that step's upper half, modulo 2¹⁶. It converts a tag offset to a promotion.
 const PIN_TAG_STEP_INVERSE: u32 = 0x7787;
 
 const _: () = assert!(PIN_TAG_STEP.wrapping_mul(PIN_TAG_STEP_INVERSE) == 1 << PARTITION_BITS);
@@ -85,7 +86,7 @@ impl Usages {
             index: Index::new(),
             tag_step: match kind {
                 UsageKind::Pin => PIN_TAG_STEP,
-                UsageKind::Ip => IP_TAG_STEP,
+                UsageKind::Ip => SPREAD_TAG_STEP,
             },
         }
     }
@@ -94,7 +95,14 @@ impl Usages {
     fn hash(&self, hasher: &KeyHasher, promotion: u32, key: &[u8]) -> u64 {
         #[cfg(test)]
         KEY_HASHES.set(KEY_HASHES.get() + 1);
-        let offset = u64::from(promotion.wrapping_mul(self.tag_step)) << 32;
+        // The placeholder may be in every promotion, and no erasure searches for it.
+        let is_erased = key == ERASED_PIN.as_bytes();
+        let step = if is_erased {
+            SPREAD_TAG_STEP
+        } else {
+            self.tag_step
+        };
+        let offset = u64::from(promotion.wrapping_mul(step)) << 32;
         hasher.hash(key).wrapping_add(offset)
     }
 
@@ -120,8 +128,8 @@ impl Usages {
     /// The entries of a pin in all promotions, each with its promotion. The promotion numbers must
     /// be below `promotions_end`. The order of the entries does not depend on the hash seed.
     ///
-    /// This scans the tags of one partition. A tag reveals the low bits of the promotion that its
-    /// entry would have if it were the pin's. That rules out most others without reading them.
+    /// This scans the tags of one partition. If an entry belongs to the pin, its tag encodes the
+    /// low bits of its promotion number. Entries with other tags are skipped without being read.
     pub(crate) fn entries_of_pin(
         &self,
         hasher: &KeyHasher,
@@ -254,5 +262,23 @@ impl Usages {
             .map(|slot| (slot, self.slots.get(slot)))
             .filter(|(_, usage)| usage.units > 0)
             .map(|(slot, usage)| (slot, usage.promotion, texts.get(usage.key), usage.units))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_or_the_placeholder_in_many_promotions_fills_no_partition() {
+        for (kind, key) in [(UsageKind::Ip, "10.1"), (UsageKind::Pin, ERASED_PIN)] {
+            let (hasher, mut texts) = (KeyHasher::new(1), Texts::new());
+            let (mut usages, key) = (Usages::new(kind), key.as_bytes());
+            for promotion in 0..30_000 {
+                usages.refer(&hasher, &mut texts, promotion, key);
+            }
+            let entries = usages.index.partition(usages.hash(&hasher, 0, key)).count();
+            assert!(entries < 10_000, "{entries} for {kind:?}");
+        }
     }
 }

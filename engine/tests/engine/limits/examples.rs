@@ -250,6 +250,8 @@ fn the_table_of_a_limit_is_freed_when_its_removal_is_committed() {
     sale.propose(Some(&sale::set_limits("C", Limits::default())));
     sale.propose(Some(&sale::set_limits("A", both)));
     sale.begin_write_session();
+    sale.propose(Some(&sale::confirm("o-2")));
+    sale.begin_write_session();
     assert_eq!(freed(&mut sale), 2);
     let bytes = |replica: &Replica| replica.shards().map(Shard::heap_bytes).sum::<usize>();
     assert_eq!(bytes(sale.sequencer.replica()), bytes(&sale.follower));
