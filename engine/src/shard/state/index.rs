@@ -15,10 +15,10 @@
 
 /// When the average partition exceeds this many entries, the next partition is split. It has up to
 /// twice as many. Partitions are merged below a quarter of this average.
-const PARTITION_ENTRIES: usize = 4_096;
+const PARTITION_ENTRIES: usize = 1_024;
 
-/// The maximum number of tag bits that select a partition. That is enough partitions for four
-/// times `ORDERS_MAX` entries.
+/// The maximum number of tag bits that select a partition. That is enough partitions for
+/// `ORDERS_MAX` entries.
 pub(super) const PARTITION_BITS: u32 = 16;
 
 /// The typical memory per entry. A partition is between 58 % and 88 % full while it grows.
@@ -222,9 +222,8 @@ impl Index {
         let bit = 1 << self.partitions.len().ilog2();
         let source = self.partitions.len() - bit;
         let half = |bits: usize| {
-            let entries = self.partitions[source].entries();
-            let entries = entries.filter(move |entry| tag_of(*entry) as usize & bit == bits);
-            Partition::of_sorted(entries.clone().count(), entries)
+            let is_in_half = |tag| tag as usize & bit == bits;
+            Partition::of_sorted(&self.partitions[source].entries_with(is_in_half))
         };
         let (kept, moved) = (half(0), half(bit));
         self.partitions[source] = kept;
@@ -240,19 +239,20 @@ impl Index {
         let target = &mut self.partitions[count - (1 << count.ilog2())];
         let mut entries: Vec<u64> = target.entries().chain(last.entries()).collect();
         entries.sort_by_key(|entry| tag_of(*entry));
-        *target = Partition::of_sorted(entries.len(), entries.into_iter());
+        *target = Partition::of_sorted(&entries);
         self.mask = count.next_power_of_two() - 1;
     }
 }
 
 impl Partition {
-    /// A partition of `used` entries, with room for half as many more. Each entry is as close to
+    /// A partition of these entries, with room for half as many more. Each entry is as close to
     /// its home as the sort order allows.
-    fn of_sorted(used: usize, sorted: impl Iterator<Item = u64>) -> Self {
+    fn of_sorted(sorted: &[u64]) -> Self {
+        let used = sorted.len();
         let homes = HOMES_MIN.max(used * 12 / 7);
         let mut entries = vec![GAP; homes + SPILL];
         let mut free = 0;
-        for entry in sorted {
+        for &entry in sorted {
             let position = home(tag_of(entry), homes).max(free);
             if position >= entries.len() {
                 entries.resize(position + SPILL, GAP);
@@ -267,8 +267,19 @@ impl Partition {
         }
     }
 
-    fn entries(&self) -> impl Iterator<Item = u64> + Clone {
+    fn entries(&self) -> impl Iterator<Item = u64> {
         self.entries.iter().copied().filter(|entry| *entry != GAP)
+    }
+
+    /// The entries whose tags are wanted. Gaps and tags are random, so this avoids branches.
+    fn entries_with(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<u64> {
+        let (mut wanted, mut count) = (vec![GAP; self.used + 1], 0);
+        for &entry in &self.entries {
+            wanted[count] = entry;
+            count += usize::from(entry != GAP) & usize::from(is_wanted(tag_of(entry)));
+        }
+        wanted.truncate(count);
+        wanted
     }
 
     fn home(&self, tag: u32) -> usize {
@@ -345,7 +356,7 @@ impl Partition {
     }
 
     fn resize(&mut self) {
-        *self = Partition::of_sorted(self.used, self.entries());
+        *self = Partition::of_sorted(&self.entries_with(|_| true));
     }
 }
 

@@ -278,7 +278,7 @@ mod tests {
                 usages.refer(&hasher, &mut texts, promotion, key);
             }
             let entries = usages.index.partition(usages.hash(&hasher, 0, key)).count();
-            assert!(entries < 10_000, "{entries} for {kind:?}");
+            assert!(entries < 2_500, "{entries} for {kind:?}");
         }
     }
 }
