@@ -2,11 +2,6 @@
 
 use std::process::ExitCode;
 
-// The request path allocates and frees small things on many threads; see
-// docs/internals/decisions.md#libraries.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// `git archive` replaces this placeholder with the commit (see .gitattributes).
 const ARCHIVE_COMMIT: &str = "$Format:%H$";
 
