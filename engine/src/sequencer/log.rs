@@ -112,8 +112,8 @@ impl<R> Sequencer<R> {
         discarded
     }
 
-    /// Frees the tables of limits that a revert or another node's entry has removed. This waits
-    /// until no change can be reverted.
+    /// Frees the tables of limits that a revert or another node's entry has removed. Does nothing
+    /// while a change can still be reverted.
     fn free_removed_limits(&mut self) {
         if self.pending.is_empty() && self.batch.is_empty() {
             let removed = self.replica.take_removed_limits();

@@ -311,7 +311,8 @@ impl ShardGroup {
             let published = self.erased_pins.write();
             let mut published = published.unwrap_or_else(PoisonError::into_inner);
             let old = std::mem::replace(&mut *published, erased_pins.clone());
-            // After a reset, this is the last reference to the whole list.
+            drop(published);
+            // If the shards had stopped, this is the last reference to the whole list.
             in_background(|| drop(old));
         }
     }

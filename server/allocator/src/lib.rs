@@ -1,40 +1,49 @@
 //! The global allocator, and a thread that returns its free memory to the kernel.
 //!
-//! mimalloc returns free memory a second after it was freed, on whichever thread allocates next.
-//! After a snapshot, that is a copy of whole shards, and it could stall the sequencer or an event
-//! loop. So a separate thread returns the memory before that second is over.
+//! By default, mimalloc returns all free memory once a second, on any thread that allocates or
+//! frees. After a snapshot, a copy of whole shards is free. Returning it could stall the sequencer
+//! or an event loop, so a separate thread does that.
 
 use std::hint::black_box;
 use std::time::Duration;
 use std::{io, thread};
+
+use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
 
 // The request path allocates and frees small things on many threads; see
 // docs/internals/decisions.md#libraries.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Half of mimalloc's delay, so that the thread is still first if it wakes up late.
-const PURGE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often free memory is returned. This equals mimalloc's default.
+const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the thread that returns free memory to the kernel. It runs until the process exits.
+/// mimalloc's option `purge_delay`, for which the bindings have no constant.
+const PURGE_DELAY_OPTION: mi_option_t = 15;
+
+/// Other threads return free memory only after this delay, so the separate thread is always first.
+const PURGE_DELAY_MS: i32 = 60_000;
+
+/// Starts the thread that returns free memory to the kernel. It runs until the process exits. Call
+/// this before starting other threads.
 ///
 /// # Errors
 /// If the thread cannot be created.
-pub fn start_purge_thread() -> io::Result<()> {
-    let purge = || {
+#[expect(unsafe_code, reason = "the mimalloc crate wraps neither function")]
+pub fn start_returning_memory() -> io::Result<()> {
+    // SAFETY: this only stores an integer, and no other thread reads it yet.
+    unsafe { mi_option_set_default(PURGE_DELAY_OPTION, PURGE_DELAY_MS.into()) };
+    let run = || {
         // mimalloc ignores the calls of a thread that has never allocated.
         drop(black_box(Box::new(0_u8)));
         loop {
-            thread::sleep(PURGE_INTERVAL);
+            thread::sleep(RETURN_INTERVAL);
             // SAFETY: the function takes no pointer, and any thread may call it at any time.
-            #[expect(unsafe_code, reason = "the mimalloc crate does not wrap this function")]
-            unsafe {
-                libmimalloc_sys::mi_collect(true);
-            }
+            unsafe { mi_collect(true) };
         }
     };
-    let builder = thread::Builder::new().name("purge".to_owned());
-    builder.spawn(purge).map(drop)
+    let builder = thread::Builder::new().name("free-memory".to_owned());
+    builder.spawn(run).map(drop)
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -55,10 +64,14 @@ mod tests {
 
     #[test]
     fn free_memory_is_returned_while_no_other_thread_allocates() {
+        // SAFETY: this only reads an integer, and this is the crate's only test.
+        #[expect(unsafe_code, reason = "the mimalloc crate does not wrap it")]
+        let delay_ms = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
+        assert_eq!(delay_ms, 1_000, "the option has another number now");
         let statm = File::open("/proc/self/statm").unwrap();
         let table = black_box(vec![1_u8; 200 << 20]);
         let peak = resident_pages(&statm);
-        start_purge_thread().unwrap();
+        start_returning_memory().unwrap();
         drop(table);
         let deadline = Instant::now() + Duration::from_secs(20);
         while resident_pages(&statm) > peak / 2 {

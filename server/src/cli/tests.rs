@@ -124,6 +124,7 @@ fn commands_mentioned_in_messages_and_docs_exist() {
         "storage",
         "raft",
         "server",
+        "server/allocator",
         "server/api",
         "server/sheets",
         "server/node",

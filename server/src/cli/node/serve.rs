@@ -96,7 +96,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     init_logging(&config);
     raise_file_limit(&mut config);
     disable_huge_pages();
-    qiang_allocator::start_purge_thread()
+    qiang_allocator::start_returning_memory()
         .map_err(|error| Failure::Server(format!("cannot start the threads: {error}")))?;
     let log = runtime("log", 1)?;
     let connections: Vec<Runtime> = (0..config.connection_threads())

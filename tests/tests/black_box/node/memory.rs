@@ -165,3 +165,12 @@ fn the_process_metrics_agree_with_the_system() {
     let needed = metric(&node, "qiang_memory_needed_bytes");
     assert!((1.0..metric(&node, "qiang_memory_budget_bytes")).contains(&needed));
 }
+
+#[test]
+fn a_node_has_a_thread_that_returns_free_memory() {
+    let node = Node::start();
+    let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("the threads");
+    let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
+    let names: Vec<String> = threads.flatten().filter_map(name).collect();
+    assert!(names.contains(&"free-memory\n".to_owned()), "{names:?}");
+}
