@@ -421,8 +421,8 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
     }
 }
 
-/// For nodes before protocol 15. The response lists all open promotions, so
-/// it is encoded on the blocking pool.
+/// For nodes before protocol 15. The response lists all open promotions, so it is encoded on the
+/// blocking pool.
 async fn states(node: &Node) -> Bytes {
     let states = node.local_states().await;
     let encoded = blocking(move || reply(&Ok(states))).await;

@@ -101,7 +101,7 @@ impl ReadView {
         });
     }
 
-    /// Removes all promotions, when the shards are reset. No lock is held while they are freed.
+    /// Removes all promotions, when the shards are reset. Large trees are freed without a lock.
     pub fn clear(&self) {
         for number in self.bucket_numbers() {
             self.buckets.remove(&number);
