@@ -231,11 +231,6 @@ impl Shard {
         }
         self.leave_state(slot, from);
         self.set_order_state(slot, to);
-        if !self.older_chains.is_empty() {
-            for line in lines {
-                self.index_open_order(line.pin, slot);
-            }
-        }
         Ok(())
     }
 
@@ -277,6 +272,7 @@ impl Shard {
             self.count_unpaid(slot, true);
         }
         self.count_for_limits(slot, true);
+        self.index_open_order(slot);
         self.note_unsettled(slot);
         self.note_change_for_revenue(slot);
     }

@@ -5,6 +5,7 @@
 //! found no order that refers to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 
 use smallvec::smallvec;
 
@@ -162,22 +163,24 @@ impl Shard {
     /// The slots of the account's current orders. They are followed by the orders that were
     /// originally granted to the account and changed later. A slot may appear repeatedly.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let chained = |(usage, promotion)| self.chained(usage, promotion, UsageKind::Pin);
-        let current = self.usages_of(pin).flat_map(chained);
+        let with_overflow = |head| once(head).chain(self.pins.overflow_of(head));
+        let chained = |usage| self.chained(usage, self.pins.promotion(usage), UsageKind::Pin);
+        let current = self.heads_of(pin).flat_map(with_overflow).flat_map(chained);
         current.chain(self.as_granted.slots_of(pin))
     }
 
     /// The slots of the account's open orders, and of a few closed ones.
     fn possibly_open_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let usages = self.usages_of(pin);
-        usages.flat_map(|(usage, promotion)| self.possibly_open(usage, promotion))
+        self.heads_of(pin).flat_map(|head| self.possibly_open(head))
     }
 
-    /// The account's usage slots, each with the number of its promotion.
-    fn usages_of(&self, pin: &Pin) -> impl Iterator<Item = (u32, u32)> {
-        let (hasher, texts, end) = (&self.hasher, &self.texts, self.promotions.end());
-        let usages = || self.pins.entries_of_pin(hasher, texts, pin.as_bytes(), end);
-        self.may_have_pin(pin).then(usages).into_iter().flatten()
+    /// The account's usage entries that are heads. See `usage`.
+    fn heads_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+        let heads = || {
+            self.pins
+                .heads_of_pin(&self.hasher, &self.texts, pin.as_bytes())
+        };
+        self.may_have_pin(pin).then(heads).into_iter().flatten()
     }
 
     /// The original buyer of the order whose first sub-order is at `slot`.

@@ -11,9 +11,12 @@
 //! Invariants:
 //! - All orders in a chain have the same promotion and pin or address. No order appears twice.
 //! - Every order is in a chain of its pin, and no such chain is longer than [`CHAIN_SCAN_MAX`].
-//! - Every open order is in its pin's newest chain, or in `older_open_orders`.
+//! - Every open order is in the newest chain of a head (see `usage`), or in `other_open_orders`.
+//!   A closed order is in that set only while it is in such a chain.
 
 use std::iter::{once, successors};
+
+use smallvec::SmallVec;
 
 use super::orders::{Line, NONE};
 use super::usage::Usages;
@@ -95,30 +98,55 @@ impl Shard {
         promotion: u32,
         kind: UsageKind,
     ) -> impl Iterator<Item = u32> {
-        let older =
-            (kind == UsageKind::Pin).then(|| self.older_chains.range((usage, 0)..=(usage, NONE)));
-        let older = older.into_iter().flatten().map(|(_, front)| *front);
-        let fronts = once(self.usages(kind).latest(usage)).chain(older);
+        let older = (kind == UsageKind::Pin).then(|| self.older_fronts(usage));
+        let fronts = once(self.usages(kind).latest(usage)).chain(older.into_iter().flatten());
         let links = fronts.flat_map(move |front| self.links(front, promotion, kind));
         links.filter(|link| !is_end(*link))
     }
 
-    /// All open orders of a pin, and at most one chain of its closed orders.
-    pub(crate) fn possibly_open(&self, usage: u32, promotion: u32) -> impl Iterator<Item = u32> {
-        let newest = self.links(self.pins.latest(usage), promotion, UsageKind::Pin);
-        let older = self.older_open_orders.range((usage, 0)..=(usage, NONE));
-        newest
-            .filter(|link| !is_end(*link))
-            .chain(older.rev().map(|(_, slot)| *slot))
+    /// The fronts of a pin's older chains, newest first.
+    fn older_fronts(&self, usage: u32) -> impl Iterator<Item = u32> {
+        let chains = self.older_chains.range((usage, 0)..=(usage, NONE));
+        chains.map(|(_, front)| *front)
     }
 
-    /// Updates `older_open_orders` for a line whose order may have been closed or reopened.
-    pub(crate) fn index_open_order(&mut self, usage: u32, slot: u32) {
-        if self.orders.get(slot).state().closed_at().is_none() {
-            self.older_open_orders.insert((usage, slot));
-        } else {
-            self.older_open_orders.remove(&(usage, slot));
+    /// All open orders of a head and its overflow entries, and at most one chain of closed orders.
+    pub(crate) fn possibly_open(&self, head: u32) -> impl Iterator<Item = u32> {
+        let promotion = self.pins.promotion(head);
+        let newest = self.links(self.pins.latest(head), promotion, UsageKind::Pin);
+        let others = self
+            .other_open_orders
+            .range([head, 0, 0]..=[head, NONE, NONE]);
+        newest
+            .filter(|link| !is_end(*link))
+            .chain(others.rev().map(|[.., slot]| *slot))
+    }
+
+    /// Updates `other_open_orders` for an order that is new or has a new state.
+    #[inline]
+    pub(crate) fn index_open_order(&mut self, slot: u32) {
+        if self.pins.has_overflow() || !self.older_chains.is_empty() {
+            let usages: SmallVec<[u32; 4]> = self.lines(slot).map(|line| line.pin).collect();
+            for usage in usages {
+                self.index_open_line(usage, slot);
+            }
         }
+    }
+
+    fn index_open_line(&mut self, usage: u32, slot: u32) {
+        let key @ [head, ..] = self.open_order_key(usage, slot);
+        if head == usage && self.older_fronts(usage).next().is_none() {
+            return;
+        }
+        if self.orders.get(slot).state().closed_at().is_none() {
+            self.other_open_orders.insert(key);
+        } else {
+            self.other_open_orders.remove(&key);
+        }
+    }
+
+    fn open_order_key(&self, usage: u32, slot: u32) -> [u32; 3] {
+        [self.pins.head_of(usage), usage, slot]
     }
 
     /// The rest of a chain from `link` on, including its end mark.
@@ -163,6 +191,7 @@ impl Shard {
     pub(crate) fn chain_to_pin(&mut self, slot: u32, promotion: u32) {
         let earlier = self.push_to_pin(slot, self.line_of(slot, promotion));
         self.line_at(slot, promotion).earlier_of_pin = earlier;
+        self.index_open_line(self.line_of(slot, promotion).pin, slot);
     }
 
     /// Makes an order the newest of its line's pin. Returns the link that the line must store.
@@ -184,11 +213,11 @@ impl Shard {
         let front = self.pins.latest(usage);
         let mut links: Vec<u32> = self.links(front, promotion, UsageKind::Pin).collect();
         if let Some(end_mark) = links.pop().filter(|_| links.len() >= CHAIN_SPLIT_ORDERS) {
-            for slot in links {
-                self.index_open_order(usage, slot);
-            }
             self.older_chains.insert((usage, end_mark), front);
             self.pins.set_latest(usage, end_mark - 1);
+            for slot in links {
+                self.index_open_line(usage, slot);
+            }
         }
     }
 
@@ -197,7 +226,8 @@ impl Shard {
         let line = self.line_at(slot, promotion);
         let (usage, earlier) = (line.usage(kind), *line.earlier(kind));
         if kind == UsageKind::Pin {
-            self.older_open_orders.remove(&(usage, slot));
+            self.other_open_orders
+                .remove(&self.open_order_key(usage, slot));
         }
         if kind == UsageKind::Pin
             && let chain = (usage, self.end_mark(earlier, promotion))

@@ -3,8 +3,8 @@
 //!
 //! An entry has a *tag*, the upper half of its key's hash. The tag's low bits select a partition.
 //! As the index grows, its partitions are split one after the other (linear hashing). So their size
-//! is bounded if the tags are spread evenly (`usage` has the one exception). A request waits at
-//! most for a copy of one or two partitions.
+//! is bounded if the tags are spread evenly. A request waits at most for a copy of one or two
+//! partitions.
 //!
 //! Each partition uses ordered linear probing: it is an array with gaps, sorted by tag. An entry's
 //! *home* is its tag, scaled to the size of the partition. The entry is at its home or to the right
@@ -19,7 +19,7 @@ const PARTITION_ENTRIES: usize = 1_024;
 
 /// The maximum number of tag bits that select a partition. That is enough partitions for
 /// `ORDERS_MAX` entries.
-pub(super) const PARTITION_BITS: u32 = 16;
+const PARTITION_BITS: u32 = 16;
 
 /// The typical memory per entry. A partition is between 58 % and 88 % full while it grows.
 pub(crate) const INDEX_BYTES_PER_ENTRY: usize = 12;
@@ -65,7 +65,7 @@ struct Partition {
     used: usize,
 }
 
-pub(super) fn tag_of_hash(hash: u64) -> u32 {
+fn tag_of_hash(hash: u64) -> u32 {
     u32::try_from(hash >> 32).expect("the upper half of 64 bits")
 }
 
@@ -139,14 +139,10 @@ impl Index {
         }
     }
 
-    /// The tag and the slot of each entry in the partition that this hash selects. The tags ascend
-    /// from the hash's own, and then wrap around.
-    pub(crate) fn partition(&self, hash: u64) -> impl Iterator<Item = (u32, u32)> {
-        let Search { partition, tag } = self.search(hash);
-        let (Ok(first) | Err(first)) = partition.find(tag, |_| true);
-        let (before, after) = partition.entries.split_at(first);
-        let entries = after.iter().chain(before).filter(|entry| **entry != GAP);
-        entries.map(|entry| (tag_of(*entry), slot_of(*entry)))
+    #[cfg(test)]
+    pub(crate) fn largest_partition(&self) -> usize {
+        let used = self.partitions.iter().map(|partition| partition.used);
+        used.max().unwrap_or(0)
     }
 
     /// All slots, in no particular order.

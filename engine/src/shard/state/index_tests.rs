@@ -109,7 +109,7 @@ fn no_partition_grows_with_the_index_and_all_are_merged_again() {
     let hash = |slot: u32| hasher.hash(&slot.to_le_bytes());
     let check = |index: &Index, slots: std::ops::Range<u32>| {
         let used = index.partitions.iter().map(|partition| partition.used);
-        assert!(used.clone().all(|used| used < PARTITION_ENTRIES * 9 / 4));
+        assert!(index.largest_partition() < PARTITION_ENTRIES * 9 / 4);
         assert_eq!(
             (used.sum(), index.slots().count()),
             (slots.len(), slots.len())

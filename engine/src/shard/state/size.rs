@@ -40,7 +40,7 @@ impl Shard {
         let buyers = self.pins.bytes() + self.ips.bytes() + self.networks.len() * NETWORK_BYTES;
         let buyers = buyers
             + map_bytes::<(u32, u32)>(self.older_chains.len())
-            + map_bytes::<u32>(self.older_open_orders.len());
+            + entries_bytes::<[u32; 3]>(self.other_open_orders.len());
         // Each of these map entries owns a list, which is assumed to be short.
         let more_lines = map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len());
         let carts = map_bytes::<SubOrderLink>(self.carts.len())

@@ -1,34 +1,37 @@
 //! Usage per promotion and pin or IP address: the units in live orders, and the number of orders
 //! that expired unpaid.
 //!
+//! An erasure must find a pin's entries in all promotions, without an extra insertion for each
+//! grab. So the promotions form a fixed number of *groups*, and the hash index has one entry for
+//! each pin and group: the *head*. If a pin buys from several promotions of one group, its further
+//! entries are *overflow entries*. They are found through their head. Few buyers have any.
+//!
 //! Invariant: an entry's `units` is the sum over its orders that count towards limits. `unpaid` is
 //! the number of its expired orders that are not purged yet. An entry exists while any order refers
-//! to it, even a returned order, because the entry stores that order's pin or address.
+//! to it, even a returned order, because the entry stores that order's pin or address. A head also
+//! exists while it has overflow entries.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};
 
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
 use super::holders::UsageKind;
-use super::index::{Index, PARTITION_BITS, Search, Vacancy, tag_of_hash};
+use super::index::{INDEX_BYTES_PER_ENTRY, Index, Search, Vacancy};
 use super::orders::NONE;
+use super::size::entries_bytes;
 use super::slab::Slab;
+use super::slot_map::SlotMap;
 use super::texts::{TextAddress, Texts};
-use crate::ids::ERASED_PIN;
 
-/// The distance between the tags of one key in consecutive promotions. It is 2³² divided by the
-/// golden ratio, which spreads them evenly.
-const SPREAD_TAG_STEP: u32 = 0x9e37_79b9;
+/// The distance between the tags of one key in consecutive groups. It is 2³² divided by the golden
+/// ratio, which spreads them evenly.
+const TAG_STEP: u32 = 0x9e37_79b9;
 
-/// The same distance for a pin. It leaves the bits that select a partition unchanged, so all
-/// entries of a pin are in one partition. See [`Usages::entries_of_pin`].
-const PIN_TAG_STEP: u32 = SPREAD_TAG_STEP >> PARTITION_BITS << PARTITION_BITS;
-
-/// The inverse of that step's upper half, modulo 2¹⁶. It converts a tag offset to a promotion.
-const PIN_TAG_STEP_INVERSE: u32 = 0x7787;
-
-const _: () = assert!(PIN_TAG_STEP.wrapping_mul(PIN_TAG_STEP_INVERSE) == 1 << PARTITION_BITS);
+/// The number of promotion groups for pins. With more groups, overflow entries are rarer, but an
+/// erasure makes more searches. It is a power of two.
+pub(crate) const PIN_GROUPS: u32 = 64;
 
 #[cfg(test)]
 thread_local! {
@@ -71,12 +74,30 @@ struct Usage {
     latest: u32,
 }
 
+impl Usage {
+    /// An entry without orders.
+    fn new(key: TextAddress, promotion: u32) -> Self {
+        Usage {
+            key,
+            promotion,
+            latest: NONE,
+            ..Usage::default()
+        }
+    }
+}
+
 /// The usage of all pins, or of all ips, of a shard.
 #[derive(Debug, Clone)]
 pub(crate) struct Usages {
     slots: Slab<Usage>,
+    /// The heads, by key and group.
     index: Index,
-    tag_step: u32,
+    /// The overflow entries, by their head and their promotion.
+    overflow: BTreeMap<(u32, u32), u32>,
+    /// The head of each overflow entry.
+    heads: SlotMap<u32>,
+    /// The bits of a promotion's number that select its group.
+    group_mask: u32,
 }
 
 impl Usages {
@@ -84,36 +105,48 @@ impl Usages {
         Usages {
             slots: Slab::new(),
             index: Index::new(),
-            tag_step: match kind {
-                UsageKind::Pin => PIN_TAG_STEP,
-                UsageKind::Ip => SPREAD_TAG_STEP,
+            overflow: BTreeMap::new(),
+            heads: SlotMap::new(),
+            group_mask: match kind {
+                UsageKind::Pin => PIN_GROUPS - 1,
+                // Nothing lists the entries of an address, so each promotion is its own group.
+                UsageKind::Ip => u32::MAX,
             },
         }
     }
 
-    /// The hash of a key within a promotion.
+    /// The hash of a key within a promotion's group.
     fn hash(&self, hasher: &KeyHasher, promotion: u32, key: &[u8]) -> u64 {
         #[cfg(test)]
         KEY_HASHES.set(KEY_HASHES.get() + 1);
-        // The placeholder may be in every promotion, and no erasure searches for it.
-        let is_erased = key == ERASED_PIN.as_bytes();
-        let step = if is_erased {
-            SPREAD_TAG_STEP
-        } else {
-            self.tag_step
-        };
-        let offset = u64::from(promotion.wrapping_mul(step)) << 32;
+        let offset = u64::from((promotion & self.group_mask).wrapping_mul(TAG_STEP)) << 32;
         hasher.hash(key).wrapping_add(offset)
     }
 
-    fn find(&self, texts: &Texts, hash: u64, promotion: u32, key: &[u8]) -> Result<u32, Vacancy> {
+    /// The head of `key` in a promotion's group.
+    fn find_head(
+        &self,
+        hasher: &KeyHasher,
+        texts: &Texts,
+        promotion: u32,
+        key: &[u8],
+    ) -> Result<u32, Vacancy> {
+        let hash = self.hash(hasher, promotion, key);
         self.index.find_or_vacancy(hash, |slot| {
             let usage = self.slots.get(slot);
-            usage.promotion == promotion && texts.get(usage.key) == key
+            (usage.promotion ^ promotion) & self.group_mask == 0 && texts.get(usage.key) == key
         })
     }
 
-    /// The entry of `key` in a promotion, if any order refers to it.
+    /// The entry for a promotion, among a head and its overflow entries.
+    fn entry_under(&self, head: u32, promotion: u32) -> Option<u32> {
+        if self.promotion(head) == promotion {
+            return Some(head);
+        }
+        self.overflow.get(&(head, promotion)).copied()
+    }
+
+    /// The entry of `key` in a promotion. It exists if any order refers to it.
     pub(crate) fn entry(
         &self,
         hasher: &KeyHasher,
@@ -121,32 +154,37 @@ impl Usages {
         promotion: u32,
         key: &[u8],
     ) -> Option<u32> {
-        let hash = self.hash(hasher, promotion, key);
-        self.find(texts, hash, promotion, key).ok()
+        let head = self.find_head(hasher, texts, promotion, key).ok()?;
+        self.entry_under(head, promotion)
     }
 
-    /// The entries of a pin in all promotions, each with its promotion. The promotion numbers must
-    /// be below `promotions_end`. The order of the entries does not depend on the hash seed.
-    ///
-    /// This scans the tags of one partition. If an entry belongs to the pin, its tag encodes the
-    /// low bits of its promotion number. Entries with other tags are skipped without being read.
-    pub(crate) fn entries_of_pin(
+    /// The heads of a pin in all groups. Their order does not depend on the hash seed.
+    pub(crate) fn heads_of_pin(
         &self,
         hasher: &KeyHasher,
         texts: &Texts,
         key: &[u8],
-        promotions_end: usize,
-    ) -> impl Iterator<Item = (u32, u32)> {
-        let hash = self.hash(hasher, 0, key);
-        let may_match = move |tag: u32| {
-            let offset = tag.wrapping_sub(tag_of_hash(hash));
-            let promotion = offset.wrapping_mul(PIN_TAG_STEP_INVERSE) >> PARTITION_BITS;
-            offset.trailing_zeros() >= PARTITION_BITS && (promotion as usize) < promotions_end
-        };
-        let entries = self.index.partition(hash);
-        entries
-            .filter(move |&(tag, slot)| may_match(tag) && self.key(texts, slot) == key)
-            .map(|(_, slot)| (slot, self.slots.get(slot).promotion))
+    ) -> impl Iterator<Item = u32> {
+        (0..PIN_GROUPS).filter_map(move |group| self.find_head(hasher, texts, group, key).ok())
+    }
+
+    /// The overflow entries of a head.
+    pub(crate) fn overflow_of(&self, head: u32) -> impl Iterator<Item = u32> {
+        let entries = self.overflow.range((head, 0)..=(head, u32::MAX));
+        entries.map(|(_, slot)| *slot)
+    }
+
+    pub(crate) fn has_overflow(&self) -> bool {
+        !self.overflow.is_empty()
+    }
+
+    /// The head of an overflow entry. For a head, this is the entry itself.
+    pub(crate) fn head_of(&self, slot: u32) -> u32 {
+        self.heads.get(slot).copied().unwrap_or(slot)
+    }
+
+    pub(crate) fn promotion(&self, slot: u32) -> u32 {
+        self.slots.get(slot).promotion
     }
 
     /// An entry's units in live orders, and its number of orders that expired unpaid.
@@ -185,34 +223,46 @@ impl Usages {
         promotion: u32,
         key: &[u8],
     ) -> u32 {
-        let hash = self.hash(hasher, promotion, key);
-        let vacancy = match self.find(texts, hash, promotion, key) {
-            Ok(slot) => {
-                self.slots.get_mut(slot).orders += 1;
-                return slot;
+        let slot = match self.find_head(hasher, texts, promotion, key) {
+            Ok(head) => self
+                .entry_under(head, promotion)
+                .unwrap_or_else(|| self.add_overflow_entry(head, promotion)),
+            Err(vacancy) => {
+                let head = self.slots.insert(Usage::new(texts.insert(key), promotion));
+                self.index.fill(vacancy, head);
+                head
             }
-            Err(vacancy) => vacancy,
         };
-        let key = texts.insert(key);
-        let slot = self.slots.insert(Usage {
-            key,
-            promotion,
-            units: 0,
-            orders: 1,
-            unpaid: 0,
-            latest: NONE,
-        });
-        self.index.fill(vacancy, slot);
+        self.slots.get_mut(slot).orders += 1;
         slot
     }
 
-    /// Decrements the entry's reference count, and removes the entry at zero.
+    /// Adds an entry that shares the stored key of its head.
+    #[cold]
+    fn add_overflow_entry(&mut self, head: u32, promotion: u32) -> u32 {
+        let key = self.slots.get(head).key;
+        let slot = self.slots.insert(Usage::new(key, promotion));
+        self.overflow.insert((head, promotion), slot);
+        self.heads.insert(slot, head);
+        slot
+    }
+
+    /// Decrements the entry's reference count, and removes the entry once nothing needs it.
     pub(crate) fn release(&mut self, hasher: &KeyHasher, texts: &mut Texts, slot: u32) {
-        let usage = self.slots.get_mut(slot);
-        usage.orders -= 1;
-        if usage.orders == 0 {
-            assert!(usage.units == 0, "an entry without orders has no units");
-            let usage = self.slots.remove(slot);
+        self.slots.get_mut(slot).orders -= 1;
+        self.remove_if_unused(hasher, texts, slot);
+    }
+
+    fn remove_if_unused(&mut self, hasher: &KeyHasher, texts: &mut Texts, slot: u32) {
+        if self.order_count(slot) > 0 || self.overflow_of(slot).next().is_some() {
+            return;
+        }
+        let usage = self.slots.remove(slot);
+        assert!(usage.units == 0, "an entry without orders has no units");
+        if let Some(head) = self.heads.remove(slot) {
+            self.overflow.remove(&(head, usage.promotion));
+            self.remove_if_unused(hasher, texts, head);
+        } else {
             let hash = self.hash(hasher, usage.promotion, texts.get(usage.key));
             self.index.remove(hash, slot);
             texts.remove(usage.key);
@@ -225,7 +275,8 @@ impl Usages {
 
     /// The approximate memory of the entries, without their keys.
     pub(crate) fn bytes(&self) -> usize {
-        self.len() * (size_of::<Usage>() + super::index::INDEX_BYTES_PER_ENTRY)
+        self.len() * (size_of::<Usage>() + INDEX_BYTES_PER_ENTRY)
+            + entries_bytes::<([u32; 3], [u32; 2])>(self.overflow.len())
     }
 
     /// Adds units to an entry. Waiting orders are not bounded by the stock, so the sum may wrap
@@ -259,6 +310,7 @@ impl Usages {
     ) -> impl Iterator<Item = (u32, u32, &'a [u8], u32)> {
         self.index
             .slots()
+            .chain(self.overflow.values().copied())
             .map(|slot| (slot, self.slots.get(slot)))
             .filter(|(_, usage)| usage.units > 0)
             .map(|(slot, usage)| (slot, usage.promotion, texts.get(usage.key), usage.units))
@@ -270,14 +322,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_or_the_placeholder_in_many_promotions_fills_no_partition() {
-        for (kind, key) in [(UsageKind::Ip, "10.1"), (UsageKind::Pin, ERASED_PIN)] {
+    fn a_key_in_many_promotions_fills_no_partition() {
+        for kind in [UsageKind::Ip, UsageKind::Pin] {
             let (hasher, mut texts) = (KeyHasher::new(1), Texts::new());
-            let (mut usages, key) = (Usages::new(kind), key.as_bytes());
+            let mut usages = Usages::new(kind);
             for promotion in 0..30_000 {
-                usages.refer(&hasher, &mut texts, promotion, key);
+                usages.refer(&hasher, &mut texts, promotion, b"same");
             }
-            let entries = usages.index.partition(usages.hash(&hasher, 0, key)).count();
+            let entries = usages.index.largest_partition();
             assert!(entries < 2_500, "{entries} for {kind:?}");
         }
     }

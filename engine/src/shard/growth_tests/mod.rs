@@ -1,21 +1,20 @@
 //! The work of a rare command does not grow with the orders and promotions that it leaves alone.
 
+mod erasure;
+
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::state::holders::UsageKind;
 use super::state::slab::SLOT_READS;
 use super::state::usage::KEY_HASHES;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
 use crate::codec::Since;
 use crate::command::{
-    Answer, Basis, CallerLimits, Code, Command, Grab, GrabOptions, OrderChange, OrderFilter,
-    OrderSearch, OrderStage, PromotionChange, Rejection, sum_items,
+    Answer, CallerLimits, Code, Command, Grab, GrabOptions, OrderFilter, OrderSearch, OrderStage,
+    PromotionChange, Rejection, sum_items,
 };
-use crate::erasure::ErasureStep;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::key_filter::Filters;
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
-use crate::order::{Items, OrderState, ReturnReason};
 use crate::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::protocol;
 use crate::waiting_list::WaitingList;
@@ -98,38 +97,9 @@ fn hold_others(shard: &mut Shard, id: &str) {
     }
 }
 
-fn transfer(shard: &mut Shard, order: &str, pin: &str) {
-    let change = OrderChange {
-        order_id: order.parse().unwrap(),
-        promotion_hint: None,
-        items: Items::new(),
-        reason: ReturnReason::User,
-        refund: false,
-        restock: true,
-        pay_by: None,
-        pin: Some(pin.parse().unwrap()),
-        exchange: Since(None),
-        options: Since(None),
-    };
-    execute(shard, &Command::ChangeOrder(Box::new(change))).unwrap();
-}
-
 /// Removes an order, as a purge does.
 fn remove(shard: &mut Shard, order: &str) {
     shard.take_order(shard.order_slot(&order.parse().unwrap()).unwrap());
-}
-
-fn erase(shard: &mut Shard, pin: &str) -> Result<Answer, Rejection> {
-    let erase = Command::ErasePin {
-        pin: pin.parse().unwrap(),
-        is_resumed: false,
-        may_complete: false,
-    };
-    execute(shard, &erase)
-}
-
-fn erased(orders: u32) -> Answer {
-    Answer::Erased(ErasureStep::Orders(orders))
 }
 
 fn change_of_limits(id: &str, limits: Limits) -> Command {
@@ -150,122 +120,6 @@ fn set_limits(shard: &mut Shard, id: &str, limits: Limits) -> u64 {
 fn refusal_of(shard: &mut Shard, grab: Grab) -> Option<Code> {
     let rejection = execute(shard, &Command::Grab(grab)).err();
     rejection.map(|rejection| rejection.code)
-}
-
-#[test]
-fn an_erasure_does_not_visit_the_promotions_of_other_buyers() {
-    let mut shard = shard_with(&["first"]);
-    for number in 0..OTHERS {
-        let name = format!("other-{number}");
-        create(&mut shard, &name, 9, Terms::default());
-        hold(&mut shard, &name, &name, &name);
-    }
-    buy(&mut shard, "first", "o-1", "alice");
-    buy(&mut shard, "other-1999", "o-2", "alice");
-    let (step, work) = count_work(|| erase(&mut shard, "alice"));
-    assert_eq!(step, Ok(erased(2)));
-    assert!(work < 500, "{work}");
-}
-
-#[test]
-fn an_erasure_reads_no_other_orders_after_the_oldest_of_many_was_purged() {
-    let work_beside = |has_others| {
-        let mut shard = shard_with(&["A", "B"]);
-        for number in 0..100 {
-            buy(&mut shard, "A", &format!("o-{number}"), "alice");
-        }
-        if has_others {
-            hold_others(&mut shard, "B");
-        }
-        remove(&mut shard, "o-0");
-        let (step, work) = count_work(|| erase(&mut shard, "alice"));
-        assert_eq!(step, Ok(erased(99)));
-        work
-    };
-    assert_eq!(work_beside(true), work_beside(false));
-}
-
-#[test]
-fn an_erasure_reads_only_the_changed_orders_that_were_granted_to_its_account() {
-    let mut shard = shard_with(&["A"]);
-    for number in 0..OTHERS {
-        let name = format!("other-{number}");
-        hold(&mut shard, "A", &name, &name);
-        transfer(&mut shard, &name, "bob");
-    }
-    let visited = shard
-        .as_granted
-        .slots_of(&"other-1999".parse().unwrap())
-        .count();
-    assert_eq!(visited, 1);
-    assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(1)));
-    assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(0)));
-}
-
-#[test]
-fn an_account_keeps_all_its_orders_in_short_chains_whichever_are_removed() {
-    let mut shard = shard_with(&["A"]);
-    let mut kept: Vec<String> = Vec::new();
-    // The number of orders grows, then stays between two multiples of the chain length, then falls.
-    for turn in 0..1_200 {
-        if turn < 1_000 {
-            kept.push(format!("o-{turn}"));
-            hold(&mut shard, "A", &format!("o-{turn}"), "alice");
-        }
-        if turn >= 200 {
-            let position = if turn % 5 == 0 {
-                turn * 31 % kept.len()
-            } else {
-                0
-            };
-            let order = kept.remove(position);
-            let ((), work) = count_work(|| remove(&mut shard, &order));
-            assert!(work < 300, "{work} in turn {turn}");
-        }
-        let (hasher, texts) = (&shard.hasher, &shard.texts);
-        let usage = shard.pins.entry(hasher, texts, 0, b"alice").into_iter();
-        let slots = usage.flat_map(|usage| shard.chained(usage, 0, UsageKind::Pin));
-        let ids = slots.map(|slot| shard.order_id_at(slot).to_string());
-        assert!(ids.eq(kept.iter().rev().cloned()), "in turn {turn}");
-    }
-    assert!(shard.older_chains.is_empty() && shard.older_open_orders.is_empty());
-}
-
-#[test]
-fn an_open_order_behind_many_closed_ones_prevents_an_erasure() {
-    let mut shard = shard_with(&["A"]);
-    buy(&mut shard, "A", "purged", "alice");
-    hold(&mut shard, "A", "open", "alice");
-    for number in 0..300 {
-        buy(&mut shard, "A", &format!("o-{number}"), "alice");
-    }
-    remove(&mut shard, "purged");
-    let basis = erase(&mut shard, "alice").unwrap_err().basis;
-    assert_eq!(basis, Basis::Holders(vec!["open".parse().unwrap()]));
-}
-
-#[test]
-fn the_first_step_of_an_erasure_does_not_read_all_closed_orders_of_its_account() {
-    let work_with = |orders| {
-        let mut shard = shard_with(&["A"]);
-        for number in 0..orders {
-            buy(&mut shard, "A", &format!("o-{number}"), "alice");
-        }
-        count_work(|| erase(&mut shard, "alice").unwrap()).1
-    };
-    assert_eq!(work_with(4 * OTHERS), work_with(OTHERS));
-}
-
-#[test]
-fn an_old_order_whose_payment_was_reverted_prevents_an_erasure() {
-    let mut shard = shard_with(&["A"]);
-    buy(&mut shard, "A", "reverted", "alice");
-    for number in 0..600 {
-        buy(&mut shard, "A", &format!("o-{number}"), "alice");
-    }
-    shard.move_order(0, OrderState::Held).unwrap();
-    let basis = erase(&mut shard, "alice").unwrap_err().basis;
-    assert_eq!(basis, Basis::Holders(vec!["reverted".parse().unwrap()]));
 }
 
 #[test]
@@ -442,42 +296,6 @@ fn reverting_the_removal_of_limits_reads_no_orders() {
     let neighbour = grab("A", "o-1", "alice");
     let refusal = refusal_of(&mut shard, Grab { ip, ..neighbour });
     assert_eq!(refusal, Some(Code::IpLimit));
-}
-
-#[test]
-fn an_account_is_found_in_all_its_promotions_after_the_index_was_split() {
-    let mut shard = Shard::new(1);
-    for number in 0..20_000 {
-        let (id, name) = (format!("p-{}", number / 100), format!("other-{number}"));
-        if number % 100 == 0 {
-            create(&mut shard, &id, 101, Terms::default());
-            buy(&mut shard, &id, &id, "alice");
-        }
-        hold(&mut shard, &id, &name, &name);
-    }
-    assert_eq!(erase(&mut shard, "alice"), Ok(erased(200)));
-}
-
-#[test]
-fn a_later_step_of_an_erasure_reads_only_the_promotions_that_it_erases() {
-    let step_with = |promotions, hash_seed| {
-        let mut shard = Shard::new(hash_seed);
-        for number in 0..promotions {
-            let id = format!("p-{number}");
-            create(&mut shard, &id, 1, Terms::default());
-            buy(&mut shard, &id, &id, "alice");
-        }
-        let erase = Command::ErasePin {
-            pin: "alice".parse().unwrap(),
-            is_resumed: true,
-            may_complete: false,
-        };
-        count_work(|| ShardSet::new([&shard]).decide(ShardIndex(0), &erase, &context()))
-    };
-    let (step, work) = step_with(OTHERS, 1);
-    assert_eq!(step_with(4 * OTHERS, 1).1, work);
-    assert!(matches!(step, Ok(Decision::Records(_))));
-    assert_eq!(step_with(OTHERS, 2).0, step, "the hash seed has no effect");
 }
 
 #[test]
