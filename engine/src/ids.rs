@@ -192,7 +192,7 @@ impl<'de> Deserialize<'de> for OrderId {
 }
 
 /// The text of [`Pin::erased`]. It starts with a space, so it is not a valid id.
-pub(crate) const ERASED_PIN: &str = " erased";
+const ERASED_PIN: &str = " erased";
 
 /// The placeholder for an erased account is `null` in JSON.
 impl Serialize for Pin {

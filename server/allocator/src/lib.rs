@@ -66,12 +66,13 @@ mod tests {
     fn free_memory_is_returned_while_no_other_thread_allocates() {
         // SAFETY: this only reads an integer, and this is the crate's only test.
         #[expect(unsafe_code, reason = "the mimalloc crate does not wrap it")]
-        let delay_ms = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
-        assert_eq!(delay_ms, 1_000, "the option has another number now");
+        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
+        assert_eq!(delay_ms(), 1_000, "the option has another number now");
         let statm = File::open("/proc/self/statm").unwrap();
         let table = black_box(vec![1_u8; 200 << 20]);
         let peak = resident_pages(&statm);
         start_returning_memory().unwrap();
+        assert_eq!(delay_ms(), PURGE_DELAY_MS.into());
         drop(table);
         let deadline = Instant::now() + Duration::from_secs(20);
         while resident_pages(&statm) > peak / 2 {

@@ -12,7 +12,7 @@
 //! - All orders in a chain have the same promotion and pin or address. No order appears twice.
 //! - Every order is in a chain of its pin, and no such chain is longer than [`CHAIN_SCAN_MAX`].
 //! - Every open order is in the newest chain of a head (see `usage`), or in `other_open_orders`.
-//!   A closed order is in that set only while it is in such a chain.
+//!   That set has no closed orders, except for some in the newest chain of a head.
 
 use std::iter::{once, successors};
 
@@ -135,10 +135,15 @@ impl Shard {
 
     fn index_open_line(&mut self, usage: u32, slot: u32) {
         let key @ [head, ..] = self.open_order_key(usage, slot);
-        if head == usage && self.older_fronts(usage).next().is_none() {
+        let is_open = self.orders.get(slot).state().closed_at().is_none();
+        // The first condition saves a new order the search for older chains.
+        let is_in_newest_chain = || {
+            is_open && self.pins.latest(usage) == slot || self.older_fronts(usage).next().is_none()
+        };
+        if head == usage && is_in_newest_chain() {
             return;
         }
-        if self.orders.get(slot).state().closed_at().is_none() {
+        if is_open {
             self.other_open_orders.insert(key);
         } else {
             self.other_open_orders.remove(&key);

@@ -1,7 +1,7 @@
 //! Estimates the memory of a shard from the lengths of its tables.
 //!
-//! Invariant: the estimate visits no order and no promotion, and ignores free slots. So it gives
-//! the size of a fresh copy of the shard, and falls as soon as orders are purged.
+//! Invariant: the estimate visits no order and no promotion, and ignores free slots. So it is
+//! close to the size of a fresh copy of the shard, and falls as soon as orders are purged.
 
 use super::entry_tree::EntryKey;
 use super::index::INDEX_BYTES_PER_ENTRY;

@@ -1,4 +1,4 @@
-//! Values that only some orders have, by order slot.
+//! Values that only some slots of a slab have, such as the links of the orders that are carts.
 //!
 //! Invariant: each hash table covers a short range of slots, so no insertion or removal rehashes
 //! more than [`CHUNK_SLOTS`] entries.

@@ -29,9 +29,10 @@ use super::texts::{TextAddress, Texts};
 /// ratio, which spreads them evenly.
 const TAG_STEP: u32 = 0x9e37_79b9;
 
-/// The number of promotion groups for pins. With more groups, overflow entries are rarer, but an
-/// erasure makes more searches. It is a power of two.
-pub(crate) const PIN_GROUPS: u32 = 64;
+/// The number of promotion groups for pins, a power of two. With more groups, overflow entries are
+/// rarer. But an erasure's first step reads one chain (see `holders`) for each group and shard.
+/// Development builds have few groups, so that tests with few promotions have overflow entries.
+pub(crate) const PIN_GROUPS: u32 = if cfg!(debug_assertions) { 2 } else { 64 };
 
 #[cfg(test)]
 thread_local! {

@@ -12,9 +12,8 @@ use crate::order::{Items, OrderState, ReturnReason};
 use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::state::usage::PIN_GROUPS;
 
-/// Two numbers of promotions. With either, the 256 orders of a step come from four groups.
-const MANY: usize = 65 * PIN_GROUPS as usize;
-const MORE: usize = 85 * PIN_GROUPS as usize;
+/// With this many promotions, each group has more orders than one step erases.
+const MANY: usize = 260 * PIN_GROUPS as usize;
 
 fn transfer(shard: &mut Shard, order: &str, pin: &str) {
     let change = OrderChange {
@@ -197,7 +196,7 @@ fn a_later_step_of_an_erasure_reads_only_the_promotions_that_it_erases() {
         count_work(|| ShardSet::new([&shard]).decide(ShardIndex(0), &erase, &context()))
     };
     let (step, work) = step_with(MANY, 1);
-    assert_eq!(step_with(MORE, 1).1, work);
+    assert_eq!(step_with(4 * MANY, 1).1, work);
     assert!(matches!(step, Ok(Decision::Records(_))));
     assert_eq!(step_with(MANY, 2).0, step, "the hash seed has no effect");
 }
@@ -211,16 +210,16 @@ fn the_first_step_of_an_erasure_does_not_read_all_promotions_of_its_account() {
         assert_eq!(step, Ok(erased(256)));
         work
     };
-    assert_eq!(work_with(MORE), work_with(MANY));
+    assert_eq!(work_with(4 * MANY), work_with(MANY));
 }
 
 #[test]
 fn an_open_order_among_many_promotions_prevents_an_erasure() {
     let mut shard = Shard::new(1);
-    buy_from_many(&mut shard, OTHERS);
-    hold(&mut shard, "p-1983", "open", "alice");
+    buy_from_many(&mut shard, MANY);
+    hold(&mut shard, &format!("p-{}", MANY - 1), "open", "alice");
     // The head of that order's group no longer has an order.
-    remove(&mut shard, "p-63");
+    remove(&mut shard, &format!("p-{}", PIN_GROUPS - 1));
     let basis = erase(&mut shard, "alice").unwrap_err().basis;
     assert_eq!(basis, Basis::Holders(vec!["open".parse().unwrap()]));
 }
