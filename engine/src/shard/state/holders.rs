@@ -133,10 +133,12 @@ impl Shard {
         }
     }
 
+    /// Updates `other_open_orders` for one line of an order. A line in the newest chain of a head
+    /// is skipped, because an erasure reads that chain anyway.
     fn index_open_line(&mut self, usage: u32, slot: u32) {
         let key @ [head, ..] = self.open_order_key(usage, slot);
         let is_open = self.orders.get(slot).state().closed_at().is_none();
-        // The first condition saves a new order the search for older chains.
+        // A new order meets the first condition, so a grab does not search `older_chains`.
         let is_in_newest_chain = || {
             is_open && self.pins.latest(usage) == slot || self.older_fronts(usage).next().is_none()
         };

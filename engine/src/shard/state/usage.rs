@@ -4,7 +4,7 @@
 //! An erasure must find a pin's entries in all promotions, without an extra insertion for each
 //! grab. So the promotions form a fixed number of *groups*, and the hash index has one entry for
 //! each pin and group: the *head*. If a pin buys from several promotions of one group, its further
-//! entries are *overflow entries*. They are found through their head. Few buyers have any.
+//! entries are *overflow entries*. They are found through their head.
 //!
 //! Invariant: an entry's `units` is the sum over its orders that count towards limits. `unpaid` is
 //! the number of its expired orders that are not purged yet. An entry exists while any order refers
