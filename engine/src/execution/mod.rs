@@ -1,0 +1,8 @@
+//! Runs commands and log entries on the sixteen shard actors. This is the engine's top layer.
+
+pub(crate) mod actor;
+pub mod early_refusal;
+pub mod executor;
+pub mod key_filter;
+pub mod replica;
+pub mod sequencer;

@@ -1,0 +1,10 @@
+//! The content of a log entry, and what readers derive from it. This layer knows no shard state.
+
+pub mod audit;
+pub mod change;
+pub mod change_set;
+pub mod change_set_scan;
+pub(crate) mod details;
+pub mod erasure;
+pub mod flow;
+pub mod record;
