@@ -199,17 +199,17 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
         ),
         (
             Hello {
-                protocol: 16,
+                protocol: 17,
                 ..own()
             },
-            "protocol 15, not 16",
+            "protocol 16, not 17",
         ),
         (
             Hello {
                 protocol: 11,
                 ..own()
             },
-            "protocol 15, not 11",
+            "protocol 16, not 11",
         ),
         (
             Hello {

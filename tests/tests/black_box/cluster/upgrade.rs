@@ -89,7 +89,7 @@ fn has_the_record(node: &Node) -> bool {
 fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
-    wait_for_protocol(&cluster, 15);
+    wait_for_protocol(&cluster, 16);
 }
 
 #[test]
