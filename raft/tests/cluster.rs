@@ -127,6 +127,7 @@ impl Cluster {
         start_mode: StartMode,
         dc: &str,
     ) -> Result<(), StartError> {
+        validit::enable();
         let listener = match self.addresses.get(&id) {
             Some(address) => TcpListener::bind(address).await,
             None => TcpListener::bind((self.host.as_str(), 0)).await,

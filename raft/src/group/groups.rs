@@ -395,6 +395,8 @@ impl Groups {
             revealed_index,
         };
         let config = self.config.clone();
+        #[cfg(test)]
+        validit::enable();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
         let raft = GroupRaft::from(raft.map_err(|error| to_error(&error))?);
         // Wait until Raft has published its membership. The result can be ignored: if Raft cannot

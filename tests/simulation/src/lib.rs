@@ -184,6 +184,7 @@ fn seeds<T>(quick: T, thorough: T) -> T {
 
 /// Runs a future on this thread with simulated time and seeded randomness.
 fn simulated<T>(seed: u64, scenario: impl Future<Output = T>) -> T {
+    validit::enable();
     qiang_raft::runtime::seed_this_thread(Some(seed));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
