@@ -4,7 +4,7 @@ import type { Call, Trace } from "./call.js";
 import type { Node, Nodes } from "./nodes.js";
 import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
 
-const USER_AGENT = "qiang-typescript/0.2.0";
+const USER_AGENT = "qiang-typescript/0.3.0";
 /** The most copies of one request that are in flight at a time. */
 const COPIES_MAX = 3;
 /** After this many hedge delays, the connection counts as lost even though its node is ready. */

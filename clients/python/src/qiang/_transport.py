@@ -17,7 +17,7 @@ from yarl import URL
 from ._nodes import Node, Nodes
 from ._reply import Call, Reply, Trace
 
-USER_AGENT = "qiang-python/0.2.0"
+USER_AGENT = "qiang-python/0.3.0"
 
 # The most copies of one request that are in flight at a time.
 COPIES_MAX = 3

@@ -28,7 +28,7 @@ import javax.net.ssl.SSLHandshakeException;
  * event loop.
  */
 final class Transport {
-    private static final String USER_AGENT = "qiang-java/0.2.0";
+    private static final String USER_AGENT = "qiang-java/0.3.0";
 
     /** The most copies of one request that are in flight at a time. */
     private static final int COPIES_MAX = 3;
