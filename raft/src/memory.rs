@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(read(&budget, 233, 0), (849, false));
     }
 
-    /// The formula is described in docs/operations/sale-night.md#memory-budget.
+    /// The formula is described in docs/operations/capacity.md#memory-budget.
     #[test]
     fn the_needed_memory_follows_the_documented_formula() {
         const MIB: u64 = 1 << 20;

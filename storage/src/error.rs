@@ -77,7 +77,7 @@ pub enum OpenError {
     },
     /// A file is damaged or missing.
     #[error(
-        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows export --salvage` and `qiang flows rebuild` recover the intact data. See \"A damaged disk\" in docs/operations/disaster-recovery.md",
+        "{} is damaged: {detail}; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows export --salvage` and `qiang flows rebuild` recover the intact data. See \"A damaged disk\" in docs/operations/damaged-disk.md",
         file.display()
     )]
     Corrupt {
@@ -87,7 +87,7 @@ pub enum OpenError {
     },
     /// The database is missing, and with it the node's whole log.
     #[error(
-        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows rebuild --data-dir` shows the state in the newest snapshot. See \"A damaged disk\" in docs/operations/disaster-recovery.md",
+        "{} is missing: the node's database is gone, and with it all flows; nothing was changed. If the cluster has other nodes, replace this node: start it with --join in an empty directory, then run `qiang raft add-node`. Otherwise restore a backup. If there is no backup, `qiang flows rebuild --data-dir` shows the state in the newest snapshot. See \"A damaged disk\" in docs/operations/damaged-disk.md",
         file.display()
     )]
     NoDatabase {

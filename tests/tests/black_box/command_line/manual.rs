@@ -117,11 +117,17 @@ impl Sandbox {
 fn the_api_examples_work_as_printed() {
     for page in [
         "reference/grabs.md",
+        "reference/batches.md",
         "reference/orders.md",
+        "reference/order-changes.md",
         "reference/erasure.md",
         "reference/promotions.md",
+        "reference/availability.md",
+        "reference/timeline.md",
         "guides/spreadsheets.md#HTTP routes",
         "reference/changes.md",
+        "reference/flows.md",
+        "reference/events.md",
         "reference/audit.md",
     ] {
         Sandbox::new().run_examples(page);
@@ -174,7 +180,8 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
         ("operations/security.md", "Create a certificate"),
         ("operations/security.md", "Open a node to the network"),
         ("operations/security.md", "Connect the command line"),
-        ("operations/backup.md", "Back up and restore"),
+        ("operations/backup.md", "Single backup"),
+        ("operations/restore.md", "Restore the first node"),
     ];
     let commands: String = sections
         .into_iter()

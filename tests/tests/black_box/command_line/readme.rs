@@ -63,7 +63,17 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
     reader.walk(tutorial, std::slice::from_ref(demo));
     reader.walk("README.md", &tour);
     reader.walk(tutorial, steps);
-    for guide in ["checkout", "fair-sales", "from-redis"] {
+    for guide in [
+        "retries",
+        "waiting-lists",
+        "draws",
+        "pools",
+        "purchase-limits",
+    ] {
+        let page = format!("docs/guides/{guide}.md");
+        reader.walk(&page, &DocExamples::parse(&read(&page)).blocks);
+    }
+    for guide in ["checkout", "from-redis"] {
         reader.run_sh_blocks(&format!("docs/guides/{guide}.md"));
     }
     run_guide_examples(&reader.redis_port());

@@ -450,7 +450,7 @@ fn a_newest_write_ahead_file_that_is_lost_emptied_or_cut_stops_the_node() {
     for harm in harms {
         let (node, run) = start_after(|data_dir| harm(&newest_log(data_dir)));
         let database = node.data_dir().join("db");
-        refused_naming(&run, &[path_str(&database), "disaster-recovery.md"]);
+        refused_naming(&run, &[path_str(&database), "damaged-disk.md"]);
         refused_naming(&node.serve_and_fail(true), &[path_str(&database)]);
         let verify = node.cli(&["flows", "verify", "--data-dir", path_str(node.data_dir())]);
         verify.fails_naming(5, &[path_str(&database)]);
