@@ -3,7 +3,12 @@
 //! These events are the sequencer's only information about leadership. A *write session* is a span
 //! of time in which this node accepts writes. It starts when the log delivers the no-op entry that
 //! this node proposed as leader. All earlier entries are applied by then. The session ends when an
-//! entry or a snapshot from another node takes effect.
+//! entry or a snapshot from another node takes effect. The pending change sets are then reverted,
+//! newest first. A leader that is not in a session proposes a new no-op entry.
+//!
+//! Proposals enter the log in the order in which they were decided. If one is refused before it is
+//! appended, or turns out to be skipped, it and all later proposals are reverted. If its outcome is
+//! unknown, the sequencer stops deciding until the log shows the outcome.
 
 use std::sync::Arc;
 

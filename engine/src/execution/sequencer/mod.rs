@@ -12,6 +12,9 @@
 //! - A refusal, an idempotent replay or a read waits for the change sets that were pending when it
 //!   was decided. It is sent once all are committed, or at once if none was pending.
 //!
+//! Without a change of its own, a batch also needs the leader's lease. Earlier pending change sets
+//! are not enough, because another leader may commit them after it has sold more.
+//!
 //! Invariant: no reply shows a state that a failover could undo. To ensure that, the oldest pending
 //! change set always follows the last applied change set, and every other pending change set
 //! follows the one before it.

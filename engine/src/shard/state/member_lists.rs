@@ -5,6 +5,15 @@
 //! A member that is sold out or stopped has no candidates. Members with the same pools share one
 //! queue of candidates, because the pools' stock limits all of them alike.
 //!
+//! A pool with enough units for all its waiting orders is skipped. It is visited only when its
+//! version changes, or while a scan or a large release takes several batches. In a pool with too
+//! few units, the members' lists compete, and the work grows with the number of members:
+//! - A grab visits each different set of pools among those members. A release also visits those of
+//!   the connected pools, and the strict lists that keep units. Any change of such a strict list
+//!   counts as a release.
+//! - A release may also visit single members: those that have just ended or have not started, and
+//!   those with more than [`CANDIDATES_MAX`] waiting orders of decreasing size.
+//!
 //! Invariants:
 //! - The index depends only on this shard, and never on the state of a pool or on the time.
 //! - If a list can use some free units, its queue has a candidate that fits those units. That
