@@ -103,8 +103,9 @@ impl Sandbox {
                     .env("no_proxy", "*");
                 example.compare(&run(&mut shell), code)
             };
-            // These two examples only read, and may run before the node is ready for them.
-            if streams || example.commands.contains("https://") {
+            // These examples only read, and may run before the node is ready for them.
+            let lags = ["https://", "/v1/timeline"].map(|part| example.commands.contains(part));
+            if streams || lags.contains(&true) {
                 wait_until(WITHIN, "the example works", attempt);
             } else if let Err(why) = attempt() {
                 panic!("{page}: {why}");
