@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use qiang_engine::codec::DecodeError;
 use qiang_engine::executor::SingleThread;
+use qiang_engine::replica::Head;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
@@ -97,8 +98,10 @@ pub struct GroupContents {
     pub group: String,
     /// The cut of its log.
     pub cut: Cut,
-    /// The size of the group's state in bytes. Shards that share a log all report their total.
+    /// The size of its own state in bytes.
     pub bytes: u64,
+    /// The size of its log's whole state in bytes: a header, and all shards that share the log.
+    pub log_bytes: u64,
     /// Orders in it, in any state; 0 for `meta`.
     pub orders: usize,
     /// Promotions in it; 0 for `meta`.
@@ -174,28 +177,19 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
             break;
         };
         let group = name(cut.group_id());
-        let contents = |group: String, shard: Option<&Shard>| GroupContents {
-            group,
-            cut,
-            bytes,
-            orders: shard.map_or(0, Shard::order_count),
-            promotions: shard.map_or(0, qiang_engine::Shard::promotion_count),
-        };
         if cut.group_id() == META_GROUP {
             meta = Some(read_meta_state(&mut reader)?);
-            groups.push((SHARDS, contents(group.clone(), None)));
+            let contents = GroupContents {
+                group: group.clone(),
+                cut,
+                bytes,
+                log_bytes: bytes,
+                orders: 0,
+                promotions: 0,
+            };
+            groups.push((SHARDS, contents));
         } else {
-            let replica = Replica::load(&mut reader, random_u64(), &SingleThread)
-                .map_err(|error| undecodable(&group, &error))?;
-            let log_layout = reader.header().log_layout();
-            let log_layout =
-                log_layout.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
-            if replica.shards().len() != log_layout.shards_per_log() {
-                return Err(undecodable(&group, &"it has the wrong number of shards"));
-            }
-            for (number, shard) in log_layout.shards_of(cut.group).zip(replica.shards()) {
-                groups.push((number.0, contents(number.to_string(), Some(shard))));
-            }
+            groups.extend(inspect_shards(&mut reader, cut, bytes)?);
         }
         if reader.skip_group()? != bytes {
             return Err(undecodable(&group, &"extra data follows the state"));
@@ -209,6 +203,39 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
         groups,
         meta,
     })
+}
+
+/// Decodes the shards of the log that `reader` is at, one at a time. Returns each shard's number
+/// and summary.
+fn inspect_shards(
+    reader: &mut Reader<impl Read>,
+    cut: Cut,
+    log_bytes: u64,
+) -> Result<Vec<(u16, GroupContents)>, BackupError> {
+    let group = name(cut.group_id());
+    let head = Head::read(reader).map_err(|error| undecodable(&group, &error))?;
+    let layout = reader.header().log_layout();
+    let layout = layout.ok_or_else(|| undecodable(&group, &"the number of logs is invalid"))?;
+    if head.shards != layout.shards_per_log() {
+        return Err(undecodable(&group, &"it has the wrong number of shards"));
+    }
+    let mut shards = Vec::new();
+    for (index, number) in layout.shards_of(cut.group).enumerate() {
+        let mut input = reader.take(log_bytes);
+        let range = index..index + 1;
+        let part = Replica::load_shard_range(&head, range, &mut input, random_u64(), &SingleThread)
+            .map_err(|error| undecodable(&group, &error))?;
+        let contents = GroupContents {
+            group: number.to_string(),
+            cut,
+            bytes: log_bytes - input.limit(),
+            log_bytes,
+            orders: part.shards().map(Shard::order_count).sum(),
+            promotions: part.shards().map(Shard::promotion_count).sum(),
+        };
+        shards.push((number.0, contents));
+    }
+    Ok(shards)
 }
 
 fn open(path: &Path) -> Result<impl Read, BackupError> {

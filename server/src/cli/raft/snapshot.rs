@@ -216,7 +216,7 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     }
     out.text(&describe_backup(&contents.header))?;
     let logs = logs(&contents).map(|(name, log)| {
-        let numbers = [log.cut.index, log.cut.term, log.bytes].map(|number| number.to_string());
+        let numbers = [log.cut.index, log.cut.term, log.log_bytes].map(|number| number.to_string());
         [name].into_iter().chain(numbers).collect()
     });
     let columns = ["GROUP", ">INDEX", ">TERM", ">BYTES"];
@@ -356,7 +356,7 @@ fn contents_json(contents: &Contents) -> Value {
     let mut summary = header_json(&contents.header);
     summary["revision"] = json!(contents.meta.cluster.revision);
     summary["groups"] = contents.groups.iter().map(group).collect();
-    let log = |(name, log): (String, &GroupContents)| json!({"group": name, "index": log.cut.index, "term": log.cut.term, "bytes": log.bytes});
+    let log = |(name, log): (String, &GroupContents)| json!({"group": name, "index": log.cut.index, "term": log.cut.term, "bytes": log.log_bytes});
     summary["logs"] = logs(contents).map(log).collect();
     summary
 }

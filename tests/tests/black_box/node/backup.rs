@@ -129,6 +129,10 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     let framing = reported["bytes"].as_u64().expect("bytes") - bytes.iter().sum::<u64>();
     assert!(framing < 300, "{table}");
     assert_eq!(status["logs"][0]["bytes"], bytes[0]);
+    // Each shard reports only its own bytes.
+    let size = |group: &serde_json::Value| group["bytes"].as_u64().expect("bytes");
+    assert!(size(&groups[11]) > size(&groups[0]), "{status}");
+    assert!(groups[..16].iter().map(size).sum::<u64>() < bytes[0]);
 
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("deep/new");
