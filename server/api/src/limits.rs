@@ -13,3 +13,53 @@ pub const IMPORT_LINES_MAX: usize = 8192;
 
 /// The highest price in minor units: 2⁵³ − 1, which every JSON parser represents exactly.
 pub const CENTS_MAX: u64 = (1 << 53) - 1;
+
+#[cfg(test)]
+mod tests {
+    use qiang_engine::limits as engine;
+
+    use super::*;
+
+    /// The first number in the last cell of the manual's row that has `label`.
+    fn documented(label: &str) -> String {
+        let page = include_str!("../../../docs/reference/limits.md");
+        let row = page.lines().find(|row| row.contains(&format!("| {label}")));
+        let (_, cell) = row.expect(label).rsplit_once("| ").expect(label);
+        cell.split(' ').next().expect(label).replace(',', "")
+    }
+
+    #[test]
+    fn the_manual_has_the_value_of_each_limit() {
+        let sizes = [
+            ("Bytes of a body", BODY_BYTES_MAX),
+            ("Bytes of an order id", engine::ID_BYTES_MAX),
+            ("Items in a grab", engine::ITEMS_MAX),
+            ("Keys in a grab", engine::KEYS_MAX),
+            ("Requests in a [batch]", BATCH_GRABS_MAX),
+            ("Items and pools that an order", engine::ORDER_LINES_MAX),
+            ("Stored orders of one shard", engine::ORDERS_MAX),
+            ("Bytes of a title", engine::TITLE_BYTES_MAX),
+            ("SKU ids of a promotion", engine::SKUS_MAX),
+            ("Pools of a promotion", engine::POOLS_MAX),
+            ("Orders of a promotion that", engine::ORDERS_INDEXED_MAX),
+            ("Lines in an import", IMPORT_LINES_MAX),
+            ("Declared sales channels", engine::DECLARED_CHANNELS_MAX),
+            ("Bytes of a channel's name", engine::CHANNEL_BYTES_MAX),
+            ("Bytes of the name of a node", engine::NAME_BYTES_MAX),
+        ];
+        for (label, limit) in sizes {
+            assert_eq!(documented(label), limit.to_string(), "{label}");
+        }
+        let numbers = [
+            ("Units of a promotion", engine::QUANTITY_MAX),
+            ("Price in cents", CENTS_MAX),
+            ("Orders on a waiting", engine::WAITING_ENTRIES_MAX.into()),
+            ("Payment timeout", engine::PAYMENT_TIMEOUT_MS_MAX),
+            ("Rate limit window", engine::WINDOW_MS_MAX),
+            ("Shards", engine::SHARDS.into()),
+        ];
+        for (label, limit) in numbers {
+            assert_eq!(documented(label), limit.to_string(), "{label}");
+        }
+    }
+}
