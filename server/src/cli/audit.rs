@@ -19,10 +19,10 @@ const PAGE_ENTRIES_MAX: u64 = 1000;
     qiang audit --action config,cluster --newest-first --limit 10\n\n\
     With -o json, each entry is one line. Resuming with --after CURSOR neither skips nor repeats an entry.")]
 pub(crate) struct AuditArgs {
-    /// Only entries of this promotion and of its orders
+    /// Only records of this promotion and of its orders
     #[arg(long, value_name = "PROMOTION_ID")]
     promotion: Option<PromotionId>,
-    /// Only entries of this order
+    /// Only records of this order
     #[arg(long, value_name = "ORDER_ID")]
     order: Option<OrderId>,
     /// Only changes made with a token of this name
@@ -31,13 +31,13 @@ pub(crate) struct AuditArgs {
     /// Only these actions, such as order.refunded, or families of actions, such as cluster
     #[arg(long, value_name = "ACTION,…", value_delimiter = ',')]
     action: Vec<String>,
-    /// Only entries after this cursor
+    /// Only records after this cursor
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
-    /// Print at most this many entries
+    /// Print at most this many records
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Start with the newest entry
+    /// Start with the newest record
     #[arg(long)]
     newest_first: bool,
 }
@@ -92,7 +92,7 @@ impl AuditArgs {
     }
 }
 
-/// The rows of one entry. Only the first row shows the time, the token, the action and the subject.
+/// The rows of one record. Only the first row shows the time, the token, the action and the subject.
 fn rows_of(entry: &AuditEntryJson) -> Vec<Vec<String>> {
     let mut head = vec![
         local_time(entry.at),

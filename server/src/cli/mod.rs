@@ -265,7 +265,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Completions(args) => {
             completions::run(&args, &mut Cli::command(), &mut out)
         }
-        TopLevelCommand::ManPages(args) => man_pages::run(&args, Cli::command()),
+        TopLevelCommand::ManPages(args) => man_pages::run(&args, Cli::command(), &mut out),
     }
 }
 
