@@ -60,11 +60,8 @@ pub fn refuse(
     if let Err(code) = published.check_on_sale(grab, context.now) {
         return refused(code, false);
     }
-    // Only the shard actor knows the waiting entries, the keys and the attempts of each caller.
-    if grab.waits() && terms.waiting_list.is_some()
-        || !terms.limits.per_key.is_empty()
-        || terms.caller_rate.is_some()
-    {
+    // Only the shard actor knows the waiting entries and the attempts of each caller.
+    if grab.waits() && terms.waiting_list.is_some() || terms.caller_rate.is_some() {
         return None;
     }
     if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {
@@ -78,12 +75,19 @@ pub fn refuse(
     let buyers = known_keys.buyers(shard_index);
     let limits = &terms.limits;
     let over = |limit: Option<u32>| limit.is_some_and(|limit| item.quantity > limit);
+    // A missing key comes before all limits in the order of checks, so leave it to the actor here.
+    for limit in &limits.per_key {
+        let key = grab.keys().iter().find(|key| key.name == limit.name)?;
+        if over(Some(limit.units)) || buyers.may_have(buyers.limit_key(&published.hash_of(key))) {
+            return None;
+        }
+    }
     if over(limits.per_order) {
         return refused(Code::OrderLimit, true);
     }
     let per_pin = lower_of(limits.per_pin, grab.caller_limits.per_pin);
     let is_pin_limited = per_pin.is_some() || limits.unpaid_per_pin.is_some();
-    if is_pin_limited && buyers.may_have(buyers.pin(&grab.pin)) {
+    if is_pin_limited && buyers.may_have(buyers.pin(&item.promotion_id, grab.pin.as_bytes())) {
         return None;
     }
     if over(per_pin) {
@@ -92,10 +96,10 @@ pub fn refuse(
     let per_ip = lower_of(limits.per_ip, grab.caller_limits.per_ip);
     if per_ip.is_some() {
         let key = if let Some(network) = network_of(grab.ip, limits.ipv6_prefix) {
-            buyers.network(network)
+            buyers.network(&item.promotion_id, network)
         } else {
             let (ip, bytes) = ip_bytes(grab.ip);
-            buyers.ip(&ip[..bytes])
+            buyers.ip(&item.promotion_id, &ip[..bytes])
         };
         if buyers.may_have(key) {
             return None;

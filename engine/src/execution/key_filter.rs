@@ -1,6 +1,6 @@
-//! Bloom filters of known keys: order ids across all shards, and pins and IP addresses per shard.
-//! The shard actors insert, and any thread may query. A miss proves that the key is new. A hit may
-//! be a false positive.
+//! Bloom filters of known keys: the order ids of all shards, and the buyers of each promotion. A
+//! buyer is known by a pin, an IP address, a network and limit keys. The shard actors insert, and
+//! any thread may query. A miss proves that the key is new. A hit may be a false positive.
 //!
 //! A [`KeyFilter`] is a series of blocked Bloom filters, its *levels*. Each level is twice as large
 //! as the one before. The filter grows by adding a level, without a rebuild. Keys are never
@@ -20,7 +20,8 @@ use crossbeam::utils::CachePadded;
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
-use crate::ids::{OrderId, Pin, ShardIndex};
+use crate::ids::{OrderId, PromotionId, ShardIndex};
+use crate::keys::KeyHash;
 use crate::limits::SHARDS;
 
 /// The keys that one chunk of memory holds. The first level has at least one chunk.
@@ -106,7 +107,7 @@ pub struct Filters {
 }
 
 impl Filters {
-    /// Empty filters, sized for `orders` order ids, and for `buyers[i]` pins and addresses on shard
+    /// Empty filters, sized for `orders` order ids, and for `buyers[i]` keys of buyers on shard
     /// `i`. Each first level has 50 % spare capacity.
     pub(crate) fn new(orders: usize, buyers: &[usize], hash_seed: u64) -> Self {
         let filter = |keys: usize| Arc::new(KeyFilter::new(keys + keys / 2, hash_seed));
@@ -127,7 +128,7 @@ impl Filters {
         &self.orders
     }
 
-    /// The filter of the pins and IP addresses of one shard.
+    /// The filter of the buyers of one shard's promotions.
     pub fn buyers(&self, shard_index: ShardIndex) -> &Arc<KeyFilter> {
         &self.buyers[shard_index.index()]
     }
@@ -198,31 +199,36 @@ impl KeyFilter {
     }
 
     pub(crate) fn stored_order(&self, order_id: &[u8]) -> Key {
-        self.key(0, order_id)
+        self.key(0, [order_id])
     }
 
-    pub fn pin(&self, pin: &Pin) -> Key {
-        self.stored_pin(pin.as_bytes())
+    /// The key of a pin in one promotion. Limits apply to each promotion separately, so an account
+    /// with orders in other promotions is still new to this one.
+    pub fn pin(&self, promotion_id: &PromotionId, pin: &[u8]) -> Key {
+        self.key(1, [promotion_id.as_bytes(), pin])
     }
 
-    pub(crate) fn stored_pin(&self, pin: &[u8]) -> Key {
-        self.key(1, pin)
+    /// The key of an IP address, in its stored form, in one promotion.
+    pub(crate) fn ip(&self, promotion_id: &PromotionId, ip: &[u8]) -> Key {
+        self.key(2, [promotion_id.as_bytes(), ip])
     }
 
-    /// The key of an IP address in its stored form.
-    pub(crate) fn ip(&self, ip: &[u8]) -> Key {
-        self.key(2, ip)
+    /// The key of an IPv6 network whose addresses share one promotion's purchase limit.
+    pub(crate) fn network(&self, promotion_id: &PromotionId, network: Ipv6Addr) -> Key {
+        self.key(3, [promotion_id.as_bytes(), &network.octets()])
     }
 
-    /// The key of an IPv6 network whose addresses share one purchase limit.
-    pub(crate) fn network(&self, network: Ipv6Addr) -> Key {
-        self.key(3, &network.octets())
+    /// The key of a limit key. Its hash already includes the promotion.
+    pub(crate) fn limit_key(&self, hash: &KeyHash) -> Key {
+        self.key(4, [hash])
     }
 
-    fn key(&self, kind: u8, bytes: &[u8]) -> Key {
+    fn key<const PARTS: usize>(&self, kind: u8, parts: [&[u8]; PARTS]) -> Key {
         let mut hasher = self.hasher.build_hasher();
         hasher.write_u8(kind);
-        hasher.write(bytes);
+        for part in parts {
+            hasher.write(part);
+        }
         Key(hasher.finish())
     }
 

@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn promotion() -> PromotionId {
+    PromotionId::new("A").expect("a good id")
+}
+
 fn order(number: u64) -> OrderId {
     OrderId::new(&format!("order-{number}")).expect("a good id")
 }
@@ -25,7 +29,7 @@ fn inserted_keys_are_found_and_false_positives_are_rare() {
 fn an_order_id_and_an_equal_pin_have_different_keys() {
     let filter = KeyFilter::new(0, 3);
     filter.insert(filter.order(&order(1)));
-    assert!(!filter.may_have(filter.pin(&Pin::new("order-1").expect("a good pin"))));
+    assert!(!filter.may_have(filter.pin(&promotion(), b"order-1")));
 }
 
 #[test]
@@ -39,7 +43,7 @@ fn no_batch_allocates_more_than_a_few_chunks() {
     for batch in 0..300_u32 {
         let before = allocated();
         for number in batch * 1_000..(batch + 1) * 1_000 {
-            filter.insert(filter.ip(&number.to_le_bytes()));
+            filter.insert(filter.ip(&promotion(), &number.to_le_bytes()));
         }
         assert!(allocated() <= before + 2, "batch {batch}");
     }

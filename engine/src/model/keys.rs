@@ -46,9 +46,18 @@ pub struct OrderKey {
 }
 
 impl RequestKey {
-    /// Hashes the key for storage. The salt is the promotion's id and creation time, so equal
-    /// values cannot be linked across promotions.
+    /// The key as an order stores it.
     pub fn hashed_for(&self, promotion: &Promotion) -> OrderKey {
+        OrderKey {
+            promotion_id: promotion.id.clone(),
+            name: self.name.clone(),
+            hash: self.hash_for(promotion),
+        }
+    }
+
+    /// The salt is the promotion's id and creation time, so equal values cannot be linked across
+    /// promotions.
+    pub(crate) fn hash_for(&self, promotion: &Promotion) -> KeyHash {
         let mut hasher = Sha256::new().chain_update(promotion.created_at.0.to_be_bytes());
         // None of these strings can contain a zero byte.
         for text in [promotion.id.as_str(), &self.name, &self.value] {
@@ -57,10 +66,6 @@ impl RequestKey {
         }
         let mut hash = KeyHash::default();
         hash.copy_from_slice(&hasher.finalize()[..size_of::<KeyHash>()]);
-        OrderKey {
-            promotion_id: promotion.id.clone(),
-            name: self.name.clone(),
-            hash,
-        }
+        hash
     }
 }

@@ -292,7 +292,7 @@ fn reverting_the_removal_of_limits_reads_no_orders() {
     let ((), work) = count_work(|| shard.revert(&records[0].1).unwrap());
     assert!(work < 500, "{work}");
     let (buyers, network) = (filters.buyers(ShardIndex(0)), Ipv6Addr::from_bits(7 << 64));
-    assert!(buyers.may_have(buyers.network(network)));
+    assert!(buyers.may_have(buyers.network(&"A".parse().unwrap(), network)));
     let ip = Ipv6Addr::from_bits(network.to_bits() + 1).into();
     let neighbour = grab("A", "o-1", "alice");
     let refusal = refusal_of(&mut shard, Grab { ip, ..neighbour });

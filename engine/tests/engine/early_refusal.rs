@@ -6,9 +6,12 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Code, Grab, GrabOptions};
 use qiang_engine::early_refusal::{self, EarlyRefusal};
 use qiang_engine::key_filter::KnownKeys;
-use qiang_engine::promotion::{Rate, Terms};
+use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::promotion::{Limits, Rate, Terms};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, PromotionId, Rejection, Shard, ShardIndex, UnixMs};
 
@@ -140,4 +143,77 @@ fn a_refusal_overtakes_no_grab_that_could_take_a_unit_or_needs_its_attempt() {
     assert_eq!(overtakes_max(2, None), 0, "one unit remains");
     assert_eq!(overtakes_max(1, Some(5)), 3, "four attempts are left");
     assert_eq!(overtakes_max(2, Some(1)), u64::MAX, "rate limited");
+}
+
+fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
+    let key = RequestKey {
+        name: "card".to_owned(),
+        value: card.to_string(),
+    };
+    let options = GrabOptions {
+        wait: false,
+        keys: [key].into_iter().collect(),
+    };
+    let order = format!("{promotion}-{buyer}-{card}");
+    let ip = format!("203.0.113.{buyer}");
+    Grab {
+        options: Since(Some(Box::new(options))),
+        ..grab(&order, &format!("pin-{buyer}"), &ip, &[(promotion, 1)])
+    }
+}
+
+#[test]
+fn only_the_buyers_and_keys_of_the_same_promotion_lose_the_early_refusal() {
+    let card = KeyLimit {
+        name: "card".to_owned(),
+        units: 1,
+    };
+    let limits = Limits {
+        per_pin: Some(1),
+        per_ip: Some(1),
+        per_key: [card].into_iter().collect(),
+        ..Limits::default()
+    };
+    // One set of filters gets each order as it arrives, and the other is built afterwards.
+    let filled = KnownKeys::new(1, 1);
+    let mut driven = DrivenShard::new(1);
+    driven.shard.register_keys(&filled.filters(), ShardIndex(0));
+    for (id, buyer) in [("A", 1), ("B", 2)] {
+        let create = Command::CreatePromotion {
+            promotion_id: promotion_id(id),
+            quantity: 1,
+            terms: Box::new(Terms {
+                limits: limits.clone(),
+                ..Terms::default()
+            }),
+        };
+        driven.at(100_000, &create).unwrap();
+        let first = Command::Grab(grab_with_card(id, buyer, buyer));
+        driven.at(100_000, &first).unwrap();
+    }
+    let built = KnownKeys::new(1, 1);
+    driven.shard.register_keys(&built.filters(), ShardIndex(0));
+    let updates = driven.shard.publish_all();
+    let mut published = updates.iter().map(|update| update.promotion().0);
+    let published = published.find(|one| one.id().as_str() == "A").unwrap();
+    for known_keys in [&filled, &built] {
+        let code = |grab: Grab| {
+            let context = DecisionContext::at(UnixMs(100_000));
+            let keys = (known_keys, ShardIndex(0));
+            Some(
+                early_refusal::refuse(published, &grab, keys, &context)?
+                    .rejection
+                    .code,
+            )
+        };
+        let is_sold_out = |code| matches!(code, Some(Code::SoldOut { .. }));
+        assert!(is_sold_out(code(grab_with_card("A", 2, 2))), "B's buyer");
+        assert_eq!(code(grab_with_card("A", 1, 3)), None, "A's buyer");
+        assert_eq!(code(grab_with_card("A", 3, 1)), None, "A's card");
+        assert_eq!(
+            code(grab("o", "p", "1.2.3.4", &[("A", 1)])),
+            None,
+            "no card"
+        );
+    }
 }

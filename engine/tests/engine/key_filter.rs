@@ -1,14 +1,15 @@
 //! The Bloom filters at the size of a large sale. As a unit test, this would run unoptimized.
 
 use qiang_engine::key_filter::KnownKeys;
-use qiang_engine::{Pin, ShardIndex};
+use qiang_engine::{PromotionId, ShardIndex};
 
 #[test]
 fn false_positives_are_rare_with_nine_million_buyers() {
     let known = KnownKeys::new(1, 3);
     let filters = known.filters();
     let buyers = filters.buyers(ShardIndex(0));
-    let key = |number: u32| buyers.pin(&Pin::new(&number.to_string()).unwrap());
+    let id = PromotionId::new("A").unwrap();
+    let key = |number: u32| buyers.pin(&id, number.to_string().as_bytes());
     // Each buyer adds a pin and an address.
     let keys = 18_000_000;
     (0..keys).for_each(|number| buyers.insert(key(number)));

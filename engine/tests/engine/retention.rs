@@ -152,7 +152,8 @@ impl Host {
     fn may_know_order(&self, order: &str) -> bool {
         let filters = self.known_keys.filters();
         let (orders, buyers) = (filters.orders(), filters.buyers(ShardIndex(0)));
-        orders.may_have(orders.order(&order_id(order))) && buyers.may_have(buyers.pin(&pin(order)))
+        let buyer = buyers.pin(&promotion_id("A"), pin(order).as_str().as_bytes());
+        orders.may_have(orders.order(&order_id(order))) && buyers.may_have(buyer)
     }
 }
 

@@ -17,9 +17,8 @@ use crate::shard::Shard;
 /// to 0.3 % to the false positive rate. The key count can grow about tenfold between rebuilds.
 const LEVELS_MAX: usize = 3;
 
-/// The filters are rebuilt if they hold more keys per order than this. An order has three keys: its
-/// id, pin and IP address.
-const KEYS_PER_ORDER_MAX: u64 = 6;
+/// The filters are rebuilt if they hold more than this many times the keys of the current orders.
+const KEYS_FACTOR_MAX: u64 = 2;
 
 /// A rebuild scans every order slot, and after a large sale most slots are empty. So a rebuild that
 /// removes purged keys waits until there is at least one such key per this many slots.
@@ -102,8 +101,9 @@ impl<R> Sequencer<R> {
 
     fn start_rebuild(&self) -> Option<Rebuild> {
         let allowed = self.replica.shards().map(|shard| {
-            KEYS_PER_ORDER_MAX * shard.order_count() as u64
-                + u64::from(shard.order_slots()) / SLOTS_PER_KEY_MAX
+            // If buyers share an address or a pin, their keys still count once for each level.
+            let keys = shard.order_count() + shard.buyer_key_count().max(2 * shard.order_count());
+            KEYS_FACTOR_MAX * keys as u64 + u64::from(shard.order_slots()) / SLOTS_PER_KEY_MAX
         });
         let filters = self.known_keys.filters();
         let is_due =

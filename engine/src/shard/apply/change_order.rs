@@ -96,9 +96,9 @@ impl Shard {
     }
 
     fn transfer_order(&mut self, slot: u32, pin: &Pin) {
-        self.register_order(&self.order_id_at(slot), Some((pin, self.ip_of(slot))));
         let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
         for line in lines {
+            self.register_buyer(line.promotion, pin, self.ip_of(slot));
             let (hasher, texts) = (&self.hasher, &mut self.texts);
             let new = self
                 .pins

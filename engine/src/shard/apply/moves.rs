@@ -109,12 +109,13 @@ impl Shard {
     /// Inserts an order and updates the usage of its pin and IP address, the deadlines and the
     /// digest. Returns its slot.
     pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
-        self.register_order(new.order_id, new.buyer.map(|(pin, ip, _)| (pin, ip)));
+        self.register_order(new.order_id);
         let slot = self.orders.next_slot();
         for line in lines.iter_mut() {
             self.promotions.index_order(line.promotion, slot, true);
             (line.pin, line.ip) = (NONE, NONE);
             if let Some((pin, ip, _)) = new.buyer {
+                self.register_buyer(line.promotion, pin, ip);
                 let (ip, bytes) = ip_bytes(ip);
                 line.pin = self.pins.refer(
                     &self.hasher,

@@ -266,10 +266,9 @@ impl ShardSet<'_> {
 impl crate::shard::Shard {
     /// The first slot at or after `from` that may have a matching order.
     fn slot_to_scan(&self, from: u32, filter: &OrderFilter) -> Option<u32> {
-        if filter
-            .pin
-            .as_ref()
-            .is_some_and(|pin| !self.may_have_pin(pin))
+        if from == 0
+            && let Some(pin) = &filter.pin
+            && self.heads_of(pin).next().is_none()
         {
             return None;
         }
@@ -281,11 +280,5 @@ impl crate::shard::Shard {
                 .next(),
             None => (from < self.orders.end()).then_some(from),
         }
-    }
-
-    /// Whether the account may own an order on this shard.
-    pub(crate) fn may_have_pin(&self, pin: &Pin) -> bool {
-        let buyers = self.key_filters.as_ref().map(|filters| &filters.buyers);
-        buyers.is_none_or(|buyers| buyers.may_have(buyers.pin(pin)))
     }
 }

@@ -22,6 +22,7 @@ use crossbeam::atomic::AtomicCell;
 
 use crate::command::{Code, Grab};
 use crate::ids::{PromotionId, UnixMs};
+use crate::keys::{KeyHash, RequestKey};
 use crate::promotion::{CloseReason, Counters, Promotion, Terms};
 use crate::shard::Shard;
 use crate::shard::state::attempts::Attempts;
@@ -147,6 +148,11 @@ impl ViewUpdate {
 }
 
 impl PublishedPromotion {
+    /// The hash under which this promotion counts a limit key.
+    pub(crate) fn hash_of(&self, key: &RequestKey) -> KeyHash {
+        key.hash_for(&self.promotion)
+    }
+
     /// Why and when it was closed, if it was.
     pub fn closed(&self) -> Option<(CloseReason, UnixMs)> {
         self.promotion.closed

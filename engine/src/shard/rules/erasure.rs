@@ -175,12 +175,9 @@ impl Shard {
     }
 
     /// The account's usage entries that are heads. See `usage`.
-    fn heads_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let heads = || {
-            self.pins
-                .heads_of_pin(&self.hasher, &self.texts, pin.as_bytes())
-        };
-        self.may_have_pin(pin).then(heads).into_iter().flatten()
+    pub(crate) fn heads_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+        self.pins
+            .heads_of_pin(&self.hasher, &self.texts, pin.as_bytes())
     }
 
     /// The original buyer of the order whose first sub-order is at `slot`.

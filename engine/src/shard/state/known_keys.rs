@@ -12,6 +12,7 @@ use super::networks::network_of;
 use super::prefetch::prefetch_keys;
 use crate::ids::{OrderId, Pin, ShardIndex};
 use crate::key_filter::{Filters, Key, KeyFilter};
+use crate::keys::KeyHash;
 use crate::shard::{Shard, ip_bytes, ip_of};
 
 /// Order slots whose keys are inserted together, so that their cache misses overlap.
@@ -23,7 +24,7 @@ pub(crate) struct ShardFilters {
     shard: ShardIndex,
     /// The order ids of all shards.
     pub(crate) orders: Arc<KeyFilter>,
-    /// The pins and addresses of this shard alone.
+    /// The buyers of this shard's promotions.
     pub(crate) buyers: Arc<KeyFilter>,
 }
 
@@ -33,7 +34,7 @@ impl Filters {
         let (mut orders, mut buyers, mut hash_seed) = (0, Vec::new(), 0);
         for shard in shards {
             orders += shard.order_count();
-            buyers.push(shard.pins.len() + shard.ips.len() + shard.networks.len());
+            buyers.push(shard.buyer_key_count());
             hash_seed = shard.hasher.hash(b"filters");
         }
         Filters::new(orders, &buyers, hash_seed)
@@ -41,6 +42,11 @@ impl Filters {
 }
 
 impl Shard {
+    /// How many keys this shard's orders put into a new filter of buyers.
+    pub(crate) fn buyer_key_count(&self) -> usize {
+        self.pins.len() + self.ips.len() + self.networks.len() + self.limit_usage.keys.buyers()
+    }
+
     /// Inserts all current and future orders of this shard into `filters`, under the given shard
     /// index.
     pub fn register_keys(&mut self, filters: &Filters, shard_index: ShardIndex) {
@@ -93,17 +99,22 @@ impl Shard {
         }
     }
 
-    /// Adds the keys of an order's pin, IP address and networks to `keys`.
+    /// Adds the keys of an order's buyer in each of its promotions to `keys`.
     fn add_buyer_keys(&self, slot: u32, buyers: &KeyFilter, keys: &mut Vec<Key>) {
         let first = self.orders.get(slot).line;
+        let pin = self.pins.key(&self.texts, first.pin);
         let ip = self.ips.key(&self.texts, first.ip);
-        keys.push(buyers.stored_pin(self.pins.key(&self.texts, first.pin)));
-        keys.push(buyers.ip(ip));
         for line in self.lines(slot) {
+            let id = &self.promotion_at(line.promotion).id;
+            keys.push(buyers.pin(id, pin));
+            keys.push(buyers.ip(id, ip));
             let prefix = self.promotions.derived(line.promotion).ipv6_prefix;
             if let Some(network) = network_of(ip_of(ip), prefix) {
-                keys.push(buyers.network(network));
+                keys.push(buyers.network(id, network));
             }
+        }
+        if let Some(extras) = self.extras_at(slot) {
+            keys.extend(extras.keys.iter().map(|key| buyers.limit_key(&key.hash)));
         }
     }
 
@@ -117,33 +128,35 @@ impl Shard {
         self.key_filters.iter().chain(&self.next_key_filters)
     }
 
-    /// Inserts an order and its buyer into the filters.
-    pub(crate) fn register_order(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
-        for filters in self.filters_to_fill() {
-            filters.insert(order_id, buyer);
+    /// Inserts an order id into the filters.
+    pub(crate) fn register_order(&self, order_id: &OrderId) {
+        for ShardFilters { shard, orders, .. } in self.filters_to_fill() {
+            orders.insert_concurrently(orders.order(order_id), *shard);
         }
     }
 
-    /// Inserts an IPv6 network that holds units into the filters.
-    pub(crate) fn register_network(&self, network: Ipv6Addr) {
+    /// Inserts a buyer of the promotion with this number into the filters.
+    pub(crate) fn register_buyer(&self, number: u32, pin: &Pin, ip: IpAddr) {
+        let id = &self.promotion_at(number).id;
+        let (ip, bytes) = ip_bytes(ip);
         for ShardFilters { buyers, .. } in self.filters_to_fill() {
-            buyers.insert(buyers.network(network));
+            buyers.insert(buyers.pin(id, pin.as_bytes()));
+            buyers.insert(buyers.ip(id, &ip[..bytes]));
         }
     }
-}
 
-impl ShardFilters {
-    fn insert(&self, order_id: &OrderId, buyer: Option<(&Pin, IpAddr)>) {
-        let ShardFilters {
-            shard,
-            orders,
-            buyers,
-        } = self;
-        orders.insert_concurrently(orders.order(order_id), *shard);
-        if let Some((pin, ip)) = buyer {
-            let (ip, bytes) = ip_bytes(ip);
-            buyers.insert(buyers.pin(pin));
-            buyers.insert(buyers.ip(&ip[..bytes]));
+    /// Inserts an IPv6 network that holds units of a promotion into the filters.
+    pub(crate) fn register_network(&self, number: u32, network: Ipv6Addr) {
+        let id = &self.promotion_at(number).id;
+        for ShardFilters { buyers, .. } in self.filters_to_fill() {
+            buyers.insert(buyers.network(id, network));
+        }
+    }
+
+    /// Inserts a limit key that holds units into the filters.
+    pub(crate) fn register_limit_key(&self, hash: &KeyHash) {
+        for ShardFilters { buyers, .. } in self.filters_to_fill() {
+            buyers.insert(buyers.limit_key(hash));
         }
     }
 }

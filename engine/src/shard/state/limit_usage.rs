@@ -154,6 +154,9 @@ impl Shard {
             }
             let id = &self.promotion_at(line.promotion).id;
             for key in keys.iter().filter(|key| key.promotion_id == *id) {
+                if add {
+                    self.register_limit_key(&key.hash);
+                }
                 for grant in self.grants_of(slot, line) {
                     usage.keys.count(key.hash, grant, add);
                 }

@@ -78,7 +78,7 @@ impl Shard {
         if add {
             network.units = network.units.wrapping_add(units);
             network.ips.insert(ip);
-            self.register_network(of.1);
+            self.register_network(of.0, of.1);
             return;
         }
         network.units = network.units.wrapping_sub(units);

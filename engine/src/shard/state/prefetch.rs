@@ -105,6 +105,7 @@ impl<'a> Prefetcher<'a> {
         load_all(promotions().map(load_promotion));
         load_all(searches().map(Search::prefetch_entries));
         load_all(promotions().map(|promotion| load_terms(&promotion.terms)));
+        load_all(self.promotions.iter().copied().map(load_order_index));
     }
 
     /// Adds the lookup of an order id on `shard`.
@@ -125,23 +126,30 @@ impl<'a> Prefetcher<'a> {
         let (ip, bytes) = ip_bytes(ip);
         let ip = &ip[..bytes];
         // Comparing the promotion ids would cost a cache miss. A wrong match is harmless.
-        let hashes = promotions.map(|id| shard.hasher.hash(id.as_bytes()));
-        for number in hashes.filter_map(|hash| shard.promotion_index.find(hash, |_| true)) {
-            let pin = shard.pins.search(&shard.hasher, number, pin.as_bytes());
-            let ip = shard.ips.search(&shard.hasher, number, ip);
-            self.searches.push(pin);
-            self.searches.push(ip);
+        for id in promotions {
+            let hash = shard.hasher.hash(id.as_bytes());
+            let Some(number) = shard.promotion_index.find(hash, |_| true) else {
+                continue;
+            };
+            let pin = pin.as_bytes();
+            self.searches
+                .push(shard.pins.search(&shard.hasher, number, pin));
+            self.searches
+                .push(shard.ips.search(&shard.hasher, number, ip));
             self.promotions.push((shard, number));
-        }
-        for ShardFilters { orders, buyers, .. } in shard.filters_to_fill() {
-            let words = [
-                orders.word_for(orders.order(order_id)),
-                buyers.word_for(buyers.pin(pin)),
-                buyers.word_for(buyers.ip(ip)),
-            ];
-            for word in words.into_iter().flatten() {
-                self.filters.push(word);
+            for ShardFilters { buyers, .. } in shard.filters_to_fill() {
+                self.filter_key(buyers, buyers.pin(id, pin));
+                self.filter_key(buyers, buyers.ip(id, ip));
             }
+        }
+        for ShardFilters { orders, .. } in shard.filters_to_fill() {
+            self.filter_key(orders, orders.order(order_id));
+        }
+    }
+
+    fn filter_key(&mut self, filter: &'a KeyFilter, key: Key) {
+        if let Some(word) = filter.word_for(key) {
+            self.filters.push(word);
         }
     }
 }
@@ -159,6 +167,12 @@ pub(super) fn prefetch_keys(filters: [(&KeyFilter, &[Key]); 2]) {
 /// Reads the fields that a grab reads. They span several cache lines.
 fn load_promotion(promotion: &Promotion) -> u64 {
     promotion.id.as_bytes().len() as u64 ^ promotion.counters.remaining ^ promotion.version
+}
+
+/// Searches the index of a promotion's orders for the position of the next order.
+fn load_order_index((shard, number): (&Shard, u32)) -> u64 {
+    let orders = shard.promotions.orders(number);
+    u64::from(orders.contains(shard.orders.next_slot()))
 }
 
 /// Reads the terms that a grab reads. They span several cache lines.

@@ -61,6 +61,11 @@ impl<B> Default for TimedUsage<B> {
 }
 
 impl<B: Ord + Copy> TimedUsage<B> {
+    /// The number of buyers that have a grant.
+    pub(crate) fn buyers(&self) -> usize {
+        self.totals.len()
+    }
+
     /// Adds a grant, or removes one that was added.
     pub(crate) fn count(&mut self, buyer: B, grant: TimedUnits, add: bool) {
         let key = (buyer, grant.at, grant.slot);
