@@ -2,11 +2,12 @@
 //!
 //! Invariant: each element is parsed separately, so an invalid element does not fail the others.
 
+use qiang_engine::command::Grab;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::channels::DeclaredChannels;
-use super::grab_body::parse_grab;
+use super::grab_body::{parse_grab, parse_plain_requests};
 use super::json::{List, Object, parse, present};
 use super::order_body::{parse_batch_cancel, parse_batch_confirm};
 use crate::Problem;
@@ -92,6 +93,22 @@ pub fn parse_requests(
     body: &[u8],
     declared: &dyn DeclaredChannels,
 ) -> Result<Vec<Element>, Problem> {
+    let on_grab = |grab: Result<Grab, Problem>| Element {
+        is_grab: true,
+        request: grab.map(BatchRequest::Grab),
+    };
+    let on_other = |element: &RawValue| parse_element(element, declared);
+    match parse_plain_requests(body, declared, on_grab, on_other) {
+        Some(elements) => Ok(elements),
+        None => parse_any_requests(body, declared),
+    }
+}
+
+/// Parses a batch with the full JSON parser, which also reports the errors of the batch itself.
+fn parse_any_requests(
+    body: &[u8],
+    declared: &dyn DeclaredChannels,
+) -> Result<Vec<Element>, Problem> {
     let Object(batch) = parse::<Object<RequestsBody<'_>>>(body)?;
     let parse = |element| parse_element(element, declared);
     Ok(batch.requests.0.into_iter().map(parse).collect())
@@ -115,4 +132,36 @@ fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> Element
         },
     );
     Element { is_grab, request }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BATCH: &str = r#" {"requests": [
+        {"grab":{"order_id":"o","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":1}]}},
+        {"confirm":{"order_id":"o"}} , 7, null,
+        {"grab":{"order_id":"\u006f","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":2}]}},
+        {"grab":{"order_id":"..","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":1}]}},
+        {"grab":{"order_id":"o","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":1}]},"confirm":{}},
+        {"cancel":{"order_id":"o","reason":"user"}}]} "#;
+
+    #[test]
+    fn one_pass_gives_the_full_parsers_result_whichever_byte_is_wrong() {
+        let declared = Vec::new();
+        let batch = BATCH.as_bytes();
+        let plain = parse_plain_requests(batch, &declared, |_| "grab", |_| "other").unwrap();
+        assert_eq!(plain.iter().filter(|kind| **kind == "grab").count(), 2);
+        for at in 0..batch.len() {
+            for wrong in [&b""[..], b" ", b",", b"}", b"]", b"\"", b"1", b"\xff"] {
+                let body = [&batch[..at], wrong, &batch[at + 1..]].concat();
+                assert_eq!(
+                    format!("{:?}", parse_requests(&body, &declared)),
+                    format!("{:?}", parse_any_requests(&body, &declared)),
+                    "{}",
+                    String::from_utf8_lossy(&body)
+                );
+            }
+        }
+    }
 }

@@ -157,6 +157,17 @@ pub fn parse_batch(
     ))
 }
 
+/// Parses a mixed batch in one pass. `on_grab` converts each grab that is in the simple form, and
+/// `on_other` gets the JSON of any other element. `None` if the full parser must read the batch.
+pub(super) fn parse_plain_requests<T>(
+    body: &[u8],
+    declared: &dyn DeclaredChannels,
+    on_grab: impl Fn(Result<Grab, Problem>) -> T,
+    on_other: impl Fn(&RawValue) -> T,
+) -> Option<Vec<T>> {
+    plain::read_requests(body, |grab| on_grab(grab_of(grab, declared)), on_other)
+}
+
 #[cfg(test)]
 #[path = "grab_body_tests.rs"]
 mod tests;

@@ -7,6 +7,7 @@
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::{OrderId, Pin, PromotionId};
+use serde_json::value::RawValue;
 
 use super::{ChannelName, GrabBody, ItemsBody};
 use crate::limits::BATCH_GRABS_MAX;
@@ -36,6 +37,33 @@ pub(super) fn read_batch(body: &[u8]) -> Option<Vec<GrabBody>> {
     Some(grabs)
 }
 
+/// Parses `body` as a mixed batch. `on_grab` converts each grab that is in the simple form, and
+/// `on_other` gets the JSON of any other element.
+pub(super) fn read_requests<T>(
+    body: &[u8],
+    on_grab: impl Fn(GrabBody) -> T,
+    on_other: impl Fn(&RawValue) -> T,
+) -> Option<Vec<T>> {
+    let mut reader = Scanner::of(body)?;
+    let mut elements = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
+    reader.take("{")?;
+    reader.take("\"requests\"")?;
+    reader.take(":")?;
+    reader.list(|reader| {
+        let start = reader.rest;
+        if let Some(grab) = reader.grab_element() {
+            elements.push(on_grab(grab));
+        } else {
+            reader.rest = start;
+            elements.push(on_other(reader.any_value()?));
+        }
+        (elements.len() <= BATCH_GRABS_MAX).then_some(())
+    })?;
+    reader.take("}")?;
+    reader.end()?;
+    Some(elements)
+}
+
 /// Length of the shortest possible grab, with one-byte ids.
 const GRAB_BYTES_MIN: usize =
     br#"{"order_id":"o","pin":"p","ip":"::","channel":"qq","items":[{"promotion_id":"P","quantity":1}]}"#.len();
@@ -52,6 +80,24 @@ impl<'a> Scanner<'a> {
     fn of(body: &'a [u8]) -> Option<Self> {
         let rest = str::from_utf8(body).ok()?;
         Some(Scanner { rest })
+    }
+
+    /// Parses an element of a mixed batch that has only the field `grab`.
+    fn grab_element(&mut self) -> Option<GrabBody> {
+        self.take("{")?;
+        self.take("\"grab\"")?;
+        self.take(":")?;
+        let grab = self.grab()?;
+        self.take("}")?;
+        Some(grab)
+    }
+
+    /// Consumes any JSON value, with the full parser.
+    fn any_value(&mut self) -> Option<&'a RawValue> {
+        let mut values = serde_json::Deserializer::from_str(self.rest).into_iter();
+        let value = values.next()?.ok()?;
+        self.rest = self.rest.get(values.byte_offset()..)?;
+        Some(value)
     }
 
     fn grab(&mut self) -> Option<GrabBody> {
