@@ -11,8 +11,8 @@
 //!   become visible on other nodes first.
 //! - A read goes to the sequencer if a client may have seen an entry that the read view lacks.
 //! - The lease proves that no other leader has committed anything newer.
-//! - A grab goes to the sequencer if a shard may already know its order id, pin or IP address, even
-//!   from an uncommitted change.
+//! - A grab goes to the sequencer if a shard may already know its order id, or the promotion its
+//!   buyer, even from an uncommitted change.
 //! - A refusal may overtake a queued command only if neither can change the other's result.
 
 use std::sync::atomic::Ordering;

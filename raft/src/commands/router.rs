@@ -32,10 +32,14 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Limits the search for early refusals in a forwarded list. The search stops once the grabs that
-/// it passed on outnumber the refused grabs by this much. The sale is then probably running, and
-/// further checks would only delay its grabs.
+/// Limits the search for early refusals in a list. The search stops once the grabs that it passed
+/// on outnumber the refused grabs by this much. The sale is then probably running, and further
+/// checks would only delay its grabs.
 const UNREFUSED_SURPLUS_MAX: usize = 4;
+
+/// The search also stops after it has passed on this many grabs, because each refusal is compared
+/// with all of them.
+const UNREFUSED_MAX: usize = 256;
 
 /// The node to which commands are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,6 +107,20 @@ impl Router {
             return smallvec![result];
         }
         self.route(shard, list, deadline).await
+    }
+
+    /// Executes independent requests on the leader, in order. Unlike the commands of
+    /// [`Router::execute_in_order`], they need not take effect at one point in time. So grabs can
+    /// be refused early.
+    pub async fn execute_batch(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
+        let mut commands = PerCommand::from_vec(commands);
+        let refused = self.refuse_early(ANY_SHARD, &mut commands);
+        let decided = self.execute_in_order(commands.into_vec(), deadline).await;
+        merge(refused, decided)
     }
 
     /// Executes commands for any shards on the leader, in order.
@@ -272,35 +290,38 @@ impl Router {
         all.filter(|_| revealed_index() == before)
     }
 
-    /// If a forwarded list has only grabs, removes those that can be refused early. The returned
-    /// vector has one element for each original position, up to the last refusal. An element is
-    /// `None` if that grab stays in the list.
+    /// Removes the grabs that can be refused early. The returned vector has one element for each
+    /// original position, up to the last refusal. An element is `None` if that command stays in the
+    /// list.
     fn refuse_early(
         &self,
         shard: ShardId,
         commands: &mut PerCommand<Command>,
     ) -> Vec<Option<CommandResult>> {
         let mut early = Vec::new();
-        if !commands
-            .iter()
-            .all(|command| matches!(command, Command::Grab(_)))
-        {
-            return early;
-        }
-        // The list is compacted in place: the first `kept` commands need the sequencer.
-        let (mut kept, mut refused) = (0, 0);
-        while kept + refused < commands.len() && kept < refused + UNREFUSED_SURPLUS_MAX {
-            let at = kept + refused;
-            if let Some(result) = self.answer_command(shard, &commands[at], &commands[..kept]) {
+        let mut unrefused = Vec::new();
+        let mut refused = 0;
+        for (at, command) in commands.iter().enumerate() {
+            match command {
+                Command::Grab(_) => {}
+                // A confirm cannot change the result of a grab that is certain to be refused.
+                Command::Confirm { .. } => continue,
+                _ => break,
+            }
+            if let Some(result) = self.answer_command(shard, command, &unrefused) {
                 early.resize(at, None);
                 early.push(Some(result));
                 refused += 1;
+            } else if unrefused.len() + 1 < UNREFUSED_MAX.min(refused + UNREFUSED_SURPLUS_MAX) {
+                unrefused.push(command.clone());
             } else {
-                commands.swap(kept, at);
-                kept += 1;
+                break;
             }
         }
-        commands.drain(kept..kept + refused);
+        if refused > 0 {
+            let mut early = early.iter();
+            commands.retain(|_| early.next().is_none_or(Option::is_none));
+        }
         early
     }
 
@@ -345,7 +366,13 @@ impl Router {
         if let Some(results) = self.answer_reads(shard, &commands) {
             return answer(to, ForwardResponse::Decided(results));
         }
-        let refused = self.refuse_early(shard, &mut commands);
+        // A list with other commands may be a transaction that depends on one point in time.
+        let is_grab = |command: &Command| matches!(command, Command::Grab(_));
+        let refused = if commands.iter().all(is_grab) {
+            self.refuse_early(shard, &mut commands)
+        } else {
+            Vec::new()
+        };
         let respond = move |decided| answer(to, ForwardResponse::Decided(merge(refused, decided)));
         if commands.is_empty() {
             return respond(PerCommand::new());

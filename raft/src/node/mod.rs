@@ -124,6 +124,16 @@ impl Node {
         self.inner.router.execute_in_order(commands, deadline).await
     }
 
+    /// Like [`Node::execute_in_order`], but grabs can be refused early. So the commands may take
+    /// effect at different times, with the changes of other clients between them.
+    pub async fn execute_batch(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
+        self.inner.router.execute_batch(commands, deadline).await
+    }
+
     /// Like [`Node::execute_in_order`], but without a waiting task. `on_complete` receives all
     /// results, on the thread that produces the last one.
     ///

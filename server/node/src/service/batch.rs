@@ -71,7 +71,7 @@ impl Service {
             let commands = commands.into_iter();
             let commands = commands.map(|command| audit_if_refund(command, by));
             self.node
-                .execute_in_order(commands.collect(), deadline)
+                .execute_batch(commands.collect(), deadline)
                 .await
                 .into_vec()
         };
@@ -184,11 +184,16 @@ fn review_round<'a>(
     unresolved: &mut Unresolved<'a>,
 ) -> Vec<usize> {
     let has_grabs = round.iter().any(BatchRequest::is_grab);
-    let (mut granted, mut to_resend) = (HashSet::new(), Vec::new());
+    let is_order_missing =
+        |(request, result): (&BatchRequest, _)| !request.is_grab() && found_no_order(result);
+    // Hashing every order id is costly, and only a missing order needs the granted ones.
+    let needs_granted = zip(round, &*results).any(is_order_missing);
+    let mut granted = HashSet::new();
+    let mut to_resend = Vec::new();
     for (position, (request, result)) in zip(round, results).enumerate() {
         let order_id = request.order_id();
         if request.is_grab() {
-            if result.is_ok() {
+            if needs_granted && result.is_ok() {
                 granted.insert(order_id);
             }
             note_if_unresolved(request, result, unresolved);

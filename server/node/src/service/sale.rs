@@ -6,6 +6,7 @@
 use std::iter::{Zip, zip};
 use std::vec;
 
+use qiang_engine::command::Grab;
 use qiang_engine::{Command, Refusal};
 use qiang_raft::{CommandResult, PerCommand, own_shard};
 
@@ -77,7 +78,17 @@ impl Service {
         kind.settle(result.await, self.refusal_counter())
     }
 
-    /// Executes sale requests in order.
+    /// Executes independent grabs in order. Those that are certain to fail are refused early.
+    pub async fn execute_grabs(
+        &self,
+        grabs: Vec<Grab>,
+    ) -> impl Iterator<Item = CommandResult> + use<> {
+        let commands: Vec<Command> = grabs.into_iter().map(Command::Grab).collect();
+        let settle = self.settler(&commands);
+        settle(self.node.execute_batch(commands, self.deadline()).await)
+    }
+
+    /// Executes sale requests in order, as one transaction.
     pub async fn execute_in_order(
         &self,
         commands: Vec<Command>,

@@ -274,3 +274,32 @@ fn admission_control_refuses_grabs_but_not_the_confirms_of_other_orders() {
     assert_eq!(summaries, ["overloaded", "overloaded", "confirmed"]);
     node.order(&id).response().refused(404, "order_not_found");
 }
+
+/// How many commands the shard actors have decided.
+fn decisions(node: &Node) -> u64 {
+    let page = node.get("/metrics").text;
+    let lines = page.lines();
+    let lines = lines.filter(|line| line.starts_with("qiang_shard_decisions_total"));
+    let count = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    lines.map(count).sum()
+}
+
+#[test]
+fn few_sold_out_grabs_of_a_batch_reach_the_shard_actors() {
+    let node = Node::start();
+    node.promotion("A").quantity(1).create();
+    assert_results(&node, &[(grab("winner", &["A"]), "granted")]);
+    // The first size is served on the fast path, and the second by hyper.
+    for size in [20, 400] {
+        let mut cases = vec![(confirm("winner"), "confirmed")];
+        cases.extend((0..size).map(|at| (grab(&format!("o-{at}"), &["A"]), "sold_out")));
+        // Without a lease, the leader refuses nothing early. A busy machine can cause that.
+        wait_until(WITHIN, "at most 5 % and the confirm are decided", || {
+            let before = decisions(&node);
+            assert_results(&node, &cases);
+            let decided = decisions(&node) - before;
+            let is_few = (1..=1 + size / 20).contains(&decided);
+            is_few.then_some(()).ok_or(format!("{decided} of {size}"))
+        });
+    }
+}

@@ -34,8 +34,7 @@ pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> A
     let _permit = admitted.map_err(Problem::from).inspect_err(|problem| {
         (0..count).for_each(|_| context.metrics.on_grab(problem.code()));
     })?;
-    let commands = batch.valid.into_iter().map(Command::Grab).collect();
-    let results = context.service.execute_in_order(commands).await;
+    let results = context.service.execute_grabs(batch.valid).await;
     let results = merge(count, batch.invalid, results.map(|result| Ok(result?)));
     Ok(reply(context, request, results, |_| true))
 }
