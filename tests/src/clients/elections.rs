@@ -1,15 +1,21 @@
 //! Lets a cluster test survive an election that it did not plan. On a busy machine, a leader can
 //! miss its heartbeats at any time.
 //!
-//! Invariant: a request is sent again only when the test asserts a definite result for it, and only
-//! if that is safe. A test that expects a 503 or a 504 sees the first response.
+//! Invariant: a request is sent again only while a fault is injected or after the term has changed.
+//! Any other temporary error is an outage, and fails the test. A test that expects a 503 or a 504
+//! sees the first response.
 
 use crate::{Client, Response, wait_until};
+use serde_json::Value;
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::time::Duration;
 
 /// Long enough for several elections on a busy machine.
 const ELECTED_WITHIN: Duration = Duration::from_secs(30);
+
+/// An election that explains an error ends within this time.
+const NEW_TERM_WITHIN: Duration = Duration::from_secs(5);
 
 /// The last path segments of the `POST` routes that are idempotent.
 const IDEMPOTENT: [&str; 7] = [
@@ -41,23 +47,56 @@ pub(super) fn can_resend(method: &str, path: &str, status: u16) -> bool {
     status == 503 || status == 504 && is_idempotent
 }
 
+impl Client {
+    /// Asserts that an injected fault or an election explains this temporary error.
+    #[track_caller]
+    pub fn assert_disturbed(&self, error: &dyn Display) {
+        if self.disturbances.has_fault() {
+            return;
+        }
+        let what = format!("an election explains this error, as no fault is injected: {error}");
+        wait_until(NEW_TERM_WITHIN, &what, || {
+            let status = self.cluster_status()?;
+            let is_explained = self.disturbances.has_new_term(&status);
+            is_explained
+                .then_some(())
+                .ok_or("the term is unchanged".to_owned())
+        });
+    }
+
+    fn cluster_status(&self) -> Result<Value, String> {
+        match self.try_get("/v1/cluster") {
+            Ok(response) if response.status == 200 => Ok(response.json()),
+            Ok(response) => Err(response.to_string()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
 impl Response {
-    /// This response, or the response to a retry if a node of a cluster returned a temporary error.
+    /// This response, or the response to a retry if a fault or an election caused a temporary
+    /// error.
     #[track_caller]
     pub fn after_retries(&self) -> Cow<'_, Self> {
         let Some(request) = &self.resend else {
             return Cow::Borrowed(self);
         };
+        let client = &request.client;
+        client.assert_disturbed(self);
         eprintln!("retrying after a temporary error: {self}");
-        Cow::Owned(wait_until(ELECTED_WITHIN, "a definite response", || {
+        let response = wait_until(ELECTED_WITHIN, "a definite response", || {
             let Resend { method, path, .. } = &**request;
             let body = request.body.clone();
-            match request.client.try_send(method, path, &request.media, body) {
+            match client.try_send(method, path, &request.media, body) {
                 Ok(response) if response.resend.is_none() => Ok(response),
                 Ok(response) => Err(response.to_string()),
                 Err(error) => Err(error.to_string()),
             }
-        }))
+        });
+        if let Ok(status) = client.cluster_status() {
+            client.disturbances.on_working(&status);
+        }
+        Cow::Owned(response)
     }
 }
 

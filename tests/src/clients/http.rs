@@ -5,6 +5,7 @@
 
 use super::elections::{Resend, can_resend};
 use crate::contract;
+use crate::faults::disturbances::Disturbances;
 use serde_json::Value;
 use std::time::Duration;
 use ureq::http::Request;
@@ -23,6 +24,7 @@ pub struct Client {
     token: Option<String>,
     /// Whether the node is part of a cluster, which can have an election at any time.
     pub(crate) expects_elections: bool,
+    pub(crate) disturbances: Disturbances,
 }
 
 impl Client {
@@ -40,6 +42,7 @@ impl Client {
             address: address.to_owned(),
             token: None,
             expects_elections: false,
+            disturbances: Disturbances::of_this_test(),
         }
     }
 

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
+use super::disturbances::Disturbances;
+
 /// A mounted tmpfs.
 #[derive(Debug)]
 pub struct SmallDisk {
@@ -41,6 +43,7 @@ impl SmallDisk {
 
     /// Fills all free space with one file and returns its path.
     pub fn fill(&self) -> PathBuf {
+        Disturbances::of_this_test().on_fault();
         let path = self.path().join("filler");
         let mut file = File::create(&path).expect("a file on the small disk");
         let block = vec![7_u8; 64 * 1024];

@@ -19,6 +19,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use super::disturbances::Disturbances;
+
 /// Where `ip` stores named namespaces.
 const NAMESPACES: &str = "/run/netns";
 
@@ -35,6 +37,7 @@ pub struct Network {
     hosts: BTreeMap<u64, Host>,
     /// The (sender, receiver) pairs whose packets are dropped.
     dropped: Mutex<Vec<(u64, u64)>>,
+    disturbances: Disturbances,
 }
 
 /// One host.
@@ -58,6 +61,7 @@ impl Network {
             name,
             hosts: BTreeMap::new(),
             dropped: Mutex::default(),
+            disturbances: Disturbances::of_this_test(),
         };
         let name = &network.name;
         ip(&["-n", name, "link", "add", "bridge", "type", "bridge"])?;
@@ -117,6 +121,7 @@ impl Network {
 
     #[track_caller]
     fn drop_packets(&self, from: u64, to: u64) {
+        self.disturbances.on_fault();
         let (namespace, address) = self.route(from, to);
         let wrong = ["lladdr", UNUSED_MAC, "dev", "cable", "nud", "permanent"];
         ip(&[&["-n", namespace, "neigh", "replace", &address], &wrong[..]].concat())

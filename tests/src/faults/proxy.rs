@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use super::disturbances::Disturbances;
 use crate::{Host, free_port};
 
 const LOCK: &str = "the lock is not poisoned";
@@ -24,6 +25,7 @@ pub struct TcpProxy {
     address: SocketAddr,
     shared: Arc<Shared>,
     listener: Option<JoinHandle<()>>,
+    disturbances: Disturbances,
 }
 
 #[derive(Debug)]
@@ -89,6 +91,7 @@ impl TcpProxy {
             address,
             shared,
             listener: Some(listener),
+            disturbances: Disturbances::of_this_test(),
         }
     }
 
@@ -100,11 +103,13 @@ impl TcpProxy {
     /// Silently drops all further bytes in both directions, except those already being forwarded.
     /// Connections stay open, and new ones are accepted but not forwarded.
     pub fn cut(&self) {
+        self.disturbances.on_fault();
         self.shared.state().cut = true;
     }
 
     /// Limits the bandwidth of each connection in each direction.
     pub fn slow_down(&self, bytes_per_second: u32) {
+        self.disturbances.on_fault();
         self.shared.state().bytes_per_second = Some(bytes_per_second);
     }
 

@@ -210,10 +210,10 @@ impl Cluster {
     }
 
     /// Waits until every Raft group has its planned voters and leader, and all voters have caught
-    /// up.
+    /// up. From then on, earlier faults no longer explain a temporary error.
     #[track_caller]
     pub fn settle(&self) {
-        wait_until(
+        let status = wait_until(
             SETTLES_WITHIN,
             "every group has its planned voters and leader",
             || {
@@ -228,9 +228,10 @@ impl Cluster {
                         return Err(why);
                     }
                 }
-                Ok(())
+                Ok(shown)
             },
         );
+        self.any().disturbances.on_settled(&status);
     }
 
     /// Waits until every shard has a leader that accepts writes. It need not be the planned leader.
@@ -287,6 +288,9 @@ fn assert_replayed(node: &Node, grabs: &[&Value]) {
         let mut state = Ok(());
         for result in results {
             if matches!(result["status"].as_u64(), Some(503 | 504)) {
+                if state.is_ok() {
+                    node.assert_disturbed(result);
+                }
                 state = Err(result.to_string());
             } else {
                 let is_replay = result["status"] == 200 && result["replayed"] == true;

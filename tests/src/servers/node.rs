@@ -302,6 +302,7 @@ impl Node {
     /// Kills the process with SIGKILL, so that it flushes nothing and notifies no peer.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
+            self.client.disturbances.on_fault();
             child.kill().expect("the child process can be killed");
             child.wait().expect("a killed process ends");
         }
@@ -309,12 +310,14 @@ impl Node {
 
     /// Sends SIGTERM without waiting for the process to exit.
     pub fn send_sigterm(&self) {
+        self.client.disturbances.on_fault();
         self.signal(Signal::TERM);
     }
 
     /// Pauses the process with SIGSTOP until [`Self::resume`].
     #[track_caller]
     pub fn pause(&self) {
+        self.client.disturbances.on_fault();
         self.signal(Signal::STOP);
         // The process keeps running until one of its threads is scheduled and handles the signal.
         let file = format!("/proc/{}/status", self.pid());
@@ -402,12 +405,10 @@ impl Node {
             .unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
         self.child = Some(child);
         // Use a new connection pool, so that no request fails on a connection to the old process.
-        let expects_elections = self.client.expects_elections;
-        self.client = Client::new(&self.http_address());
-        self.client.expects_elections = expects_elections;
+        self.client.agent = Client::new(&self.http_address()).agent;
     }
 
-    /// Makes assertions on this node's responses retry after an unplanned election. A
+    /// Makes assertions on this node's responses retry after a fault or an election. A
     /// [`Cluster`](crate::Cluster) does this for its nodes.
     pub fn expect_elections(&mut self) {
         self.client.expects_elections = true;

@@ -44,6 +44,7 @@ fn the_largest_batch_is_executed_in_order_across_all_shards() {
             .expect("results")
             .iter()
             .find(is_temporary);
+        let failed = failed.inspect(|result| follower.assert_disturbed(result));
         failed.map(Value::to_string).map_or(Ok(results), Err)
     });
     let results = results.as_array().expect("results");
