@@ -250,7 +250,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Timeline(args) => block_on(timeline::run(args, &mut session()?)),
         TopLevelCommand::Sink(args) => block_on(sink::run(args, &mut session()?)),
         TopLevelCommand::Archive(args) => block_on(archive::run(args, client, &mut out)),
-        TopLevelCommand::Restore(args) => restore::run(&args, prompt, &mut out),
+        TopLevelCommand::Restore(args) => block_on(restore::run(&args, client, prompt, &mut out)),
         TopLevelCommand::Raft(command) => block_on(raft::run(command, &mut session()?)),
         TopLevelCommand::Status(args) => {
             block_on(raft::run(RaftCommand::Status(args), &mut session()?))

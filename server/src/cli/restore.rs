@@ -7,6 +7,7 @@ use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::time::Time;
 use qiang_engine::PromotionId;
 use qiang_programs::archive::{self, ArchivedCallOff, cursor_text, time_text};
+use qiang_programs::client::Client;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::backup::RestoreTarget;
@@ -40,8 +41,8 @@ pub(crate) struct ArchiveRestoreArgs {
     /// Restore the changes before the request that made the change with this cursor
     #[arg(long, value_name = "CURSOR", value_parser = cursor, group = "target")]
     before: Option<u64>,
-    /// Restore the state just before this promotion was called off. Asks for confirmation if that
-    /// discards other changes too
+    /// Restore the state just before this promotion was called off. Asks for confirmation unless
+    /// the running cluster (--server) shows that this discards no other changes
     #[arg(long, value_name = "PROMOTION_ID", group = "target")]
     before_call_off: Option<PromotionId>,
     /// Use this series of the archive; `qiang archive verify` lists them
@@ -63,37 +64,54 @@ fn cursor(text: &str) -> Result<u64, String> {
     cursor.ok_or_else(|| format!("write a cursor with all its {} digits", Cursor::DIGITS))
 }
 
-/// Prints the call-off. Asks for confirmation if the restore would discard other changes too.
-fn confirm_undo(call_off: &ArchivedCallOff, prompt: Prompt) -> Result<(), Failure> {
+/// Finds and prints the call-off. Asks for confirmation if the restore may discard other changes
+/// too.
+async fn confirm_undo(
+    args: &ArchiveRestoreArgs,
+    promotion_id: &PromotionId,
+    client: &Client,
+    prompt: Prompt,
+) -> Result<ArchivedCallOff, Failure> {
+    let (mut call_off, end) = archive::find_call_off(&args.archive, args.series, promotion_id)?;
     print_stderr(format_args!(
         "the call-off began at {}",
         call_off.describe()
     ));
-    if call_off.discards_nothing_else() {
-        return Ok(());
+    let compared = call_off.count_unarchived(promotion_id, &end, client).await;
+    if !call_off.discards_nothing_else() {
+        let later = &call_off.later;
+        print_stderr(format_args!(
+            "later changes that the restored node will lack: grants: {}, payments: {}, others: {}. \
+             `qiang changes --after {}` lists them while the old cluster runs",
+            later.grants,
+            later.payments,
+            later.others,
+            cursor_text(call_off.cursor)
+        ));
     }
-    let later = &call_off.later;
-    print_stderr(format_args!(
-        "later changes that the restored node will lack: grants: {}, payments: {}, others: {}. \
-         `qiang changes --after {}` lists them while the old cluster runs",
-        later.grants,
-        later.payments,
-        later.others,
-        cursor_text(call_off.cursor)
-    ));
-    prompt.confirm("Restore without these changes?")
+    if let Err(failure) = &compared {
+        print_stderr(format_args!(
+            "cannot compare the archive with the running cluster: {failure}. The restored node will \
+             also lack all changes after the archive's end. To count them, name a node with --server"
+        ));
+    }
+    if compared.is_err() || !call_off.discards_nothing_else() {
+        prompt.confirm("Restore without these changes?")?;
+    }
+    Ok(call_off)
 }
 
-pub(crate) fn run(
+/// Runs the command. Only `--before-call-off` contacts a node, so the client is created on demand.
+pub(crate) async fn run(
     args: &ArchiveRestoreArgs,
+    client: impl FnOnce() -> Result<Client, Failure>,
     prompt: Prompt,
     out: &mut Output,
 ) -> Result<(), Failure> {
     let options = args.node.options()?;
     let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
     if let Some(promotion_id) = &args.before_call_off {
-        let call_off = archive::find_call_off(&args.archive, series, promotion_id)?;
-        confirm_undo(&call_off, prompt)?;
+        let call_off = confirm_undo(args, promotion_id, &client()?, prompt).await?;
         (target, series) = (
             Some(RestoreTarget::Before(call_off.cursor)),
             Some(call_off.series),

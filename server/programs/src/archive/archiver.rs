@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A segment is stored only if it starts exactly where the series ends.
 //! - A series' later base backups are stored only once the segments have reached their position.
-//! - Only a usage error or a rejected token stops the archiver. It retries everything else.
+//! - Only a usage error, a rejected token or a cluster that is too new for this binary stops the
+//!   archiver. It retries everything else.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use qiang_raft::backup::{BaseSummary, LogPosition, Segment};
+use qiang_raft::backup::{BaseSummary, LogPosition};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -23,8 +24,7 @@ use super::now;
 use super::prune::prune;
 use super::resume::Tail;
 use crate::client::Client;
-use crate::client::backup::save_backup;
-use crate::client::url::with_query;
+use crate::client::backup::{fetch_segment, rejected, save_backup};
 use crate::program::terminal::print_stderr;
 use crate::program::{AtomicFile, Failure, StopSignals, serve_metrics};
 
@@ -176,7 +176,8 @@ impl Archiver {
         loop {
             self.metrics.on_log_index(tail.position.index);
             let (started, started_at) = (Instant::now(), now());
-            let (segment, bytes) = match self.fetch_segment(&tail).await {
+            let fetched = fetch_segment(&self.client, &tail.series.history, tail.position).await;
+            let (segment, bytes) = match fetched {
                 Ok(fetched) => fetched,
                 // The history has changed, or retention has deleted the next entries.
                 Err(Failure::Refused(reason)) => return Ok(SeriesEnd(reason)),
@@ -238,30 +239,6 @@ impl Archiver {
         }
     }
 
-    /// Requests the segment after `tail`. Returns it with the bytes of its file.
-    async fn fetch_segment(&self, tail: &Tail) -> Result<(Segment, Bytes), Failure> {
-        let LogPosition {
-            index,
-            config_version,
-        } = tail.position;
-        let parameters = [
-            ("history", Some(tail.series.history.clone())),
-            ("after_index", Some(index.to_string())),
-            ("after_config_version", Some(config_version.to_string())),
-        ];
-        let path = with_query("/v1/cluster/log", &parameters);
-        let bytes = self.client.get(&path).await?.body;
-        let invalid = |why: String| {
-            let server = self.client.server();
-            Failure::Server(format!("cannot use the segment from {server}: {why}"))
-        };
-        let segment = Segment::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-        if segment.after != tail.position || segment.history != tail.series.history {
-            return Err(invalid("it is not the requested one".to_owned()));
-        }
-        Ok((segment, bytes))
-    }
-
     /// Takes a base backup whenever one is due, and prunes the archive.
     async fn renew_bases(
         &self,
@@ -316,9 +293,8 @@ impl Archiver {
             Failure::Server(format!("{server} is too old to be archived: upgrade it"))
         })?;
         blocking(move || {
-            let summary = BaseSummary::read(file.path()).map_err(|error| {
-                Failure::Server(format!("cannot use the new base backup: {error}"))
-            })?;
+            let summary = BaseSummary::read(file.path())
+                .map_err(|error| rejected("cannot use the new base backup", &error))?;
             Ok(NewBase {
                 file,
                 history,
@@ -354,7 +330,10 @@ impl Archiver {
 
     /// Logs a failure and waits for `delay`. If a retry cannot help, returns the failure instead.
     async fn tolerate(&self, failure: Failure, delay: Duration) -> Result<(), Failure> {
-        if matches!(failure, Failure::Usage(_) | Failure::Unauthorised(_)) {
+        if matches!(
+            failure,
+            Failure::Usage(_) | Failure::Unauthorised(_) | Failure::Outdated(_)
+        ) {
             return Err(failure);
         }
         self.metrics.on_failure();

@@ -1,6 +1,9 @@
 //! Finds the call-off of a promotion in an archive, for `qiang restore --before-call-off`.
 //!
-//! Invariant: if the promotion was called off more than once, the operator must choose a call-off.
+//! Invariants:
+//! - If the promotion was called off more than once, the operator must choose a call-off.
+//! - The archive may be out of date, so only the running cluster can show that all later changes
+//!   have been counted.
 
 use std::path::Path;
 
@@ -11,10 +14,13 @@ use qiang_engine::order::ReturnReason;
 use qiang_engine::record::CallOff;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{ChangeSet, FlowRecord, PromotionId};
+use qiang_raft::backup::LogPosition;
 
 use super::catalog::{ArchiveSeries, check_no_gap, open_archive};
 use super::restore::numbered;
 use super::{cursor_after, cursor_text, time_text};
+use crate::client::Client;
+use crate::client::backup::fetch_segment;
 use crate::program::Failure;
 
 /// A call-off found in the archive. A restore to the point before it also discards `later`.
@@ -24,6 +30,13 @@ pub struct ArchivedCallOff {
     pub cursor: u64,
     record: CallOff,
     pub later: LaterChanges,
+}
+
+/// The end of the archived log in which a call-off was found.
+#[derive(Debug)]
+pub struct ArchiveEnd {
+    history: String,
+    position: LogPosition,
 }
 
 /// Counts the changes after a call-off. It excludes the changes that the call-off itself made. It
@@ -51,6 +64,39 @@ impl ArchivedCallOff {
     pub fn discards_nothing_else(&self) -> bool {
         self.later == LaterChanges::default()
     }
+
+    /// Adds to `later` the changes that the running cluster has committed after the archive's end.
+    ///
+    /// # Errors
+    /// The cluster cannot be read up to its last change, so `later` may be incomplete.
+    pub async fn count_unarchived(
+        &mut self,
+        promotion_id: &PromotionId,
+        end: &ArchiveEnd,
+        client: &Client,
+    ) -> Result<(), Failure> {
+        let mut position = end.position;
+        loop {
+            let (segment, _) = fetch_segment(client, &end.history, position).await?;
+            for (index, change_set) in segment.change_sets_after(position.index) {
+                let events = events_in(change_set).map_err(|error| {
+                    Failure::Server(format!("log entry {index} cannot be read: {error}"))
+                })?;
+                for event in events {
+                    self.later
+                        .count(&event, event.concerns_promotion(promotion_id));
+                }
+            }
+            if segment.current_at.is_some() {
+                return Ok(());
+            }
+            if segment.end() == position {
+                let server = client.server();
+                return Err(Failure::Server(format!("{server} is behind its leader")));
+            }
+            position = segment.end();
+        }
+    }
 }
 
 /// Finds the promotion's call-off in the series `number`, which defaults to the newest series.
@@ -59,12 +105,12 @@ pub fn find_call_off(
     archive: &Path,
     number: Option<u64>,
     promotion_id: &PromotionId,
-) -> Result<ArchivedCallOff, Failure> {
+) -> Result<(ArchivedCallOff, ArchiveEnd), Failure> {
     let all = open_archive(archive)?;
     let series = numbered(&all, number)?.last();
     let series = series.expect("an archive has a series");
     let (id, number) = (promotion_id, series.dir.number);
-    let mut found = call_offs_in(series, id)?;
+    let (mut found, position) = call_offs_in(series, id)?;
     if found.len() > 1 {
         let found: Vec<String> = found.iter().map(ArchivedCallOff::describe).collect();
         return Err(Failure::Usage(format!(
@@ -72,12 +118,14 @@ pub fn find_call_off(
             found.join("\n  ")
         )));
     }
-    found.pop().ok_or_else(|| {
+    let call_off = found.pop().ok_or_else(|| {
         let advice = advice_on_other_series(&all, number, id);
         Failure::Usage(format!(
             "series {number} of the archive has no call-off of promotion {id}. {advice}"
         ))
-    })
+    })?;
+    let history = series.dir.history.clone();
+    Ok((call_off, ArchiveEnd { history, position }))
 }
 
 /// Lists the promotion's call-offs in all series except `searched`. None is chosen automatically,
@@ -88,7 +136,7 @@ fn advice_on_other_series(all: &[ArchiveSeries], searched: u64, id: &PromotionId
         let number = series.dir.number;
         let line = |what: String| format!("\n  --series {number}: {what}");
         match call_offs_in(series, id) {
-            Ok(found) => lines.extend(found.iter().map(ArchivedCallOff::describe).map(line)),
+            Ok((found, _)) => lines.extend(found.iter().map(ArchivedCallOff::describe).map(line)),
             Err(failure) => lines.push(line(format!("cannot be searched: {failure}"))),
         }
     }
@@ -103,10 +151,11 @@ fn advice_on_other_series(all: &[ArchiveSeries], searched: u64, id: &PromotionId
     )
 }
 
+/// The promotion's call-offs in a series, and the position at which the series ends.
 fn call_offs_in(
     series: &ArchiveSeries,
     promotion_id: &PromotionId,
-) -> Result<Vec<ArchivedCallOff>, Failure> {
+) -> Result<(Vec<ArchivedCallOff>, LogPosition), Failure> {
     let base = series.bases.first().ok_or_else(|| series.no_base())?;
     let mut search = Search {
         promotion_id,
@@ -126,7 +175,7 @@ fn call_offs_in(
         }
         previous = (&file.path, file.end);
     }
-    Ok(search.found)
+    Ok((search.found, previous.1))
 }
 
 struct Search<'a> {

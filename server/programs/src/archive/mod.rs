@@ -25,7 +25,7 @@ use qiang_api::reply::cursor::Cursor;
 use qiang_engine::UnixMs;
 
 pub use self::archiver::{ArchiveOptions, run};
-pub use self::call_off::{ArchivedCallOff, find_call_off};
+pub use self::call_off::{ArchiveEnd, ArchivedCallOff, find_call_off};
 pub use self::restore::restore;
 pub use self::verify::{SeriesReport, verify};
 

@@ -1,16 +1,18 @@
-//! Downloads a backup of the cluster into a file, and verifies it on the way.
+//! Downloads backups and log segments of the cluster, and verifies them on the way.
 //!
-//! Invariant: success means that the file has received one complete backup with valid checksums.
+//! Invariant: success means that one complete backup or segment with valid checksums has arrived.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hyper::Method;
-use qiang_raft::backup::{BackupError, Header, verify};
+use qiang_raft::backup::{BackupError, Header, LogPosition, Segment, verify};
 
 use super::Client;
+use super::url::with_query;
 use crate::program::Failure;
 
 /// Added to the usual request timeout. Before the node responds, it must choose the backup's log
@@ -50,17 +52,54 @@ pub async fn save_backup(
         copy.file.flush()?;
         Ok::<_, BackupError>((header, copy.bytes))
     });
-    let (header, bytes) = written.await?.map_err(|error| {
-        Failure::Server(match error {
-            BackupError::Io(error) => format!("cannot write {}: {error}", name.display()),
-            error => format!("{server} sent an invalid backup: {error}"),
-        })
+    let (header, bytes) = written.await?.map_err(|error| match error {
+        BackupError::Io(error) => {
+            Failure::Server(format!("cannot write {}: {error}", name.display()))
+        }
+        error => rejected(&format!("{server} sent an invalid backup"), &error),
     })?;
     Ok(SavedBackup {
         header,
         bytes,
         history,
     })
+}
+
+/// Requests the committed log of `history` after a position. Returns the segment with the bytes of
+/// its file.
+pub(crate) async fn fetch_segment(
+    client: &Client,
+    history: &str,
+    after: LogPosition,
+) -> Result<(Segment, Bytes), Failure> {
+    let parameters = [
+        ("history", Some(history.to_owned())),
+        ("after_index", Some(after.index.to_string())),
+        (
+            "after_config_version",
+            Some(after.config_version.to_string()),
+        ),
+    ];
+    let path = with_query("/v1/cluster/log", &parameters);
+    let bytes = client.get(&path).await?.body;
+    let what = format!("cannot use the segment from {}", client.server());
+    let segment = Segment::decode(&bytes).map_err(|error| rejected(&what, &error))?;
+    if segment.after != after || segment.history != history {
+        return Err(Failure::Server(format!(
+            "{what}: it is not the requested one"
+        )));
+    }
+    Ok((segment, bytes))
+}
+
+/// The failure for a backup or a segment from the cluster that this binary cannot use.
+pub(crate) fn rejected(what: &str, error: &BackupError) -> Failure {
+    match error {
+        BackupError::Newer { .. } | BackupError::LaterProtocol { .. } => Failure::Outdated(
+            format!("this qiang is too old for the cluster, whose data it cannot read: {error}"),
+        ),
+        _ => Failure::Server(format!("{what}: {error}")),
+    }
 }
 
 /// A reader that also writes everything that it reads to a file.

@@ -31,6 +31,9 @@ pub enum Failure {
     /// The server, the disk or this machine failed: exit code 5.
     #[error("{0}")]
     Server(String),
+    /// This binary is too old for the cluster, so a retry cannot help: exit code 5.
+    #[error("{0}")]
+    Outdated(String),
     /// Unhealthy, or a check found something: exit code 6.
     #[error("{0}")]
     Check(String),
@@ -47,7 +50,7 @@ impl Failure {
             Failure::Usage(_) => USAGE,
             Failure::Connect(_) => 3,
             Failure::Unauthorised(_) => 4,
-            Failure::Server(_) => SERVER,
+            Failure::Server(_) | Failure::Outdated(_) => SERVER,
             Failure::Check(_) => 6,
         }
     }

@@ -51,7 +51,7 @@ pub(crate) enum SnapshotCommand {
     /// Create the data directory of a new one-node cluster from a backup file
     #[command(
         after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new\n  \
-        qiang serve --data-dir /var/lib/qiang-new\n\n\
+        qiang serve --config /etc/qiang/node.toml --data-dir /var/lib/qiang-new --node-id 1\n\n\
         Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
         will sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
         counters are as they were when the file was saved; GET /v1/flows begins after it. Orders whose payment time has\n\
@@ -285,13 +285,14 @@ impl NewNodeArgs {
         })
     }
 
+    /// The command that starts the restored node. Without its settings file, the node would have no
+    /// tokens, and no peers at which to look for the old cluster. Flags override that file, so the
+    /// command has none for the addresses and the data centre.
     pub(crate) fn serve_command(&self) -> String {
         format!(
-            "qiang serve --data-dir {} --node-id {} --dc {} --peer-listen {}",
+            "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id {}",
             self.data_dir.display(),
             self.node_id,
-            self.dc,
-            self.peer,
         )
     }
 }

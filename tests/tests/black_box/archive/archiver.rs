@@ -1,8 +1,10 @@
 //! `qiang archive`: the lock, pruning, metrics, failover, and logs that cannot be continued.
 
 use super::{Archive, WITHIN, feed_end, has_order, number, sell, text};
-use qiang_tests::{Cluster, Node, run, wait_until};
+use qiang_tests::{Cluster, Node, binary, run, wait_until};
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -212,4 +214,27 @@ fn the_archive_continues_on_another_node_when_its_node_freezes() {
     assert_eq!(archive.series().len(), 1);
     let restored = archive.restored("new", &[]);
     assert!(has_order(&restored, "o-1") && has_order(&restored, "o-2"));
+}
+
+#[test]
+fn an_archiver_that_is_too_old_for_its_cluster_exits() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let server = listener.local_addr().expect("an address").to_string();
+    // The server sends the start of a backup in a future format.
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = stream.expect("a connection");
+            let head = BufReader::new(&stream).lines().map_while(Result::ok);
+            head.take_while(|line| !line.is_empty()).for_each(drop);
+            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 12\r\n\r\nQIANGBAK\xff\0\0\0";
+            stream.write_all(response).expect("the client reads");
+        }
+    });
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut archiver = Command::new(binary());
+    archiver
+        .arg("archive")
+        .arg(home.path())
+        .args(["--server", &server]);
+    run(&mut archiver).fails_naming(5, &["too old for the cluster"]);
 }

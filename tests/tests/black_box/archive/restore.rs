@@ -2,7 +2,7 @@
 
 use super::{Archive, WITHIN, has_order, number, sell, text};
 use crate::sale::erasure::{LEAVER, assert_shows_no_leaver, erase, sell_to_leaver};
-use qiang_tests::{Node, id_on_shard, parse_rfc3339_ms, rfc3339, wait_until};
+use qiang_tests::{Node, id_on_shard, parse_rfc3339_ms, rfc3339, run, wait_until};
 use serde_json::{Value, json};
 
 fn concurrency(node: &Node) -> Value {
@@ -66,7 +66,8 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
         node.order(order).confirm().expect(200);
     }
     archive.wait_for(&node);
-    let undo = ["--before-call-off", "A"];
+    let server = node.http_address();
+    let undo = ["--before-call-off", "A", "--server", &server];
     archive
         .restore("new", &undo)
         .fails_naming(2, &["no call-off"]);
@@ -90,8 +91,49 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
     }
     archive.wait_for(&node);
     let closed = node.changes("&type=promotion.closed&promotion_id=B");
-    let twice = archive.restore("third", &["--before-call-off", "B"]);
+    let twice = archive.restore("third", &["--before-call-off", "B", "--server", &server]);
     twice.fails_naming(2, &["more than once", &text(&closed[0]["cursor"])]);
+}
+
+#[test]
+fn an_undo_from_an_outdated_archive_needs_confirmation() {
+    let mut node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    node.promotion("A").create();
+    node.promotion("B").create().call_off(true).expect(200);
+    archive.wait_for(&node);
+    archive.kill();
+    sell(&node, "paid");
+    node.order("paid").confirm().expect(200);
+    let server = node.http_address();
+    let undo = ["--before-call-off", "B", "--server", &server];
+    let counted = archive.restore("new", &undo);
+    counted.fails_naming(2, &["grants: 1, payments: 1, others: 0", "--yes"]);
+
+    node.kill();
+    let in_doubt = archive.restore("new", &undo);
+    in_doubt.fails_naming(2, &["cannot compare", "--yes"]);
+    archive
+        .restore("new", &[&undo[..], &["--yes"]].concat())
+        .ok();
+}
+
+#[test]
+fn the_printed_start_command_keeps_the_settings_of_the_node() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let data_dir = node.scratch("new");
+    let mut restore = archive.command(&["restore"]);
+    let restored = run(restore.arg("--data-dir").arg(&data_dir));
+    let start = format!(
+        "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id 1",
+        data_dir.display()
+    );
+    assert!(
+        restored.ok().trim_end().ends_with(&start),
+        "{}",
+        restored.ok()
+    );
 }
 
 #[test]
