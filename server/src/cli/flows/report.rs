@@ -10,19 +10,18 @@ use crate::cli::output::Output;
 /// The most promotions that a message names. The JSON output has all of them.
 const NAMES_MAX: usize = 20;
 
-/// Prints the result of `verify`. Fails if there is drift, or if there are promotions and none of
-/// them could be compared.
+/// Prints the result of `verify`. Fails if there is drift. A promotion whose first flows are gone,
+/// as after a restore, is listed as not compared.
 pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Failure> {
     let drift: Vec<&Drift> = shards.iter().flat_map(|shard| &shard.drift).collect();
     let sum = |count: fn(&ShardReport) -> u64| shards.iter().map(count).sum::<u64>();
     let (flows, compared) = (sum(|shard| shard.flows), sum(|shard| shard.compared));
     let too_old = shards.iter().flat_map(|shard| &shard.too_old);
     let too_old: Vec<&str> = too_old.map(String::as_str).collect();
-    let is_inconclusive = compared == 0 && !too_old.is_empty();
     out.outlive_reader();
     if out.is_json() {
         let report = json!({
-            "ok": drift.is_empty() && !is_inconclusive,
+            "ok": drift.is_empty(),
             "flows": flows,
             "promotions": compared,
             "not_comparable": too_old,
@@ -32,7 +31,6 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
         out.json(&report.to_string())?;
     } else {
         let verdict = match (drift.is_empty(), compared) {
-            (true, 0) if is_inconclusive => "NOTHING was compared",
             (true, 0) => "there is nothing to compare",
             (true, _) => "the counters equal the flows",
             _ => "the counters DIFFER from the flows",
@@ -51,12 +49,7 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
             abridged(&too_old)
         ));
     }
-    verdict(&drift)?;
-    if is_inconclusive {
-        let message = "nothing was compared: the first flows of every promotion are gone";
-        return Err(Failure::Check(message.to_owned()));
-    }
-    Ok(())
+    verdict(&drift)
 }
 
 fn abridged(names: &[&str]) -> String {

@@ -75,6 +75,17 @@ fn saved() -> (Node, PathBuf) {
     (node, file)
 }
 
+/// Asserts that `flows verify` has succeeded, and has named `promotion` as not compared.
+#[track_caller]
+fn assert_not_compared(verify: &Run, promotion: &str) {
+    assert!(verify.ok().contains("0 promotions"), "{}", verify.ok());
+    let note = &verify.stderr;
+    assert!(
+        note.contains("not compared") && note.contains(promotion),
+        "{note}"
+    );
+}
+
 #[test]
 fn orders_granted_before_a_backup_exist_after_a_restore() {
     let mut node = Node::start();
@@ -170,11 +181,10 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     assert!(shown_now["revision"].as_u64() > cluster["revision"].as_u64());
     assert_eq!(shown_now["nodes"].as_array().map(Vec::len), Some(1));
     // A backup contains no flows, so the state from before it cannot be verified.
-    let nothing = ["nothing was compared", &first];
-    again.cli(&["flows", "verify"]).fails_naming(6, &nothing);
+    assert_not_compared(&again.cli(&["flows", "verify"]), &first);
     assert!(again.stop_gracefully().success());
     let verify = ["flows", "verify", "--data-dir", path_str(&data_dir)];
-    offline(&verify).fails_naming(6, &nothing);
+    assert_not_compared(&offline(&verify), &first);
     let export = [
         "flows",
         "export",
@@ -196,7 +206,11 @@ fn verifying_a_restored_directory_reports_that_nothing_was_compared() {
     let data_dir = home.path().join("new");
     restore(&file, &data_dir).ok();
     let verify = offline(&["flows", "verify", "--data-dir", path_str(&data_dir)]);
-    verify.fails_naming(6, &["nothing was compared"]);
+    assert!(
+        verify.ok().contains("nothing to compare"),
+        "{}",
+        verify.ok()
+    );
 }
 
 #[test]
