@@ -84,7 +84,8 @@ pub struct DrivenShard {
 impl DrivenShard {
     pub fn new(hash_seed: u64) -> Self {
         DrivenShard {
-            shard: Shard::new(hash_seed),
+            // With two groups, three promotions are enough for overflow entries.
+            shard: Shard::with_pin_groups(hash_seed, 2),
             records: Vec::new(),
         }
     }

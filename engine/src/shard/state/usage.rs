@@ -17,7 +17,6 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
-use super::holders::UsageKind;
 use super::index::{INDEX_BYTES_PER_ENTRY, Index, Search, Vacancy};
 use super::orders::NONE;
 use super::size::entries_bytes;
@@ -31,8 +30,7 @@ const TAG_STEP: u32 = 0x9e37_79b9;
 
 /// The number of promotion groups for pins, a power of two. With more groups, overflow entries are
 /// rarer. But an erasure's first step reads one chain (see `holders`) for each group and shard.
-/// Development builds have few groups, so that tests with few promotions have overflow entries.
-pub(crate) const PIN_GROUPS: u32 = if cfg!(debug_assertions) { 2 } else { 64 };
+pub(crate) const PIN_GROUPS: u32 = 64;
 
 #[cfg(test)]
 thread_local! {
@@ -102,17 +100,25 @@ pub(crate) struct Usages {
 }
 
 impl Usages {
-    pub(crate) fn new(kind: UsageKind) -> Self {
+    /// The usage of pins, in this many groups of promotions.
+    pub(crate) fn of_pins(groups: u32) -> Self {
+        assert!(groups.is_power_of_two(), "a mask selects the group");
+        Self::with_mask(groups - 1)
+    }
+
+    /// The usage of addresses. Nothing lists the entries of an address, so each promotion is its
+    /// own group.
+    pub(crate) fn of_ips() -> Self {
+        Self::with_mask(u32::MAX)
+    }
+
+    fn with_mask(group_mask: u32) -> Self {
         Usages {
             slots: Slab::new(),
             index: Index::new(),
             overflow: BTreeMap::new(),
             heads: SlotMap::new(),
-            group_mask: match kind {
-                UsageKind::Pin => PIN_GROUPS - 1,
-                // Nothing lists the entries of an address, so each promotion is its own group.
-                UsageKind::Ip => u32::MAX,
-            },
+            group_mask,
         }
     }
 
@@ -166,7 +172,8 @@ impl Usages {
         texts: &Texts,
         key: &[u8],
     ) -> impl Iterator<Item = u32> {
-        (0..PIN_GROUPS).filter_map(move |group| self.find_head(hasher, texts, group, key).ok())
+        (0..=self.group_mask)
+            .filter_map(move |group| self.find_head(hasher, texts, group, key).ok())
     }
 
     /// The overflow entries of a head.
@@ -324,14 +331,14 @@ mod tests {
 
     #[test]
     fn a_key_in_many_promotions_fills_no_partition() {
-        for kind in [UsageKind::Ip, UsageKind::Pin] {
+        for mut usages in [Usages::of_ips(), Usages::of_pins(PIN_GROUPS)] {
             let (hasher, mut texts) = (KeyHasher::new(1), Texts::new());
-            let mut usages = Usages::new(kind);
             for promotion in 0..30_000 {
                 usages.refer(&hasher, &mut texts, promotion, b"same");
             }
             let entries = usages.index.largest_partition();
-            assert!(entries < 2_500, "{entries} for {kind:?}");
+            let mask = usages.group_mask;
+            assert!(entries < 2_500, "{entries} with mask {mask}");
         }
     }
 }
