@@ -54,7 +54,14 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Build the binary and the Debian package
+      - name: Install the programs that the black-box tests use
+        run: |
+          apt-get update
+          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
+            libfaketime mariadb-server pgbouncer postgresql python3-venv redis-server redis-tools
+      - name: Build the Debian package, and run the black-box tests against its binary
+        env:
+          TEST_REQUIRED_PROGRAMS: libfaketime mariadb-server pgbouncer postgresql redis-server
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           DEBEMAIL=$(git log -1 --format=%ce) ./dev package
@@ -62,11 +69,12 @@ jobs:
         run: |
           apt-get install --yes ./target/package/debian/qiang_*.deb
           test "$(qiang --version 2>&1)" = "qiang ${GITHUB_REF_NAME#v}"$'\n'"commit $BUILD_COMMIT"
+          cmp /usr/bin/qiang target/package/release/qiang
       - name: Collect the files
         run: |
           name=qiang-${GITHUB_REF_NAME#v}-linux-$ARCH
           mkdir dist "$name"
-          cp target/package/release/{qiang,third-party.gz} LICENSE-* README.md CHANGELOG.md "$name"
+          cp target/package/release/{qiang,qiang-load,third-party.gz} LICENSE-* README.md CHANGELOG.md "$name"
           tar --create --gzip --file "dist/$name.tar.gz" "$name"
           # GitHub renames a file with a tilde, which a pre-release's package has.
           for deb in target/package/debian/*.deb; do cp "$deb" "dist/$(basename "$deb" | tr '~' -)"; done

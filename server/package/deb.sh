@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
-# Builds the Debian package from an existing binary: `deb.sh BINARY`. `./dev package` builds the binary and calls this.
+# Builds the Debian package from existing binaries: `deb.sh QIANG QIANG_LOAD`. `./dev package` builds them and calls this.
 # `deb.sh --tools` only installs the packaging tools.
 #
-# The stripped binary and the generated files go to target/package/release, where cargo-deb and the Containerfile read
+# The stripped binaries and the generated files go to target/package/release, where cargo-deb and the Containerfile read
 # them. The static files are in this folder. server/Cargo.toml lists where each file is installed.
 set -euo pipefail
 
-binary=${1:?usage: deb.sh BINARY, or deb.sh --tools}
-[[ $binary == --tools ]] || binary=$(realpath -e "$binary")
+usage='usage: deb.sh QIANG QIANG_LOAD, or deb.sh --tools'
+binary=${1:?$usage}
+if [[ $binary != --tools ]]; then
+    binary=$(realpath -e "$binary")
+    load=$(realpath -e "${2:?$usage}")
+fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=$(realpath "${CARGO_TARGET_DIR:-../target}")
 built=$target/package/release
@@ -37,7 +41,7 @@ need_dpkg_dev() {
     "${as_root[@]}" apt-get -q install --yes --no-install-recommends dpkg-dev </dev/null >&2
 }
 
-# Prints the licences of all crates linked into the binary. Each text appears once, under the crates that use it.
+# Prints the licences of all crates linked into the binaries. Each text appears once, under the crates that use it.
 third_party() {
     local crates texts name version file key
     declare -A crates texts
@@ -48,7 +52,7 @@ third_party() {
             crates[$key]+=" $name"
         done < <(find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}" -maxdepth 4 -type f \
             \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.rs' 2>/dev/null | sort)
-    done < <(cargo tree --locked --package qiang --edges normal --prefix none --format '{p}' | grep -v '(/' | sort -u)
+    done < <(cargo tree --locked --package qiang --package loadtest --edges normal --prefix none --format '{p}' | grep -v '(/' | sort -u)
     for key in $(printf '%s\n' "${!texts[@]}" | tr ' ' _ | sort); do
         key=${key/_/ }
         printf '==== %s\n\n' "$(tr ' ' '\n' <<<"${crates[$key]# }" | sort -u | paste -sd ' ')"
@@ -70,6 +74,7 @@ export SOURCE_DATE_EPOCH
 rm -rf "$target/package"
 mkdir -p "$built"
 strip --strip-unneeded -o "$built/qiang" "$binary"
+strip --strip-unneeded -o "$built/qiang-load" "$load"
 "$built/qiang" man-pages "$built/man"
 gzip -9n "$built"/man/*
 for shell in bash fish zsh; do "$built/qiang" completions "$shell" >"$built/completions.$shell"; done
