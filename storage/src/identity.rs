@@ -40,7 +40,7 @@ pub const FIRST_INCARNATION: u64 = 1;
 const LOGS_BEFORE_FORMAT_3: u16 = 16;
 
 /// The file's name in the data directory.
-pub(crate) const IDENTITY: &str = "identity.json";
+pub const IDENTITY: &str = "identity.json";
 
 /// The owner of a data directory, written when the directory is created. Every open checks the
 /// cluster and the node. The stored incarnation overrides the one that the caller passes.

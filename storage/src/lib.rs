@@ -49,7 +49,7 @@ pub use directory::chown::chown_to_directory_owner;
 pub use directory::classify::holds_no_data;
 pub use directory::founding::FoundingFile;
 pub use error::{IdentityError, OpenError, ReadError, SnapshotError, WriteError};
-pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, Identity};
+pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, IDENTITY, Identity};
 pub use legacy::{OldLog, OldLogs};
 pub use log::GroupLog;
 pub use node_id::{new_node_id, node_number};

@@ -91,9 +91,13 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
         return print(&effective, out);
     }
     let is_numbered = effective.is_set("node.id");
+    let overrides = effective.override_warnings();
     let mut config = effective.config;
     let start_mode = args.start_mode(&config)?;
     init_logging(&config);
+    for warning in overrides {
+        tracing::warn!("{warning}");
+    }
     raise_file_limit(&mut config);
     disable_huge_pages();
     qiang_allocator::start_returning_memory()

@@ -26,6 +26,12 @@ const NOT_SETTINGS: [&str; 7] = [
     "QIANG_BINARY",
 ];
 
+/// Replaces the built-in default of `node.data_dir`, so the file overrides it. The container image
+/// sets it to its volume.
+const DEFAULT_DATA_DIR: &str = "QIANG_DEFAULT_DATA_DIR";
+
+const DATA_DIR: &str = "node.data_dir";
+
 /// The prefix of environment variables that are settings.
 const PREFIX: &str = "QIANG_";
 
@@ -78,6 +84,20 @@ pub enum NodeConfigError {
         /// Why it cannot be used.
         detail: String,
     },
+    /// The file names a data directory, but a node has stored its data in the default one.
+    #[error(
+        "node.data_dir is {} ({origin}), but {} holds a node's data, whose units would be sold again. Move that data into node.data_dir, or remove the setting",
+        configured.display(),
+        default.display()
+    )]
+    DataInDefaultDirectory {
+        /// The directory in the file.
+        configured: PathBuf,
+        /// The file.
+        origin: SettingSource,
+        /// The directory that has data.
+        default: PathBuf,
+    },
     /// The tokens are invalid. The message does not include them.
     #[error("{key} ({origin}): {error}")]
     Tokens {
@@ -123,6 +143,8 @@ pub struct EffectiveConfig {
     /// The settings.
     pub config: NodeConfig,
     sources: BTreeMap<String, SettingSource>,
+    /// The settings for which a variable or a flag has replaced the file's value by another one.
+    overridden: Vec<String>,
 }
 
 impl EffectiveConfig {
@@ -140,7 +162,13 @@ impl EffectiveConfig {
             Some(path) => read_file(path, &mut sources)?,
             None => toml::Table::new(),
         };
+        let in_file = given.clone();
+        let mut default_data_dir = None;
         for (name, value) in environment {
+            if name == DEFAULT_DATA_DIR {
+                default_data_dir = Some(value);
+                continue;
+            }
             if !name.starts_with(PREFIX)
                 || NOT_SETTINGS.contains(&name.as_str())
                 || is_service_link(&name, &value)
@@ -157,11 +185,54 @@ impl EffectiveConfig {
             set(&mut given, key, value, &origin)?;
             sources.insert((*key).to_owned(), origin);
         }
+        let overridden = changed_keys(&in_file, &given);
+        if let Some(default) = &default_data_dir
+            && !sources.contains_key(DATA_DIR)
+        {
+            let origin = SettingSource::Variable(DEFAULT_DATA_DIR.to_owned());
+            set(&mut given, DATA_DIR, default, &origin)?;
+            sources.insert(DATA_DIR.to_owned(), origin);
+        }
         let config = NodeConfig::deserialize(given)
             .expect("the file and every value after it were understood");
-        let effective = Self { config, sources };
+        let effective = Self {
+            config,
+            sources,
+            overridden,
+        };
         effective.check()?;
+        if let Some(default) = &default_data_dir {
+            effective.check_default_is_unused(Path::new(default))?;
+        }
         Ok(effective)
+    }
+
+    /// Fails if the file leads the node away from data in the `default` directory. Images up to
+    /// version 0.2.0 store their data there, whatever the file says.
+    fn check_default_is_unused(&self, default: &Path) -> Result<(), NodeConfigError> {
+        let configured = &self.config.node.data_dir;
+        let origin = self.source(DATA_DIR);
+        if matches!(origin, SettingSource::File(_))
+            && default.join(qiang_storage::IDENTITY).exists()
+            && configured.canonicalize().ok() != default.canonicalize().ok()
+        {
+            return Err(NodeConfigError::DataInDefaultDirectory {
+                configured: configured.clone(),
+                origin,
+                default: default.to_owned(),
+            });
+        }
+        Ok(())
+    }
+
+    /// A warning for each setting of the file that has no effect. It omits the values, which may be
+    /// secret.
+    pub fn override_warnings(&self) -> Vec<String> {
+        let warning = |key: &String| {
+            let origin = self.source(key);
+            format!("{key} in the configuration file has no effect, because {origin} overrides it")
+        };
+        self.overridden.iter().map(warning).collect()
     }
 
     /// The settings as a commented TOML file. Each explicitly set value names its source.
@@ -202,6 +273,19 @@ impl EffectiveConfig {
             .cloned()
             .unwrap_or(SettingSource::Default)
     }
+}
+
+/// The settings of `before` that have another value in `after`.
+fn changed_keys(before: &toml::Table, after: &toml::Table) -> Vec<String> {
+    let mut keys = Vec::new();
+    for (section, fields) in before {
+        for (field, value) in fields.as_table().into_iter().flatten() {
+            if after[section][field] != *value {
+                keys.push(format!("{section}.{field}"));
+            }
+        }
+    }
+    keys
 }
 
 /// Sets a known setting from a string. It edits the raw TOML table instead of a `NodeConfig`,

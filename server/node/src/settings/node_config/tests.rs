@@ -375,3 +375,34 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
         );
     }
 }
+
+#[test]
+fn the_file_overrides_the_default_data_directory_unless_that_holds_data() {
+    let volume = tempfile::tempdir().unwrap();
+    let default = volume.path().to_str().unwrap();
+    let image = [("QIANG_DEFAULT_DATA_DIR", default)];
+    let data_dir = |text: &str| load(text, &image, &[]).unwrap().config.node.data_dir;
+    let elsewhere = "[node]\ndata_dir = '/data/node'";
+    assert_eq!(data_dir(""), volume.path());
+    assert_eq!(data_dir(elsewhere).to_str(), Some("/data/node"));
+
+    std::fs::write(volume.path().join("identity.json"), "{}").unwrap();
+    refused(load(elsewhere, &image, &[]), &["/data/node", default]);
+    assert_eq!(
+        data_dir(&format!("[node]\ndata_dir = '{default}/.'")),
+        volume.path()
+    );
+    let flag = [("--data-dir", "node.data_dir", "/restored")];
+    load(elsewhere, &image, &flag).unwrap();
+}
+
+#[test]
+fn a_setting_that_overrides_another_value_in_the_file_is_a_warning() {
+    let text = "[node]\nid = 2\ndc = 'a'\nname = 'one'";
+    let environment = [("QIANG_NODE__ID", "2"), ("QIANG_NODE__NAME", "two")];
+    let effective = load(text, &environment, &[("--dc", "node.dc", "b")]).unwrap();
+    let warnings = effective.override_warnings().join("\n");
+    assert_eq!(warnings.lines().count(), 2, "{warnings}");
+    assert!(warnings.contains("node.dc") && warnings.contains("the flag --dc"));
+    assert!(warnings.contains("node.name") && warnings.contains("QIANG_NODE__NAME"));
+}
