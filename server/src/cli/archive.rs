@@ -51,6 +51,12 @@ pub(crate) struct ArchiveArgs {
     metrics: Option<SocketAddr>,
 }
 
+impl ArchiveArgs {
+    pub(crate) fn runs_archiver(&self) -> bool {
+        self.command.is_none()
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum ArchiveCommand {
     /// Check every file of an archive, and show what can be restored; exit code 6 for a gap or

@@ -38,7 +38,7 @@ use qiang_api::tokens::TokenSource;
 use qiang_programs::client::Client;
 use qiang_programs::client::address::ServerAddress;
 use qiang_programs::program::terminal::print_stderr;
-use qiang_programs::program::{Failure, failure};
+use qiang_programs::program::{Failure, exit_on_signal_as_init, failure};
 use values::Prompt;
 
 use self::generate::{completions, man_pages};
@@ -169,6 +169,17 @@ enum TopLevelCommand {
     ManPages(man_pages::ManPagesArgs),
 }
 
+impl TopLevelCommand {
+    /// Whether the command handles the stop signals itself, to shut down gracefully.
+    fn stops_gracefully(&self) -> bool {
+        match self {
+            Self::Serve(_) | Self::Demo(_) | Self::Sink(_) => true,
+            Self::Archive(args) => args.runs_archiver(),
+            _ => false,
+        }
+    }
+}
+
 /// Parses and runs `arguments`, whose first element is the program name. Returns the exit code.
 ///
 /// `commit` is the Git commit that the binary was built from, if it is known.
@@ -224,6 +235,9 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     if output == Format::Csv && !is_list {
         let only = "-o csv is for `qiang promo list` and `qiang order list`";
         return Err(Failure::Usage(only.to_owned()));
+    }
+    if !cli.command.stops_gracefully() {
+        exit_on_signal_as_init()?;
     }
     let prompt = Prompt { yes };
     let mut out = Output::stdout(output);

@@ -12,4 +12,4 @@ pub use atomic_file::{AtomicFile, means_stdout};
 pub use failure::Failure;
 pub(crate) use failure::code_from_node;
 pub(crate) use metrics_server::serve_metrics;
-pub use signals::StopSignals;
+pub use signals::{StopSignals, exit_on_signal_as_init};

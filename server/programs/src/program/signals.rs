@@ -1,8 +1,12 @@
 //! The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Failure;
+
+/// A shell reports this plus the signal's number for a process that a signal has ended.
+const KILLED_BY_SIGNAL: i32 = 128;
 
 pub struct StopSignals {
     interrupt: Signal,
@@ -43,6 +47,36 @@ impl StopSignals {
             _ = hang_up => {}
         }
     }
+}
+
+/// Makes SIGINT and SIGTERM end this process if it is process 1, as in a container. The kernel
+/// gives that process no default action for a signal. A command that uses [`StopSignals`] must not
+/// call this.
+pub fn exit_on_signal_as_init() -> Result<(), Failure> {
+    if std::process::id() != 1 {
+        return Ok(());
+    }
+    let install = || {
+        let runtime = Builder::new_current_thread().enable_io().build()?;
+        let (mut interrupt, mut terminate) = {
+            let _context = runtime.enter();
+            let interrupt = signal(SignalKind::interrupt())?;
+            (interrupt, signal(SignalKind::terminate())?)
+        };
+        let received = async move {
+            tokio::select! {
+                _ = interrupt.recv() => SignalKind::interrupt(),
+                _ = terminate.recv() => SignalKind::terminate(),
+            }
+        };
+        // The command may be blocked in a read or a write, so another thread waits for the signal.
+        std::thread::Builder::new().spawn(move || {
+            let signal = runtime.block_on(received);
+            std::process::exit(KILLED_BY_SIGNAL + signal.as_raw_value());
+        })
+    };
+    let failure = |error| Failure::Server(format!("cannot listen for signals: {error}"));
+    install().map(drop).map_err(failure)
 }
 
 /// Whether this process was started with SIGHUP ignored. SIGHUP is the lowest bit of the `SigIgn`

@@ -11,3 +11,4 @@ mod order_list;
 mod output;
 mod readme;
 mod scripted_server;
+mod signals;
