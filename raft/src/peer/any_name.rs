@@ -28,6 +28,23 @@ pub struct AnyNameVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
+impl AnyNameVerifier {
+    /// Checks everything that a client checks in a server's certificate, except its name.
+    pub(super) fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some(roots) = &self.roots else {
+            return Ok(());
+        };
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let algorithms = self.algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
+    }
+}
+
 impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
@@ -37,13 +54,7 @@ impl ServerCertVerifier for AnyNameVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(roots) = &self.roots {
-            let (parsed, all) = (
-                ParsedCertificate::try_from(certificate)?,
-                self.algorithms.all,
-            );
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
-        }
+        self.verify(certificate, intermediates, now)?;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -70,8 +70,10 @@ pub struct Tls {
 struct LoadedFiles {
     /// The node's certificate, then any intermediates.
     chain: Vec<CertificateDer<'static>>,
-    authorities: Vec<CertificateDer<'static>>,
-    verifier: Arc<dyn ClientCertVerifier>,
+    /// See [`Tls::own_authorities`].
+    own_authorities: Vec<CertificateDer<'static>>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+    server_verifier: Arc<AnyNameVerifier>,
     connector: TlsConnector,
     /// The connector for discovery, which does not check host names.
     unnamed_connector: TlsConnector,
@@ -106,7 +108,9 @@ impl Tls {
             roots: Some(roots),
             algorithms,
         });
-        unnamed.dangerous().set_certificate_verifier(any_name);
+        unnamed
+            .dangerous()
+            .set_certificate_verifier(any_name.clone());
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
@@ -114,9 +118,10 @@ impl Tls {
             .with_single_cert(chain.clone(), key)
             .map_err(|error| to_error(&error))?;
         let loaded = LoadedFiles {
+            own_authorities: issuers_of(&chain, certificates(&files.authority)?),
             chain,
-            authorities: certificates(&files.authority)?,
-            verifier,
+            client_verifier: verifier,
+            server_verifier: any_name,
             connector: Arc::new(client).into(),
             unnamed_connector: Arc::new(unnamed).into(),
             acceptor: Arc::new(server).into(),
@@ -128,24 +133,29 @@ impl Tls {
     }
 
     /// Uses the files of `next` for new connections, in all clones. Fails, and changes nothing, if
-    /// a peer with the same CA certificates would reject the new certificate.
+    /// a peer with the same CA certificates would reject the new certificate, as that of a client
+    /// or as that of a server.
     pub fn replace_with(&self, next: &Tls) -> Result<(), String> {
         let next = next.current();
         let (own, intermediates) = (&next.chain[0], &next.chain[1..]);
-        let verified = (next.verifier).verify_client_cert(own, intermediates, UnixTime::now());
+        let as_client =
+            (next.client_verifier).verify_client_cert(own, intermediates, UnixTime::now());
+        let as_server = (next.server_verifier).verify(own, intermediates, UnixTime::now());
+        let verified = as_client.and(as_server);
         verified.map_err(|error| format!("the other nodes would reject it: {error}"))?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
     }
 
-    /// The node's certificate.
-    pub fn certificate(&self) -> CertificateDer<'static> {
-        self.current().chain[0].clone()
+    /// The node's certificate, then any intermediates.
+    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.current().chain.clone()
     }
 
-    /// The CA certificates.
-    pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
-        self.current().authorities.clone()
+    /// The trusted CA certificates on which the node's own certificate depends. During a CA
+    /// rotation, the node trusts others too.
+    pub fn own_authorities(&self) -> Vec<CertificateDer<'static>> {
+        self.current().own_authorities.clone()
     }
 
     fn current(&self) -> Arc<LoadedFiles> {
@@ -200,6 +210,27 @@ impl Dial for Tls {
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
         self.tcp.resolve(address)
     }
+}
+
+/// The `authorities` under which `chain` is valid, or all of them if it is valid under none.
+fn issuers_of(
+    chain: &[CertificateDer<'static>],
+    mut authorities: Vec<CertificateDer<'static>>,
+) -> Vec<CertificateDer<'static>> {
+    let has_issued = |authority: &CertificateDer<'static>| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates([authority.clone()]);
+        let verifier = AnyNameVerifier {
+            roots: Some(Arc::new(roots)),
+            algorithms: ring::default_provider().signature_verification_algorithms,
+        };
+        let verified = verifier.verify(&chain[0], &chain[1..], UnixTime::now());
+        verified.is_ok()
+    };
+    if authorities.iter().any(has_issued) {
+        authorities.retain(has_issued);
+    }
+    authorities
 }
 
 /// Reads the certificates of a PEM file. Fails if there is none.

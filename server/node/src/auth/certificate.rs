@@ -1,8 +1,8 @@
-//! Reads the validity period and host names of a certificate, and checks whether a new
-//! certificate may replace it.
+//! Reads the validity period, the host names and the purpose of a certificate, and checks whether a
+//! new certificate may replace it.
 //!
 //! The TLS library serves a certificate without parsing it and cannot list its names. So this
-//! module parses these two parts, following RFC 5280, section 4.1.
+//! module parses these parts, following RFC 5280, section 4.1.
 //!
 //! Invariant: this module does not verify signatures. Clients do, with their certificate authority.
 
@@ -25,16 +25,36 @@ const IP_ADDRESS: u8 = 0x87;
 /// The object id of the `subjectAltName` extension: 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
-/// The validity period and hosts of a certificate.
+/// The object id of the `extKeyUsage` extension: 2.5.29.37.
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+
+/// The object id of the key purpose `serverAuth`: 1.3.6.1.5.5.7.3.1.
+const SERVER_AUTH: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
+
+/// The validity period, hosts and purpose of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Certificate {
     not_before: Timestamp,
     not_after: Timestamp,
     /// Lower-case DNS names, and IP addresses.
     hosts: Vec<String>,
+    /// False if the certificate lists its purposes, and server authentication is not among them.
+    is_for_servers: bool,
 }
 
 impl Certificate {
+    /// Parses a certificate and its intermediates. A peer checks all of them, so the result is
+    /// valid only while all are. Returns `None` if the first is malformed.
+    pub(crate) fn read_chain(chain: &[impl AsRef<[u8]>]) -> Option<Self> {
+        let (own, issuers) = chain.split_first()?;
+        let mut whole = Self::read(own.as_ref())?;
+        for issuer in issuers.iter().filter_map(|der| Self::read(der.as_ref())) {
+            whole.not_before = whole.not_before.max(issuer.not_before);
+            whole.not_after = whole.not_after.min(issuer.not_after);
+        }
+        Some(whole)
+    }
+
     /// Parses a DER certificate. Returns `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
         let (_, whole) = values(der).next()?;
@@ -43,11 +63,13 @@ impl Certificate {
         // Skip the serial number, the signature algorithm and the issuer.
         let mut validity = values(fields.nth(3)?.1).map(time);
         let extensions = fields.find(|(tag, _)| *tag == EXTENSIONS);
-        let hosts = extensions.and_then(|(_, extensions)| hosts_in(extensions));
+        let list = |id| extension_list(extensions?.1, id);
+        let has_server_auth = |purposes| values(purposes).any(|(_, id)| id == SERVER_AUTH);
         Some(Certificate {
             not_before: validity.next()??,
             not_after: validity.next()??,
-            hosts: hosts.unwrap_or_default(),
+            hosts: list(SUBJECT_ALT_NAME).map(hosts_in).unwrap_or_default(),
+            is_for_servers: list(EXTENDED_KEY_USAGE).is_none_or(has_server_auth),
         })
     }
 
@@ -91,6 +113,9 @@ impl Certificate {
             return Ok(());
         }
         self.check_time(now)?;
+        if !self.is_for_servers {
+            return Err("its extended key usage lacks serverAuth".to_owned());
+        }
         let host = host.to_ascii_lowercase();
         let shares = |one: &Self, other: &Self| one.hosts.iter().any(|host| other.names(host));
         let needed = if self.names(&host) || present.hosts.is_empty() {
@@ -115,14 +140,17 @@ impl Certificate {
     }
 }
 
-/// The hosts in the `subjectAltName` extension, if there is one.
-fn hosts_in(extensions: &[u8]) -> Option<Vec<String>> {
+/// The elements of the extension with this object id, if there is one.
+fn extension_list<'a>(extensions: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
     let (_, list) = values(extensions).next()?;
-    let is_wanted =
-        |extension| values(extension).next().map(|(_, id)| id) == Some(SUBJECT_ALT_NAME);
+    let is_wanted = |extension| values(extension).next().map(|(_, id)| id) == Some(wanted);
     let (_, extension) = values(list).find(|(_, extension)| is_wanted(extension))?;
     let (_, content) = values(extension).last()?;
-    let (_, names) = values(content).next()?;
+    Some(values(content).next()?.1)
+}
+
+/// The hosts among the names of a `subjectAltName` extension.
+fn hosts_in(names: &[u8]) -> Vec<String> {
     let host = |(tag, name): (u8, &[u8])| match tag {
         DNS_NAME => Some(String::from_utf8_lossy(name).to_ascii_lowercase()),
         IP_ADDRESS => {
@@ -132,7 +160,7 @@ fn hosts_in(extensions: &[u8]) -> Option<Vec<String>> {
         }
         _ => None,
     };
-    Some(values(names).filter_map(host).collect())
+    values(names).filter_map(host).collect()
 }
 
 fn time((tag, text): (u8, &[u8])) -> Option<Timestamp> {

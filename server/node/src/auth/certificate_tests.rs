@@ -1,6 +1,6 @@
 //! Certificate parsing, and the checks before a certificate is replaced.
 
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 
 use super::*;
 
@@ -28,6 +28,7 @@ fn both_time_formats_names_and_addresses_are_parsed() {
         not_before: at("1999-01-01T00:00:00Z"),
         not_after: at("2051-12-31T00:00:00Z"),
         hosts: ["node.example", "10.0.0.1", "::1"].map(String::from).into(),
+        is_for_servers: true,
     };
     let read = certificate(&["Node.example", "10.0.0.1", "::1"], (1999, 2051));
     assert_eq!(read, expected);
@@ -79,4 +80,27 @@ fn a_replacement_for_another_host_is_rejected() {
         let checked = next.check_replacement(&present, "10.0.0.1", at("2027-06-01T00:00:00Z"));
         assert_eq!(checked.is_ok(), may, "{next:?} after {present:?}");
     }
+}
+
+#[test]
+fn a_chain_is_valid_only_while_all_its_certificates_are() {
+    let chain = [issued(&["a"], (2026, 2030)), issued(&[], (2027, 2028))];
+    let chain = Certificate::read_chain(&chain).unwrap();
+    assert_eq!(chain, certificate(&["a"], (2027, 2028)));
+}
+
+#[test]
+fn a_replacement_that_is_only_for_clients_is_rejected() {
+    let replaces = |purposes| {
+        let mut params = CertificateParams::new(["a".to_owned()]).unwrap();
+        params.extended_key_usages = purposes;
+        let next = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let present = certificate(&["a"], (2026, 2027));
+        let next = Certificate::read(next.der()).unwrap();
+        next.check_replacement(&present, "a", at("2027-01-01T00:00:00Z"))
+    };
+    let client = ExtendedKeyUsagePurpose::ClientAuth;
+    let server = ExtendedKeyUsagePurpose::ServerAuth;
+    assert_eq!(replaces(vec![client.clone(), server]), Ok(()));
+    assert!(replaces(vec![client]).unwrap_err().contains("serverAuth"));
 }

@@ -217,7 +217,7 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
         return Ok(None);
     };
     let chain = certificates(path)?;
-    let certificate = chain.first().and_then(|own| Certificate::read(own));
+    let certificate = Certificate::read_chain(&chain);
     let acceptor = tls::acceptor(chain, path, key)?;
     let certificate = certificate.ok_or_else(|| TlsError::Certificate {
         path: path.to_owned(),

@@ -93,7 +93,7 @@ impl Reloadable {
             return Ok(());
         };
         let next = Tls::load(&files).map_err(|error| error.to_string())?;
-        let [new, present] = [&next, tls].map(|tls| Certificate::read(&tls.certificate()));
+        let [new, present] = [&next, tls].map(|tls| Certificate::read_chain(&tls.chain()));
         let address = self.config.peer_address();
         let is_for_host = new.zip(present).map_or(Ok(()), |(new, present)| {
             new.check_replacement(&present, host_of(&address), Timestamp::now())
@@ -107,12 +107,12 @@ impl Reloadable {
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         let expiry = |der: &[u8]| Some(Certificate::read(der)?.not_after());
         let tls = self.peer_tls.as_ref();
-        // During a CA rotation, the file holds both the old and the new CA. Only the later expiry
-        // matters.
-        let authorities = tls.into_iter().flat_map(Tls::authorities);
+        let own = tls.and_then(|tls| Certificate::read_chain(&tls.chain()));
+        // A CA that was renewed with the same key may be listed twice. The later expiry counts.
+        let authorities = tls.into_iter().flat_map(Tls::own_authorities);
         let all = [
             ("client", self.auth.certificate_expiry()),
-            ("peer", tls.and_then(|tls| expiry(&tls.certificate()))),
+            ("peer", own.map(|own| own.not_after())),
             (
                 "peer_authority",
                 authorities.filter_map(|der| expiry(&der)).max(),

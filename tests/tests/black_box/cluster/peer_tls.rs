@@ -113,6 +113,18 @@ fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
 }
 
 #[test]
+fn the_first_expiry_in_the_chain_is_reported() {
+    let (authority, other) = (TestCa::new(), TestCa::for_host("issuer", 2100));
+    let read = |ca: &TestCa| std::fs::read_to_string(ca.file("node.pem")).expect("a certificate");
+    let chain = read(&authority) + &read(&other);
+    std::fs::write(authority.file("node.pem"), chain).expect("written");
+    let node = with_certificate(&authority, Node::builder()).start();
+    let metrics = node.get("/metrics").text;
+    let expiry = r#"qiang_certificate_expiry_timestamp_seconds{certificate="peer"} 4102444800"#;
+    assert!(metrics.contains(expiry), "{metrics}");
+}
+
+#[test]
 fn an_unusable_certificate_stops_the_start_and_is_named() {
     let authority = TestCa::new();
     let key = authority.file("node.key");
