@@ -45,6 +45,8 @@ storage:
   className: ""
 
 # Further node settings, by section and key, such as: {log: {format: json}}
+# For pods with IPv6 addresses, set {http: {listen: "[::]:7400"}}. All other ports then follow.
+# The chart itself decides node.dc, node.data_dir, peer.advertise and discovery.peers.
 settings: {}
 
 auth:
@@ -89,7 +91,13 @@ sink:
   database: ""
   # A Secret with the database password in the key "password".
   passwordSecret: ""
+  # A Secret with the database's certificate authority in the key "ca.crt". To use it, add
+  # sslrootcert=/etc/qiang/database-ca/ca.crt to the parameters of `database`.
+  caSecret: ""
   args: [--create-tables]
+  # The volume for the files of --reconcile: the lost orders, and a backup of the tables. It survives
+  # `helm uninstall`. Default: the size and className of a node's volume.
+  storage: {}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   nodeSelector: {}

@@ -71,11 +71,11 @@ spec:
             - --expect=$(EXPECT)
             {{- end }}
             - --data-dir=/var/lib/qiang/data
-            - --listen=0.0.0.0:7400
-            - --peer-listen=0.0.0.0:7500
+            - {{ include "qiang.listen" (list $ "http" 7400) | printf "--listen=%s" | quote }}
+            - {{ include "qiang.listen" (list $ "peer" 7500) | printf "--peer-listen=%s" | quote }}
             - --peer-advertise=$(QIANG_NODE__NAME).{{ $domain }}:7500
             {{- if $.Values.redis.enabled }}
-            - --redis-listen=0.0.0.0:6379
+            - {{ include "qiang.listen" (list $ "redis" 6379) | printf "--redis-listen=%s" | quote }}
             {{- end }}
           {{- if $.Values.foundCluster }}
           # See founding.yaml.

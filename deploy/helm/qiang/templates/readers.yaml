@@ -31,7 +31,7 @@ spec:
             - archive
             - /var/lib/qiang/archive
             {{- end }}
-            - --metrics=0.0.0.0:7410
+            - {{ include "qiang.listen" (list $ "metrics" 7410) | printf "--metrics=%s" | quote }}
             {{- range $reader.args }}
             - {{ . | quote }}
             {{- end }}
@@ -56,13 +56,19 @@ spec:
             {{- if $.Values.tls.httpSecret }}
             - {name: http-tls, mountPath: /etc/qiang/http-tls, readOnly: true}
             {{- end }}
+            {{- if $reader.caSecret }}
+            - {name: database-ca, mountPath: /etc/qiang/database-ca, readOnly: true}
+            {{- end }}
       volumes:
-        {{- if eq $component "sink" }}
-        - {name: data, emptyDir: {}}
-        {{- else }}
         - name: data
           persistentVolumeClaim:
-            claimName: {{ include "qiang.archiveClaim" $ | quote }}
+            claimName: {{ ternary (printf "%s-sink" $name) (include "qiang.archiveClaim" $) (eq $component "sink") | quote }}
+        {{- with $reader.caSecret }}
+        - name: database-ca
+          secret:
+            secretName: {{ . | quote }}
+            items:
+              - {key: ca.crt, path: ca.crt}
         {{- end }}
         - {name: tmp, emptyDir: {}}
         - name: auth
@@ -100,4 +106,15 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
 spec: {{- include "qiang.claim" .Values.archive.storage | nindent 2 }}
+{{- end }}
+{{- if .Values.sink.enabled }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-sink
+  labels: {{- include "qiang.labels" (list . "sink") | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec: {{- include "qiang.claim" (merge (dict) (.Values.sink.storage | default dict) .Values.storage) | nindent 2 }}
 {{- end }}
