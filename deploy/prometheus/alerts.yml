@@ -191,6 +191,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} had a scrape target within the last day, and now has none"
 
+      # The nodes report this, so it needs no scrape of the archiver. The range outlasts a restart of the nodes.
+      - alert: QiangBackupStalled
+        expr: time() - max by (job) (max_over_time(qiang_archive_reported_timestamp_seconds[1d])) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "no archive of {{ $labels.job }} has the changes of the last five minutes"
+
       # The remaining rules apply if you run `qiang archive --metrics`.
       - alert: QiangArchiveBehind
         expr: qiang_archive_lag_seconds > 60

@@ -276,6 +276,18 @@ tests:
           - exp_labels: {severity: warning, job: archiver, instance: a1}
             exp_annotations: {summary: "the archiver a1 is down or cannot be scraped"}
 
+  - name: the archiver dies, and the node that knew it restarts
+    interval: 1m
+    input_series:
+      - {series: 'qiang_archive_reported_timestamp_seconds{job="qiang", instance="n1", archive="/a"}', values: 0+60x10 stale}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: QiangBackupStalled}
+      - eval_time: 30m
+        alertname: QiangBackupStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "no archive of qiang has the changes of the last five minutes"}
+
   - name: base backups fail
     interval: 5s
     input_series:

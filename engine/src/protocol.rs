@@ -70,3 +70,6 @@ pub const LIST_OPTIONS: u16 = 15;
 /// Lists of promotions, their states and flows that are read from another node may end at a scan
 /// limit.
 pub const SCAN_LIMITS: u16 = 15;
+
+/// A node's report has the fields `archivers` and `memory`.
+pub const READINESS_CHECKS: u16 = 16;

@@ -179,6 +179,8 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         catching_up: codec::Since(Some("it is behind".to_owned())),
         certificate: codec::Since(None),
         sinks: codec::Since(None),
+        archivers: codec::Since(None),
+        memory: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -187,6 +189,14 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     });
     report.sinks.0 = Some([("kafka".to_owned(), UnixMs(7))].into());
     golden_value("report_with_certificate", &report);
+    let mut with_archivers = report.clone();
+    with_archivers.archivers.0 = Some([("/archive".to_owned(), UnixMs(8))].into());
+    with_archivers.memory.0 = Some(crate::memory::MemoryStatus {
+        needed_bytes: 300,
+        budget_bytes: 70_000,
+        is_full: false,
+    });
+    golden_value("report_with_archivers", &with_archivers);
     let readiness = crate::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),

@@ -63,6 +63,7 @@ pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_res
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
+pub use node::readers::KnownReaders;
 pub use node::redundancy::{CertificateExpiry, Redundancy};
 pub use options::{
     DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use qiang_engine::protocol;
 use qiang_storage::node_number;
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::node::Node;
@@ -55,7 +56,7 @@ pub struct MemoryReading {
 }
 
 /// A node's memory at the last reading.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryStatus {
     /// The memory that the node needs, including room for a snapshot and for its caches.
     pub needed_bytes: u64,

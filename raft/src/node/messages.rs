@@ -16,6 +16,7 @@ use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
+use crate::memory::MemoryStatus;
 use crate::node::redundancy::CertificateExpiry;
 use crate::peer::Exclusion;
 
@@ -159,6 +160,10 @@ pub struct NodeReport {
     pub certificate: Since<15, CertificateExpiry>,
     /// For each sink that reports to this node, the time of its last progress.
     pub sinks: Since<15, BTreeMap<String, UnixMs>>,
+    /// For each archiver that reports to this node, the time up to which its archive is complete.
+    pub archivers: Since<16, BTreeMap<String, UnixMs>>,
+    /// Its memory, if it has a budget.
+    pub memory: Since<16, MemoryStatus>,
 }
 
 impl NodeReport {

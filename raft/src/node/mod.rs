@@ -2,9 +2,9 @@
 //! the cluster state and shutdown.
 
 pub mod messages;
+pub(crate) mod readers;
 pub mod redundancy;
 mod report;
-mod sinks;
 pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +77,8 @@ pub(crate) struct NodeState {
     /// When this process first became ready during an upgrade. The upgrade delay starts then.
     pub ready_since: std::sync::OnceLock<Instant>,
     pub certificates: std::sync::OnceLock<redundancy::CertificateSource>,
-    pub sinks: Mutex<sinks::KnownSinks>,
+    pub sinks: readers::KnownReaders,
+    pub archivers: readers::KnownReaders,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,
     pub sequencer: Mutex<Option<Task<()>>>,
@@ -85,6 +86,16 @@ pub(crate) struct NodeState {
 }
 
 impl Node {
+    /// The sinks that report to this node.
+    pub fn sinks(&self) -> &readers::KnownReaders {
+        &self.inner.sinks
+    }
+
+    /// The archivers that report to this node.
+    pub fn archivers(&self) -> &readers::KnownReaders {
+        &self.inner.archivers
+    }
+
     pub(crate) fn add_task(&self, task: Task<()>) {
         let mut tasks = self
             .inner

@@ -1,72 +1,66 @@
-//! Tracks the progress that sinks report to a node, so that an operator can see whether a sink has
-//! stalled or stopped. A sink may report to any node, so its progress is the latest among all
-//! nodes.
+//! Tracks the progress that sinks and archivers report to a node, so that an operator can see
+//! whether one has stalled or stopped. Such a reader may report to any node, so its progress is the
+//! latest among all nodes.
 //!
 //! Invariant: the list is bounded, and only in memory.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use qiang_engine::UnixMs;
 use tokio::time::Instant;
 
-use super::Node;
+/// The most readers in a list. Beyond that, a new reader replaces the one that has been silent for
+/// longest.
+const READERS_MAX: usize = 64;
 
-/// The most sinks that a node tracks. Beyond that, a new sink replaces the one that has been silent
-/// for longest.
-const SINKS_MAX: usize = 64;
-
-/// A sink that is silent for this long was probably removed on purpose.
+/// A reader that is silent for this long was probably removed on purpose.
 const FORGET_AFTER: Duration = Duration::from_hours(24);
 
-/// The sinks that have reported to this node, by name.
-#[derive(Default)]
-pub(crate) struct KnownSinks(BTreeMap<String, KnownSink>);
+/// The sinks, or the archivers, that have reported to this node, by name.
+#[derive(Debug, Default)]
+pub struct KnownReaders(Mutex<BTreeMap<String, KnownReader>>);
 
-struct KnownSink {
+#[derive(Debug)]
+struct KnownReader {
     progress_at: UnixMs,
     reported_at: Instant,
 }
 
-impl KnownSinks {
-    fn record(&mut self, name: String, stalled_ms: Option<u64>, now: UnixMs) {
-        let known = self.0.get(&name).map(|sink| sink.progress_at);
+impl KnownReaders {
+    /// Records that a reader last made progress `stalled_ms` before `now`. `stalled_ms` is `None`
+    /// if it has made no progress since it started. The previously recorded time then stays, so a
+    /// reader that keeps restarting does not look healthy.
+    pub fn record(&self, name: String, stalled_ms: Option<u64>, now: UnixMs) {
+        let mut readers = self.lock();
+        let known = readers.get(&name).map(|reader| reader.progress_at);
         let reported = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
-        let sink = KnownSink {
+        let reader = KnownReader {
             progress_at: known.max(reported).unwrap_or(now),
             reported_at: Instant::now(),
         };
-        self.0.insert(name, sink);
-        if self.0.len() > SINKS_MAX
-            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, sink)| sink.reported_at)
+        readers.insert(name, reader);
+        if readers.len() > READERS_MAX
+            && let Some((oldest, _)) = readers.iter().min_by_key(|(_, it)| it.reported_at)
         {
             let oldest = oldest.clone();
-            self.0.remove(&oldest);
+            readers.remove(&oldest);
         }
     }
 
-    /// When each sink last made progress.
-    pub fn progress(&self) -> BTreeMap<String, UnixMs> {
-        let sinks = self.0.iter();
-        let recent = sinks.filter(|(_, sink)| sink.reported_at.elapsed() < FORGET_AFTER);
-        let progress = recent.map(|(name, sink)| (name.clone(), sink.progress_at));
-        progress.collect()
-    }
-}
-
-impl Node {
-    /// Records that a sink last made progress `stalled_ms` ago. `stalled_ms` is `None` if the sink
-    /// has made no progress since it started. The previously recorded time then stays, so a sink
-    /// that keeps restarting does not look healthy.
-    pub fn record_sink(&self, name: String, stalled_ms: Option<u64>) {
-        let now = self.now();
-        self.known_sinks().record(name, stalled_ms, now);
+    /// When each reader last made progress. `None` if there is no reader.
+    pub fn progress(&self) -> Option<BTreeMap<String, UnixMs>> {
+        let mut readers = self.lock();
+        readers.retain(|_, reader| reader.reported_at.elapsed() < FORGET_AFTER);
+        let progress = readers
+            .iter()
+            .map(|(name, it)| (name.clone(), it.progress_at));
+        (!readers.is_empty()).then(|| progress.collect())
     }
 
-    pub(super) fn known_sinks(&self) -> MutexGuard<'_, KnownSinks> {
-        let sinks = self.inner.sinks.lock();
-        sinks.unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, KnownReader>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,10 +72,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_restart_without_progress_does_not_hide_a_stall() {
-        let mut sinks = KnownSinks::default();
-        let mut report = |stalled_ms, now| {
+        let sinks = KnownReaders::default();
+        let report = |stalled_ms, now| {
             sinks.record("sql".to_owned(), stalled_ms, UnixMs(now));
-            sinks.progress()["sql"].0
+            sinks.progress().unwrap()["sql"].0
         };
         assert_eq!(report(None, 100), 100);
         assert_eq!(report(Some(50), 200), 150);
@@ -90,15 +84,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_sinks_are_forgotten_and_the_list_is_bounded() {
-        let mut sinks = KnownSinks::default();
-        for number in (0..=SINKS_MAX).rev() {
+    async fn silent_readers_are_forgotten_and_the_list_is_bounded() {
+        let sinks = KnownReaders::default();
+        for number in (0..=READERS_MAX).rev() {
             advance(Duration::from_secs(1)).await;
             sinks.record(number.to_string(), None, UnixMs(1));
         }
-        assert_eq!(sinks.progress().len(), SINKS_MAX);
-        assert!(!sinks.progress().contains_key(&SINKS_MAX.to_string()));
+        let progress = sinks.progress().unwrap();
+        assert_eq!(progress.len(), READERS_MAX);
+        assert!(!progress.contains_key(&READERS_MAX.to_string()));
         advance(FORGET_AFTER).await;
-        assert!(sinks.progress().is_empty());
+        assert_eq!(sinks.progress(), None);
     }
 }

@@ -111,7 +111,9 @@ impl Node {
             groups: self.group_statuses(),
             catching_up: Since(self.catching_up()),
             certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
-            sinks: Since(Some(self.known_sinks().progress()).filter(|sinks| !sinks.is_empty())),
+            sinks: Since(self.sinks().progress()),
+            archivers: Since(self.archivers().progress()),
+            memory: Since(self.memory_status()),
         }
     }
 
@@ -123,6 +125,10 @@ impl Node {
         }
         if protocol < protocol::CERTIFICATE_EXPIRY {
             (report.certificate, report.sinks) = (Since(None), Since(None));
+        }
+        if protocol < protocol::READINESS_CHECKS {
+            report.archivers = Since(None);
+            report.memory = Since(None);
         }
         report
     }

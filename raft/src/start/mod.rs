@@ -53,6 +53,7 @@ use crate::lease::liveness::Lease;
 use crate::legacy::old_logs::LegacyShardLog;
 use crate::log::group_id::{GROUPS, SALES_GROUP, name};
 use crate::mailbox::Mailbox;
+use crate::node::readers::KnownReaders;
 use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
@@ -168,7 +169,8 @@ impl Node {
             redis_address: std::sync::OnceLock::new(),
             ready_since: std::sync::OnceLock::new(),
             certificates: std::sync::OnceLock::new(),
-            sinks: Mutex::default(),
+            sinks: KnownReaders::default(),
+            archivers: KnownReaders::default(),
             changing: Mutex::default(),
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),

@@ -1,8 +1,15 @@
 //! The responses of `/v1/cluster` and its sub-routes, with methods that interpret them.
 
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::time::Time;
+
+/// As in the alert `QiangCertificateExpires`.
+const EXPIRES_SOON: SignedDuration = SignedDuration::from_hours(14 * 24);
+
+/// As in the alerts `QiangSinkStalled` and `QiangBackupStalled`.
+const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ClusterView {
@@ -26,12 +33,14 @@ pub struct ClusterView {
     /// the same data. It names a node of the other cluster.
     pub second_life: Option<SecondLifeView>,
     #[serde(default)]
-    pub sinks: Vec<SinkView>,
+    pub sinks: Vec<ReaderView>,
+    #[serde(default)]
+    pub archivers: Vec<ReaderView>,
 }
 
-/// A sink that has reported to a node.
+/// A sink or an archiver that has reported to a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SinkView {
+pub struct ReaderView {
     pub name: String,
     pub progress_at: Time,
 }
@@ -86,6 +95,8 @@ pub struct NodeView {
     pub diverged: Option<String>,
     pub clock_offset_ms: Option<i64>,
     pub memory_full: Option<bool>,
+    pub memory_needed_bytes: Option<u64>,
+    pub memory_budget_bytes: Option<u64>,
     pub certificate: Option<CertificateView>,
 }
 
@@ -209,6 +220,20 @@ impl ClusterView {
     pub fn groups_as_planned(&self) -> usize {
         let planned = |group: &&GroupView| group.votes_as_planned() && group.is_led_as_planned();
         self.groups().filter(planned).count()
+    }
+}
+
+impl ReaderView {
+    /// Whether it has made no progress for as long as its alert waits.
+    pub fn is_stalled(&self, now: Timestamp) -> bool {
+        now.duration_since(self.progress_at.timestamp()) >= STALLED_AFTER
+    }
+}
+
+impl CertificateView {
+    /// Whether it has expired, or will so soon that an automatic renewal would have replaced it.
+    pub fn expires_soon(&self, now: Timestamp) -> bool {
+        self.expires_at.timestamp().duration_since(now) < EXPIRES_SOON
     }
 }
 

@@ -46,7 +46,9 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         // Every role passes this check. The audit handler then checks the permission for the
         // entries that the query selects.
         Route::Audit | Route::Token => Permission::ReadToken,
-        Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log) => Permission::Backup,
+        Route::Cluster(ClusterRoute::Snapshot | ClusterRoute::Log | ClusterRoute::Archivers) => {
+            Permission::Backup
+        }
         Route::Config
         | Route::ConfigHistory
         | Route::Cluster(ClusterRoute::Status | ClusterRoute::Moves)

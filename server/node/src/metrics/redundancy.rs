@@ -1,5 +1,5 @@
-//! Early-warning metrics: the cluster's voters, certificate expiry, and whether an upgrade can
-//! still be rolled back.
+//! Early-warning metrics: the cluster's voters, the age of the archive, certificate expiry, and
+//! whether an upgrade can still be rolled back.
 
 use std::fmt;
 
@@ -23,6 +23,12 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     )?;
     let help = "1 while the cluster still uses the protocol of an older release";
     page.gauge("rollback_possible", help, node.is_rollback_possible())?;
+
+    let name = "archive_reported_timestamp_seconds";
+    let help = "Up to when an archive is complete, as its archiver last reported to this node";
+    let archivers = node.archivers().progress().into_iter().flatten();
+    let times = archivers.map(|(archive, at)| ([("archive", archive)], at.0 / 1000));
+    page.gauges(name, help, times)?;
 
     let name = "certificate_expiry_timestamp_seconds";
     let help = "When a certificate in use expires, in Unix time";

@@ -13,7 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use qiang_api::request::route::SINK_NAME_CHARS_MAX;
 use qiang_raft::backup::{BaseSummary, LogPosition};
+use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -40,6 +42,9 @@ const RESUME_AFTER: Duration = Duration::from_secs(10);
 /// backup includes everything up to the leader's commit index. If the backup is also behind the
 /// archive, the cluster has lost committed entries.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often the archiver reports its progress to a node.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Options of the archiver. `qiang archive --help` describes each.
 #[derive(Debug)]
@@ -77,6 +82,7 @@ pub async fn run(options: ArchiveOptions, client: &Client) -> Result<(), Failure
     };
     tokio::select! {
         fatal = archive => Err(fatal),
+        never = archiver.report_progress() => match never {},
         () = stop.received() => Ok(()),
     }
 }
@@ -103,6 +109,29 @@ struct NewBase {
 struct SeriesEnd(String);
 
 impl Archiver {
+    /// Periodically reports the archive's lag to a node, so that the cluster can show a stalled
+    /// backup. An archive without a base backup is not reported, because it protects nothing.
+    async fn report_progress(&self) -> Infallible {
+        let dir = std::path::absolute(self.dir.path()).unwrap_or_default();
+        let name: String = dir
+            .to_string_lossy()
+            .chars()
+            .take(SINK_NAME_CHARS_MAX)
+            .collect();
+        loop {
+            if let Some(lag_ms) = self.metrics.lag_ms() {
+                let report = json!({"name": name, "stalled_ms": lag_ms});
+                // An older node lacks this route, and the archiver logs all other failures.
+                drop(
+                    self.client
+                        .post("/v1/cluster/archivers", Some(&report))
+                        .await,
+                );
+            }
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
     async fn resume_and_archive(&self) -> Result<Infallible, Failure> {
         let dir = self.dir.clone();
         let all = blocking(move || list_series(dir.path())).await?;

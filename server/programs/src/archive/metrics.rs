@@ -14,6 +14,7 @@ use super::now;
 /// Times are in milliseconds since the Unix epoch, and 0 if unknown.
 #[derive(Debug)]
 pub(super) struct ArchiveMetrics {
+    started_at: UnixMs,
     complete_until: AtomicU64,
     log_index: AtomicU64,
     base_at: AtomicU64,
@@ -25,7 +26,8 @@ pub(super) struct ArchiveMetrics {
 impl ArchiveMetrics {
     pub(super) fn new(base_interval: Duration) -> Self {
         ArchiveMetrics {
-            complete_until: AtomicU64::new(now().0),
+            started_at: now(),
+            complete_until: AtomicU64::new(0),
             log_index: AtomicU64::new(0),
             base_at: AtomicU64::new(0),
             gap_at: AtomicU64::new(0),
@@ -37,6 +39,13 @@ impl ArchiveMetrics {
     /// The archive has everything that was committed up to `at`.
     pub(super) fn on_complete_until(&self, at: UnixMs) {
         self.complete_until.store(at.0, Ordering::Relaxed);
+    }
+
+    /// The time since the archive last held everything that was committed. `None` if it has no base
+    /// backup yet.
+    pub(super) fn lag_ms(&self) -> Option<u64> {
+        let until = self.complete_until.load(Ordering::Relaxed);
+        (until > 0).then(|| now().0.saturating_sub(until))
     }
 
     pub(super) fn on_log_index(&self, index: u64) {
@@ -60,11 +69,12 @@ impl ArchiveMetrics {
     pub(super) fn page(&self) -> String {
         let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
         let seconds = |ms: u64| format!("{}.{:03}", ms / 1000, ms % 1000);
+        let running_ms = now().0.saturating_sub(self.started_at.0);
         let gauges = [
             (
                 "lag_seconds",
                 "Time since the archive last held everything that was committed.",
-                seconds(now().0.saturating_sub(read(&self.complete_until))),
+                seconds(self.lag_ms().unwrap_or(running_ms)),
             ),
             (
                 "log_index",

@@ -3,19 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use jiff::{SignedDuration, Timestamp};
-use qiang_api::reply::cluster_view::{ClusterView, NodeView, SinkView};
+use jiff::Timestamp;
+use qiang_api::reply::cluster_view::{ClusterView, NodeView};
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::terminal::printable;
 use qiang_raft::WITNESS_DC;
 
 use crate::cli::cells::local_time;
-
-/// Warn this long before a certificate expires. Automatic renewal would have replaced it by then.
-const EXPIRES_SOON: SignedDuration = SignedDuration::from_hours(14 * 24);
-
-/// A sink counts as stalled after this long without progress, as in the alert `QiangSinkStalled`.
-const STALLED_AFTER: SignedDuration = SignedDuration::from_mins(5);
 
 pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     // To a node outside the cluster, all others look unreachable.
@@ -34,16 +28,17 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
         )
     });
     let certificates = view.nodes.iter().filter_map(|node| expiry(node, now));
-    let is_stalled =
-        |sink: &&SinkView| now.duration_since(sink.progress_at.timestamp()) >= STALLED_AFTER;
-    let sinks = view.sinks.iter().filter(is_stalled).map(|sink| {
+    let sinks = view.sinks.iter().map(|sink| ("sink", sink));
+    let archivers = view.archivers.iter().map(|it| ("archiver of", it));
+    let stalled = sinks.chain(archivers).filter(|(_, it)| it.is_stalled(now));
+    let stalled = stalled.map(|(kind, reader)| {
         format!(
-            "the sink {} has stalled or stopped, and made its last progress at {}: read its log",
-            printable(&sink.name),
-            local_time(sink.progress_at)
+            "the {kind} {} has stalled or stopped, and made its last progress at {}: read its log",
+            printable(&reader.name),
+            local_time(reader.progress_at)
         )
     });
-    let all = missing.chain(majority).chain(certificates).chain(sinks);
+    let all = missing.chain(majority).chain(certificates).chain(stalled);
     all.map(|warning| format!("warning: {warning}")).collect()
 }
 
@@ -54,7 +49,7 @@ fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
         &certificate.name,
         if at < now { "expired" } else { "expires" },
     );
-    (at.duration_since(now) < EXPIRES_SOON).then(|| {
+    certificate.expires_soon(now).then(|| {
         format!(
             "the {} certificate of node {} {verb} at {}: renew it",
             printable(name),

@@ -238,3 +238,22 @@ fn an_archiver_that_is_too_old_for_its_cluster_exits() {
         .args(["--server", &server]);
     run(&mut archiver).fails_naming(5, &["too old for the cluster"]);
 }
+
+#[test]
+fn the_cluster_knows_its_archiver_and_warns_of_one_that_has_stalled() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    let name = archive.dir().display().to_string();
+    wait_until(WITHIN, "the archiver has reported", || {
+        let archivers = node.get("/v1/cluster").expect(200)["archivers"].take();
+        let is_listed = archivers[0]["name"] == name.as_str();
+        is_listed.then_some(()).ok_or(archivers.to_string())
+    });
+    let metric = format!("qiang_archive_reported_timestamp_seconds{{archive={name:?}}} ");
+    assert!(node.get("/metrics").text.contains(&metric));
+    let report = serde_json::json!({"name": "/stuck", "stalled_ms": 600_000});
+    assert_eq!(node.post("/v1/cluster/archivers", &report).status, 204);
+    let warnings = node.cli(&["raft", "status"]).stderr;
+    assert_eq!(warnings.matches("has stalled").count(), 1, "{warnings}");
+    assert!(warnings.contains("the archiver of /stuck has stalled"));
+}

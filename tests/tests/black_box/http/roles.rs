@@ -79,6 +79,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/finalize-upgrade", ""),
     ("POST /v1/cluster/recover", ""),
     ("POST /v1/cluster/sinks", "feed client"),
+    ("POST /v1/cluster/archivers", "feed"),
     ("POST /v1/cluster/snapshot", "feed"),
     ("GET /v1/cluster/log", "feed"),
     ("GET /v1/audit", "feed"),

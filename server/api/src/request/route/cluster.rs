@@ -1,6 +1,6 @@
 //! Routes under `/v1/cluster`. Path parameters are not yet percent-decoded.
 
-/// The longest name in `POST /v1/cluster/sinks`. Nodes keep the names in memory.
+/// The longest name in the report of a sink or an archiver. Nodes keep the names in memory.
 pub const SINK_NAME_CHARS_MAX: usize = 200;
 
 /// A route.
@@ -17,6 +17,7 @@ pub enum ClusterRoute<'a> {
     Recover,
     FinalizeUpgrade,
     Sinks,
+    Archivers,
     Snapshot,
     Log,
 }
@@ -43,6 +44,7 @@ impl<'a> ClusterRoute<'a> {
             (Some("recover"), None, None, None) => Self::Recover,
             (Some("finalize-upgrade"), None, None, None) => Self::FinalizeUpgrade,
             (Some("sinks"), None, None, None) => Self::Sinks,
+            (Some("archivers"), None, None, None) => Self::Archivers,
             (Some("snapshot"), None, None, None) => Self::Snapshot,
             (Some("log"), None, None, None) => Self::Log,
             _ => return None,
@@ -63,6 +65,7 @@ impl<'a> ClusterRoute<'a> {
             Self::Recover => "cluster_recover",
             Self::FinalizeUpgrade => "cluster_finalize_upgrade",
             Self::Sinks => "cluster_sinks",
+            Self::Archivers => "cluster_archivers",
             Self::Snapshot => "cluster_snapshot",
             Self::Log => "cluster_log",
         }
@@ -81,6 +84,7 @@ impl<'a> ClusterRoute<'a> {
             | Self::Recover
             | Self::FinalizeUpgrade
             | Self::Sinks
+            | Self::Archivers
             | Self::Snapshot => "POST",
         }
     }

@@ -195,6 +195,8 @@ mod tests {
             catching_up: qiang_engine::codec::Since(None),
             certificate: qiang_engine::codec::Since(None),
             sinks: qiang_engine::codec::Since(None),
+            archivers: qiang_engine::codec::Since(None),
+            memory: qiang_engine::codec::Since(None),
         }
     }
 

@@ -50,7 +50,7 @@ pub(super) struct LeaderBody {
     pub(super) node_id: NodeNumber,
 }
 
-/// A sink's report of its progress.
+/// A sink's or an archiver's report of its progress.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SinkBody {

@@ -24,8 +24,9 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
 use qiang_api::request::query::{Query, parse_number};
 use qiang_api::request::route::{ClusterRoute, SINK_NAME_CHARS_MAX};
+use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{ClusterChange, MetaResponse, Move, Node, RecoverError};
+use qiang_raft::{ClusterChange, KnownReaders, MetaResponse, Move, Node, RecoverError};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -61,7 +62,8 @@ pub(crate) async fn dispatch(
         ClusterRoute::Rebalance => rebalance(node, query, body).await,
         ClusterRoute::Recover => recover(node, query, body).await,
         ClusterRoute::FinalizeUpgrade => finalize_upgrade(node, query, body).await,
-        ClusterRoute::Sinks => record_sink(node, query, body),
+        ClusterRoute::Sinks => record_progress(node.sinks(), node.now(), query, body),
+        ClusterRoute::Archivers => record_progress(node.archivers(), node.now(), query, body),
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
@@ -99,14 +101,19 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Ok(Reply::json(200, &known.to_json()))
 }
 
-fn record_sink(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+fn record_progress(
+    readers: &KnownReaders,
+    now: UnixMs,
+    query: Option<&str>,
+    body: &[u8],
+) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<SinkBody>>(body)?;
     if !(1..=SINK_NAME_CHARS_MAX).contains(&body.name.chars().count()) {
         let what = format!("must have 1 to {SINK_NAME_CHARS_MAX} characters");
         return Err(Problem::invalid("name", &what));
     }
-    node.record_sink(body.name, body.stalled_ms.map(|ms| ms.0));
+    readers.record(body.name, body.stalled_ms.map(|ms| ms.0), now);
     Ok(Reply::new(204, Media::Text, Vec::new()))
 }
 

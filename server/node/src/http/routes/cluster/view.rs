@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::cluster_view::{
-    CertificateView, ClusterView, GroupView, NodeView, SecondLifeView, SinkView, UpgradeView,
+    CertificateView, ClusterView, GroupView, NodeView, ReaderView, SecondLifeView, UpgradeView,
 };
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
@@ -125,7 +125,8 @@ impl ClusterReport {
             removed: self.cluster.removed.iter().copied().collect(),
             shards,
             meta,
-            sinks: sinks_in(&reports),
+            sinks: latest_progress(reports.iter().flat_map(|it| &it.sinks.0)),
+            archivers: latest_progress(reports.iter().flat_map(|it| &it.archivers.0)),
             second_life: self.second_life.as_ref().map(|met| SecondLifeView {
                 node_id: node_number(met.node_id),
                 peer_address: met.address.clone(),
@@ -182,6 +183,8 @@ impl ClusterReport {
             diverged: report.and_then(NodeReport::divergence).map(str::to_owned),
             clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
             memory_full: self.memory_full.get(&id).copied(),
+            memory_needed_bytes: report.and_then(|it| Some(it.memory.0?.needed_bytes)),
+            memory_budget_bytes: report.and_then(|it| Some(it.memory.0?.budget_bytes)),
             certificate: certificate.map(|certificate| CertificateView {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
@@ -228,14 +231,16 @@ impl ClusterReport {
     }
 }
 
-/// The latest progress of each sink that any of the nodes knows.
-fn sinks_in(reports: &[&NodeReport]) -> Vec<SinkView> {
+/// The latest progress of each reader that any of the nodes knows.
+fn latest_progress<'a>(
+    by_node: impl Iterator<Item = &'a BTreeMap<String, UnixMs>>,
+) -> Vec<ReaderView> {
     let mut latest: BTreeMap<&str, UnixMs> = BTreeMap::new();
-    for (name, at) in reports.iter().flat_map(|it| it.sinks.0.iter().flatten()) {
+    for (name, at) in by_node.flatten() {
         let known = latest.entry(name).or_insert(*at);
         *known = (*known).max(*at);
     }
-    let to_view = |(name, at): (&str, UnixMs)| SinkView {
+    let to_view = |(name, at): (&str, UnixMs)| ReaderView {
         name: name.to_owned(),
         progress_at: Time(at),
     };
