@@ -12,8 +12,11 @@ use crate::order::{Items, OrderState, ReturnReason};
 use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::state::usage::PIN_GROUPS;
 
-/// With this many promotions, each group has more orders than one step erases.
-const MANY: usize = 260 * PIN_GROUPS as usize;
+/// With few groups of promotions, a test fills each group quickly.
+const FEW_GROUPS: u32 = 2;
+
+/// With this many promotions, each of the few groups has more orders than one step erases.
+const MANY: usize = 260 * FEW_GROUPS as usize;
 
 fn transfer(shard: &mut Shard, order: &str, pin: &str) {
     let change = OrderChange {
@@ -186,7 +189,7 @@ fn an_account_is_found_in_all_its_promotions_after_the_index_was_split() {
 #[test]
 fn a_later_step_of_an_erasure_reads_only_the_promotions_that_it_erases() {
     let step_with = |promotions, hash_seed| {
-        let mut shard = Shard::new(hash_seed);
+        let mut shard = Shard::with_pin_groups(hash_seed, FEW_GROUPS);
         buy_from_many(&mut shard, promotions);
         let erase = Command::ErasePin {
             pin: "alice".parse().unwrap(),
@@ -204,7 +207,7 @@ fn a_later_step_of_an_erasure_reads_only_the_promotions_that_it_erases() {
 #[test]
 fn the_first_step_of_an_erasure_does_not_read_all_promotions_of_its_account() {
     let work_with = |promotions| {
-        let mut shard = Shard::new(1);
+        let mut shard = Shard::with_pin_groups(1, FEW_GROUPS);
         buy_from_many(&mut shard, promotions);
         let (step, work) = count_work(|| erase(&mut shard, "alice"));
         assert_eq!(step, Ok(erased(256)));
@@ -215,11 +218,11 @@ fn the_first_step_of_an_erasure_does_not_read_all_promotions_of_its_account() {
 
 #[test]
 fn an_open_order_among_many_promotions_prevents_an_erasure() {
-    let mut shard = Shard::new(1);
+    let mut shard = Shard::with_pin_groups(1, FEW_GROUPS);
     buy_from_many(&mut shard, MANY);
     hold(&mut shard, &format!("p-{}", MANY - 1), "open", "alice");
     // The head of that order's group no longer has an order.
-    remove(&mut shard, &format!("p-{}", PIN_GROUPS - 1));
+    remove(&mut shard, &format!("p-{}", FEW_GROUPS - 1));
     let basis = erase(&mut shard, "alice").unwrap_err().basis;
     assert_eq!(basis, Basis::Holders(vec!["open".parse().unwrap()]));
 }
