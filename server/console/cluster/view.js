@@ -9,6 +9,7 @@ import { openDialog } from "../parts/dialog.js";
 import { badge, button, heading, numbers, paragraph, small, subheading, table } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 import { loadSamples, nodeCharts } from "./charts.js";
+import { checkTable, refreshChecks } from "./checks.js";
 import { changes, groupNames, groupsOf, health, isAway, lacksQuorum, WITNESS_DC } from "./health.js";
 
 export const needs = "read_cluster";
@@ -20,6 +21,7 @@ export const title = () => t("cluster.title");
  * @param {AbortSignal} signal
  */
 export async function load(_place, signal) {
+  void refreshChecks();
   const why = api.ready(signal).then(
     () => null,
     (problem) => String(problem.message),
@@ -39,6 +41,7 @@ export const show = ({ cluster, moves, unready, samples }) => [
   health(cluster, unready),
   changes(cluster),
   [...new Set(cluster.nodes.map(({ dc }) => dc))].sort().map((dc) => dataCentre(cluster, dc)),
+  checkTable(),
   samples && nodeCharts(samples, cluster),
   subheading(t("groups.title")),
   groupTable(groupsOf(cluster)),

@@ -8,6 +8,7 @@ mod archive;
 mod audit;
 mod cells;
 mod changes;
+mod check;
 mod config;
 mod erase;
 mod feed_rows;
@@ -15,6 +16,7 @@ mod flag_names;
 mod flows;
 mod generate;
 mod grab;
+mod init;
 mod node;
 mod order;
 mod output;
@@ -120,6 +122,10 @@ enum TopLevelCommand {
     Serve(serve::ServeArgs),
     /// Run a local demo cluster with sample promotions
     Demo(crate::demo::DemoOptions),
+    /// Write the settings, certificates and tokens of a production cluster
+    Init(init::InitArgs),
+    /// Check whether the cluster is ready for a sale, and show what to fix
+    Check(check::ClusterCheckArgs),
     /// Promotions: create, show, change, stop
     #[command(subcommand)]
     Promo(promo::PromoCommand),
@@ -253,6 +259,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     match cli.command {
         TopLevelCommand::Serve(args) => serve::run(&args, &mut out),
         TopLevelCommand::Demo(args) => block_on(demo::run(args, &mut out)),
+        TopLevelCommand::Init(args) => init::run(&args, &mut out),
+        TopLevelCommand::Check(args) => block_on(check::run(args, &mut session()?)),
         TopLevelCommand::Promo(command) => block_on(promo::run(command, &mut session()?)),
         TopLevelCommand::Grab(args) => block_on(grab::run(args, &mut session()?)),
         TopLevelCommand::Order(command) => block_on(order::run(command, &mut session()?)),

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 pub mod audit_view;
 pub mod change_json;
+pub mod checks_view;
 pub mod cluster_view;
 pub mod cursor;
 pub mod flow_lines;

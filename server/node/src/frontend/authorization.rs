@@ -51,7 +51,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         }
         Route::Config
         | Route::ConfigHistory
-        | Route::Cluster(ClusterRoute::Status | ClusterRoute::Moves)
+        | Route::Cluster(ClusterRoute::Status | ClusterRoute::Checks | ClusterRoute::Moves)
             if reads =>
         {
             Permission::ReadCluster

@@ -9,6 +9,7 @@ mod links;
 mod manual;
 mod order_list;
 mod output;
+mod production;
 mod readme;
 mod scripted_server;
 mod signals;

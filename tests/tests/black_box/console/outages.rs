@@ -26,7 +26,8 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
     let mut cluster = Cluster::of_four();
     cluster.node(1).promotion("phone").create();
     page.open(cluster.node(3), "cluster")
-        .sees("All systems operational");
+        .sees("All systems operational")
+        .sees("no archiver has reported a backup");
 
     cluster.node_mut(1).kill();
     page.sees("Sales are running, but the cluster needs attention.")

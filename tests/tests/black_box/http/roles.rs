@@ -69,6 +69,7 @@ const TABLE: &[(&str, &str)] = &[
     ("PUT /v1/config", ""),
     ("POST /v1/config/rollback", ""),
     ("GET /v1/cluster", "monitor feed client"),
+    ("GET /v1/cluster/checks", "monitor feed client"),
     ("GET /v1/cluster/moves", "monitor feed client"),
     ("POST /v1/cluster/nodes", ""),
     ("DELETE /v1/cluster/nodes/{}", ""),

@@ -7,6 +7,7 @@ pub const SINK_NAME_CHARS_MAX: usize = 200;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterRoute<'a> {
     Status,
+    Checks,
     Nodes,
     Node(&'a str),
     NodeDrain(&'a str),
@@ -32,6 +33,7 @@ impl<'a> ClusterRoute<'a> {
         }
         let parts = (parts.next(), parts.next(), parts.next(), parts.next());
         Some(match parts {
+            (Some("checks"), None, None, None) => Self::Checks,
             (Some("nodes"), None, None, None) => Self::Nodes,
             (Some("nodes"), Some(id), None, None) if !id.is_empty() => Self::Node(id),
             (Some("nodes"), Some(id), Some("drain"), None) if !id.is_empty() => Self::NodeDrain(id),
@@ -55,6 +57,7 @@ impl<'a> ClusterRoute<'a> {
     pub fn name(self) -> &'static str {
         match self {
             Self::Status => "cluster",
+            Self::Checks => "cluster_checks",
             Self::Nodes => "cluster_nodes",
             Self::Node(_) => "cluster_node",
             Self::NodeDrain(_) => "cluster_node_drain",
@@ -74,7 +77,7 @@ impl<'a> ClusterRoute<'a> {
     /// The route's methods, formatted for the `Allow` header.
     pub fn allow(self) -> &'static str {
         match self {
-            Self::Status | Self::Moves | Self::Log => "GET, HEAD",
+            Self::Status | Self::Checks | Self::Moves | Self::Log => "GET, HEAD",
             Self::Node(_) => "DELETE",
             Self::Nodes
             | Self::NodeDrain(_)

@@ -26,7 +26,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/sheet_columns.js" "promotions/sheet_rows.js"
     "orders/actions.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
-    "cluster/view.js"
+    "cluster/checks.js" "cluster/view.js"
 ];
 
 /// A route of the console.

@@ -8,6 +8,7 @@
 //! is never reported as refused.
 
 mod bodies;
+mod checks;
 mod group_view;
 mod log;
 mod numbers;
@@ -18,7 +19,7 @@ mod view_tests;
 
 use qiang_api::Problem;
 use qiang_api::reply::cluster_view::{
-    LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
+    ClusterView, LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
 };
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
@@ -53,6 +54,7 @@ pub(crate) async fn dispatch(
     let node = &context.service.node().acting_for(request.identity.name());
     match route {
         ClusterRoute::Status => show(context, query).await,
+        ClusterRoute::Checks => checks::run(context, query).await,
         ClusterRoute::Nodes => add_node(node, query, body).await,
         ClusterRoute::Node(id) => remove_node(node, id, query, body).await,
         ClusterRoute::NodeDrain(id) => drain_node(node, id, query, body).await,
@@ -74,6 +76,10 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
+    Ok(Reply::json(200, &status(context, local).await))
+}
+
+async fn status(context: &ServerContext, local: bool) -> ClusterView {
     let node = context.service.node();
     let mut known = if local {
         ClusterReport::from_local_node(&node.cluster(), node.report())
@@ -98,7 +104,7 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
         held: node.options().holds_upgrade,
     };
     known.protocol = node.protocol_version();
-    Ok(Reply::json(200, &known.to_json()))
+    known.to_json()
 }
 
 fn record_progress(

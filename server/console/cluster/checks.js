@@ -1,0 +1,32 @@
+// The checklist for the day before a sale, as `qiang check` prints it.
+//
+// Invariant: the page never waits for the checks, because they take seconds without a quorum.
+
+import { api } from "../base/api.js";
+import { badge, small, subheading, table } from "../parts/parts.js";
+import { t, textIfKnown } from "../texts/language.js";
+
+/** The checks read all coming promotions, so they run less often than the page is refreshed. */
+const REPEAT_AFTER_MS = 10_000;
+
+/** @type {Schemas["Check"][]} */
+let latest = [];
+let requestedAt = -Infinity;
+
+/** Starts a request if one is due. The next drawing of the page shows its result. */
+export async function refreshChecks() {
+  if (performance.now() - requestedAt < REPEAT_AFTER_MS) return;
+  // After a visit to another page, the last result is too old to be shown.
+  if (performance.now() - requestedAt > 2 * REPEAT_AFTER_MS) latest = [];
+  requestedAt = performance.now();
+  latest = (await api.checks().catch(() => null))?.checks ?? [];
+}
+
+export function checkTable() {
+  const rows = latest.map(({ name, status, detail, remedy }) => ({
+    key: name,
+    cells: [textIfKnown(`check.${name}`) ?? name, badge(`check_${status}`), [detail, remedy && small(remedy)]],
+  }));
+  const columns = [t("checks.check"), t("word.state"), t("checks.detail")];
+  return rows.length > 0 && [subheading(t("checks.title")), table(t("checks.title"), columns, rows)];
+}

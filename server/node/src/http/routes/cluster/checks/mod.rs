@@ -1,0 +1,47 @@
+//! `GET /v1/cluster/checks`: the checklist for the day before a sale. `qiang check` and the console
+//! both show it.
+//!
+//! Invariant: a check passes only if it has seen that all is well. It changes nothing.
+
+mod findings;
+mod nodes;
+mod promotions;
+mod readers;
+#[cfg(test)]
+mod tests;
+
+use qiang_api::reply::checks_view::ChecksView;
+use qiang_api::reply::response::{ApiResult, Reply};
+use qiang_api::reply::time::Time;
+use qiang_api::request::query::Query;
+
+use super::bodies::check_dc;
+use super::status;
+use crate::frontend::ServerContext;
+
+pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResult {
+    let mut query = Query::parse(query)?;
+    let dc = query.take("dc");
+    query.finish()?;
+    dc.as_deref().map(check_dc).transpose()?;
+    let service = &context.service;
+    let (view, promotions) = tokio::join!(status(context, false), promotions::check(service));
+    let now = Time(service.now()).timestamp();
+    let node = service.node();
+    let free_bytes = node.store().disk_free_bytes().ok();
+    let checks = vec![
+        nodes::health(&view),
+        nodes::redundancy(&view),
+        nodes::versions(&view),
+        nodes::leader(&view, dc.as_deref().unwrap_or(&view.preferred_dc)),
+        nodes::clocks(&view),
+        nodes::memory(&view),
+        nodes::disk(view.told_by, free_bytes, node.disk_needed_bytes()),
+        nodes::certificates(&view, now),
+        readers::backup(&view, now),
+        readers::sinks(&view, now),
+        nodes::switches(&view, &service.config().document),
+        promotions,
+    ];
+    Ok(Reply::json(200, &ChecksView { checks }))
+}

@@ -1,0 +1,225 @@
+//! The checks of the nodes, their resources and the cluster's switches.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use qiang_api::cluster_config::ClusterConfig;
+use qiang_api::reply::checks_view::CheckView;
+use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_engine::limits::CLOCK_TOLERANCE_MS;
+
+use super::findings::Findings;
+
+/// As in the alert `QiangMemoryFills`.
+const MEMORY_PERCENT_MAX: u64 = 75;
+
+/// As in the alert `QiangDiskFills`.
+const FREE_BYTES_MIN: u64 = 5 << 30;
+
+const SEE_STATUS: &str = "Run `qiang raft status` for the cause";
+
+/// The nodes that belong to the cluster and have responded.
+fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
+    view.nodes.iter().filter(|node| !node.is_absent())
+}
+
+pub(super) fn health(view: &ClusterView) -> CheckView {
+    let mut found = Findings::default();
+    if let Some(other) = &view.second_life {
+        let detail = format!(
+            "another cluster at {} has the same units",
+            other.peer_address
+        );
+        found.fail(detail, SEE_STATUS);
+    }
+    if !view.shards.iter().all(|shard| shard.deciding) {
+        found.fail("no leader accepts writes", SEE_STATUS);
+    }
+    // `switches` reports a drained node.
+    let is_well = |node: &&NodeView| {
+        node.state == "ready" || node.state == "draining" && node.duty.as_deref() == Some("drained")
+    };
+    for node in view.nodes.iter().filter(|node| !is_well(node)) {
+        let detail = format!("node {} ({}) is {}", node.id, node.http_address, node.state);
+        found.fail(
+            detail,
+            "Start it, wait until it has caught up, or remove it",
+        );
+    }
+    let count = view.nodes.len();
+    found.into_check("nodes", format!("{count} of {count} ready"))
+}
+
+pub(super) fn redundancy(view: &ClusterView) -> CheckView {
+    let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in &view.nodes {
+        *voters.entry(&node.dc).or_default() += usize::from(node.voter);
+    }
+    let total: usize = voters.values().sum();
+    let mut found = Findings::default();
+    if !view.groups().all(|group| group.votes_as_planned()) {
+        found.fail("the voters are not the planned ones", SEE_STATUS);
+    }
+    if let Some((dc, _)) = voters.iter().find(|(_, count)| 2 * **count > total) {
+        let detail = format!("the loss of data centre {dc} can lose acknowledged grabs");
+        if voters.len() > 1 {
+            found.fail(detail, "Add a node in the other data centre");
+        } else {
+            found.warn(detail, "Run two nodes in each of two data centres");
+        }
+    }
+    let spread: Vec<String> = voters
+        .iter()
+        .map(|(dc, count)| format!("{count} in {dc}"))
+        .collect();
+    found.into_check("redundancy", format!("voters: {}", spread.join(", ")))
+}
+
+pub(super) fn versions(view: &ClusterView) -> CheckView {
+    let versions = view.nodes.iter().filter_map(|node| node.version.as_deref());
+    let versions = Vec::from_iter(versions.collect::<BTreeSet<_>>());
+    let detail = format!("the nodes run {}", versions.join(" and "));
+    let mut found = Findings::default();
+    if versions.len() > 1 {
+        found.fail(&detail, "Finish the upgrade, or roll it back");
+    }
+    found.into_check("versions", detail)
+}
+
+pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
+    let mut found = Findings::default();
+    let leader = view
+        .shards
+        .first()
+        .and_then(|sales| view.node(sales.leader?));
+    let Some(leader) = leader else {
+        found.fail("there is no leader", SEE_STATUS);
+        return found.into_check("leader", "");
+    };
+    let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
+    if leader.dc != dc {
+        found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));
+    }
+    found.into_check("leader", detail)
+}
+
+pub(super) fn clocks(view: &ClusterView) -> CheckView {
+    let mut found = Findings::default();
+    let mut largest_ms = 0;
+    for node in reachable(view) {
+        let id = node.id;
+        let offset_ms = node.clock_offset_ms.map(i64::unsigned_abs);
+        match offset_ms {
+            Some(ms) if ms > CLOCK_TOLERANCE_MS => found.fail(
+                format!("the clock of node {id} is off by {ms} ms"),
+                "Check `chronyc tracking` on that machine",
+            ),
+            None if id != view.told_by => found.warn(
+                format!("the clock of node {id} has not been compared yet"),
+                "Check again in a few seconds",
+            ),
+            _ => largest_ms = largest_ms.max(offset_ms.unwrap_or(0)),
+        }
+    }
+    found.into_check("clocks", format!("they agree within {largest_ms} ms"))
+}
+
+pub(super) fn memory(view: &ClusterView) -> CheckView {
+    let mut found = Findings::default();
+    let mut highest = 0;
+    for node in reachable(view) {
+        let id = node.id;
+        let bytes = node.memory_needed_bytes.zip(node.memory_budget_bytes);
+        let percent =
+            bytes.and_then(|(needed, budget)| needed.saturating_mul(100).checked_div(budget));
+        let remedy = "Give it more memory, or lower order_retention_ms";
+        match percent {
+            _ if node.memory_full == Some(true) => {
+                found.fail(format!("the memory of node {id} is full"), remedy);
+            }
+            Some(percent) if percent > MEMORY_PERCENT_MAX => {
+                found.fail(format!("node {id} needs {percent} % of its budget"), remedy);
+            }
+            Some(percent) => highest = highest.max(percent),
+            None => found.warn(
+                format!("node {id} does not report its memory"),
+                "Read its metric qiang_memory_needed_bytes",
+            ),
+        }
+    }
+    found.into_check(
+        "memory",
+        format!("no node needs more than {highest} % of its budget"),
+    )
+}
+
+pub(super) fn disk(id: u64, free_bytes: Option<u64>, needed_bytes: u64) -> CheckView {
+    let mut found = Findings::default();
+    let detail = format!("node {id} has {} MiB free", free_bytes.unwrap_or(0) >> 20);
+    match free_bytes {
+        Some(free) if free < needed_bytes.max(FREE_BYTES_MIN) => {
+            found.fail(&detail, "Enlarge the disks");
+        }
+        Some(_) => {}
+        None => found.warn(
+            format!("node {id} does not report its free space"),
+            "Run `df` on its data directory",
+        ),
+    }
+    found.into_check("disk", detail)
+}
+
+pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
+    let mut found = Findings::default();
+    let mut first = None;
+    for node in &view.nodes {
+        let Some(certificate) = &node.certificate else {
+            continue;
+        };
+        let at = certificate.expires_at;
+        first = first
+            .filter(|first| *first < at.timestamp())
+            .or(Some(at.timestamp()));
+        if certificate.expires_soon(now) {
+            let name = &certificate.name;
+            let detail = format!("the {name} certificate of node {} ends at {at}", node.id);
+            found.fail(
+                detail,
+                "Renew it, for example with `qiang init DIRECTORY --renew`",
+            );
+        }
+    }
+    let detail = first.map_or("no node uses TLS".to_owned(), |at| {
+        let days = at.duration_since(now).as_hours() / 24;
+        format!("the first expires in {days} days")
+    });
+    found.into_check("certificates", detail)
+}
+
+/// Temporary measures that an operator may have forgotten to end.
+pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView {
+    let mut found = Findings::default();
+    if config.degraded {
+        found.fail(
+            "degraded lowers all limits",
+            "Run `qiang config set degraded=false`",
+        );
+    }
+    for node in &view.nodes {
+        if node.duty.as_deref() == Some("drained") {
+            let id = node.id;
+            let remedy = format!("Run `qiang raft drain {id} --undo`");
+            found.fail(format!("node {id} is drained"), remedy);
+        }
+    }
+    if view
+        .upgrade
+        .is_some_and(|it| it.held && it.rollback_possible)
+    {
+        found.warn(
+            "upgrade.hold keeps the features of the new version off",
+            "Run `qiang raft finalize-upgrade` once you no longer need a rollback",
+        );
+    }
+    found.into_check("switches", "none is left on")
+}

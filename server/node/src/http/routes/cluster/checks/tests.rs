@@ -1,0 +1,111 @@
+//! Each check passes on a healthy cluster, and names its fault.
+
+use jiff::Timestamp;
+use qiang_api::cluster_config::ClusterConfig;
+use qiang_api::reply::checks_view::{CheckStatus, CheckView};
+use qiang_api::reply::cluster_view::ClusterView;
+use serde_json::{Value, json};
+
+use super::findings::Findings;
+use super::{nodes, readers};
+
+const NOW: &str = "2030-01-01T00:00:00Z";
+
+fn healthy() -> Value {
+    let node = |id: u64| {
+        json!({
+            "id": id, "dc": if id < 3 { "a" } else { "b" }, "state": "ready", "voter": true,
+            "version": "1", "clock_offset_ms": -500, "memory_needed_bytes": 75,
+            "memory_budget_bytes": 100,
+            "certificate": {"name": "peer", "expires_at": "2030-01-15T00:00:00Z"},
+        })
+    };
+    let voters = [1, 2, 3, 4];
+    let group = json!({
+        "leader": 1, "has_quorum": true, "deciding": true, "voters": voters,
+        "planned_voters": voters,
+    });
+    let readers = json!([{"name": "reader", "progress_at": "2029-12-31T23:55:01Z"}]);
+    json!({
+        "revision": 1, "preferred_dc": "a", "told_by": 1, "removed": [], "nodes": voters.map(node),
+        "shards": [group], "meta": group, "sinks": readers, "archivers": readers,
+    })
+}
+
+/// The checks of this cluster that do not pass.
+fn problems(cluster: Value) -> Vec<CheckView> {
+    let view: ClusterView = serde_json::from_value(cluster).unwrap();
+    let now: Timestamp = NOW.parse().unwrap();
+    let mut checks = vec![
+        nodes::health(&view),
+        nodes::redundancy(&view),
+        nodes::versions(&view),
+        nodes::leader(&view, "a"),
+        nodes::clocks(&view),
+        nodes::memory(&view),
+        nodes::certificates(&view, now),
+        readers::backup(&view, now),
+        readers::sinks(&view, now),
+        nodes::switches(&view, &ClusterConfig::default()),
+    ];
+    checks.retain(|check| check.status != CheckStatus::Ok);
+    checks
+}
+
+#[test]
+fn a_cluster_at_every_threshold_passes() {
+    let problems = problems(healthy());
+    assert!(problems.is_empty(), "{problems:?}");
+}
+
+#[test]
+fn each_fault_fails_its_own_check() {
+    let stalled = json!("2029-12-31T23:55:00Z");
+    for (pointer, value, name, detail) in [
+        ("/nodes/3/state", json!("unreachable"), "nodes", "node 4"),
+        ("/shards/0/deciding", json!(false), "nodes", "no leader"),
+        ("/nodes/3/voter", json!(false), "redundancy", "centre a"),
+        ("/nodes/3/version", json!("2"), "versions", "1 and 2"),
+        ("/shards/0/leader", json!(3), "leader", "centre b"),
+        ("/nodes/3/clock_offset_ms", json!(-501), "clocks", "501 ms"),
+        ("/nodes/3/memory_needed_bytes", json!(76), "memory", "76 %"),
+        (
+            "/nodes/3/certificate/expires_at",
+            json!(NOW),
+            "certificates",
+            "node 4",
+        ),
+        ("/archivers", json!([]), "backup", "no archiver"),
+        (
+            "/archivers/0/progress_at",
+            stalled.clone(),
+            "backup",
+            "300 s",
+        ),
+        ("/sinks/0/progress_at", stalled, "sinks", "300 s"),
+    ] {
+        let mut cluster = healthy();
+        *cluster.pointer_mut(pointer).unwrap() = value;
+        let [check] = &problems(cluster)[..] else {
+            panic!("{pointer} did not fail exactly one check");
+        };
+        assert_eq!((&*check.name, check.status), (name, CheckStatus::Failed));
+        assert!(
+            check.detail.contains(detail) && check.remedy.is_some(),
+            "{check:?}"
+        );
+    }
+}
+
+#[test]
+fn a_long_list_shows_the_failures_first() {
+    let mut found = Findings::default();
+    for _ in 0..6 {
+        found.warn("w", "Look");
+    }
+    found.fail("f", "Fix");
+    let check = found.into_check("name", "");
+    assert_eq!(check.status, CheckStatus::Failed);
+    assert_eq!(check.detail, "f; w; w; w; w; and 2 more");
+    assert_eq!(check.remedy.unwrap(), "Fix. Look");
+}

@@ -1,0 +1,52 @@
+//! `qiang check`: prints the node's checks of whether the cluster is ready for a sale.
+
+use clap::Args;
+use qiang_api::reply::checks_view::{CheckStatus, ChecksView};
+use qiang_programs::client::url::with_query;
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::printable;
+
+use super::Session;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  qiang check\n  qiang check --dc a\n\n\
+    Prints one line for each check. Exit code 6 if any has FAILED. A warning is something that may be intended.")]
+pub(crate) struct ClusterCheckArgs {
+    /// The data centre of your order service, where the leader should be; defaults to the cluster's
+    /// preferred one
+    #[arg(long, value_name = "NAME")]
+    dc: Option<String>,
+}
+
+pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result<(), Failure> {
+    let Session { client, out, .. } = session;
+    let path = with_query("/v1/cluster/checks", &[("dc", args.dc)]);
+    let response = client.get(&path).await?;
+    let ChecksView { checks } = response.read()?;
+    out.outlive_reader();
+    if out.is_json() {
+        out.json(response.text()?)?;
+    } else {
+        for check in &checks {
+            let status = match check.status {
+                CheckStatus::Ok => "ok",
+                CheckStatus::Warning => "warning",
+                CheckStatus::Failed => "FAILED",
+            };
+            let remedy = check.remedy.as_ref().map(|remedy| format!(". {remedy}"));
+            let text = format!("{}{}", check.detail, remedy.unwrap_or_default());
+            out.text(&printable(&format!(
+                "{status:<8} {:<13} {text}",
+                check.name
+            )))?;
+        }
+    }
+    let failed = checks.iter().filter(|it| it.status == CheckStatus::Failed);
+    match failed.count() {
+        0 => Ok(()),
+        count => Err(Failure::Check(format!(
+            "{count} of {} checks failed",
+            checks.len()
+        ))),
+    }
+}

@@ -1,0 +1,64 @@
+//! A set of new files below one directory.
+//!
+//! Invariant: no existing file is changed, and only the owner can read what is written.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use qiang_programs::program::Failure;
+
+/// The content of each file, by its relative path.
+#[derive(Debug, Default)]
+pub(super) struct NewFiles(BTreeMap<PathBuf, String>);
+
+impl NewFiles {
+    pub(super) fn add(&mut self, path: impl Into<PathBuf>, content: impl Into<String>) {
+        self.0.insert(path.into(), content.into());
+    }
+
+    /// Writes the files, and returns their paths. Writes nothing if one of them exists with another
+    /// content.
+    pub(super) fn write(mut self, dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+        self.0
+            .retain(|path, content| !read(&dir.join(path)).is_ok_and(|found| found == *content));
+        let paths: Vec<PathBuf> = self.0.keys().map(|path| dir.join(path)).collect();
+        if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
+            let path = path.display();
+            return Err(Failure::Usage(format!(
+                "{path} exists, so nothing was written"
+            )));
+        }
+        for (path, content) in paths.iter().zip(self.0.values()) {
+            create(path, content).map_err(|error| unwritable(path, &error))?;
+        }
+        Ok(paths)
+    }
+}
+
+fn create(path: &Path, content: &str) -> io::Result<()> {
+    let folder = path.parent().expect("the path was joined to a directory");
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)?;
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()
+}
+
+pub(super) fn read(path: &Path) -> Result<String, Failure> {
+    fs::read_to_string(path)
+        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))
+}
+
+pub(super) fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::Server(format!("cannot write {}: {error}", path.display()))
+}

@@ -1,0 +1,246 @@
+//! `qiang init`: writes the settings, certificates and tokens of a production cluster.
+//!
+//! The directory has one folder for each machine, named after its host, whose files belong into
+//! `/etc/qiang`. Beside them are the folder `prometheus`, the CA and the operator's tokens.
+//!
+//! Invariants:
+//! - No file is overwritten. A renewal keeps each old certificate.
+//! - The CA's key is in no machine's folder, and a token is only in the folder that needs it.
+
+mod authority;
+mod files;
+mod machine;
+mod settings;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use qiang_programs::program::Failure;
+use qiang_raft::WITNESS_DC;
+use qiang_server::auth::{Role, generate_token};
+use qiang_server::settings::node_config::EffectiveConfig;
+use rcgen::KeyPair;
+
+use self::authority::{Authority, generate_key};
+use self::files::{NewFiles, read, unwritable};
+pub(crate) use self::machine::{Host, Machine};
+use self::settings::Start;
+
+const AUTHORITY_KEY: &str = "authority.key";
+const AUTHORITY_CERTIFICATE: &str = "authority.pem";
+const TOKENS: &str = "tokens";
+const PROMETHEUS: &str = "prometheus";
+
+/// The folder of the certificates that a renewal has replaced.
+const REPLACED: &str = "replaced";
+
+/// What every node of the cluster shares.
+struct Credentials {
+    authority: Authority,
+    authority_certificate: String,
+    /// The content of the token file, which has only hashes.
+    tokens: String,
+}
+
+/// Writes the files of a new cluster. The archiver and the optional sink run on `readers`.
+pub(crate) fn create(
+    dir: &Path,
+    nodes: &[Machine],
+    readers: &Host,
+    database: Option<&str>,
+) -> Result<Vec<PathBuf>, Failure> {
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::Usage(format!(
+            "{} is not empty, so nothing was written. To change its cluster, use --add-node or --renew",
+            dir.display()
+        )));
+    }
+    check_layout(nodes)?;
+    check_folder_name(readers)?;
+    let mut files = NewFiles::default();
+    let key = generate_key()?;
+    files.add(AUTHORITY_KEY, key.serialize_pem());
+    let authority = Authority::new(key);
+    let credentials = Credentials {
+        authority_certificate: authority.certificate()?,
+        authority,
+        tokens: add_tokens(&mut files, readers, database.is_some())?,
+    };
+    files.add(TOKENS, &credentials.tokens);
+    for path in [
+        AUTHORITY_CERTIFICATE.to_owned(),
+        format!("{readers}/{AUTHORITY_CERTIFICATE}"),
+        format!("{PROMETHEUS}/qiang-authority.pem"),
+    ] {
+        files.add(path, &credentials.authority_certificate);
+    }
+    for (id, node) in (1..).zip(nodes) {
+        add_node_files(&mut files, &credentials, node, nodes, Start::Found { id })?;
+    }
+    files.add(
+        format!("{readers}/archive.env"),
+        settings::archiver(readers, nodes),
+    );
+    if let Some(database) = database {
+        files.add(
+            format!("{readers}/sink.env"),
+            settings::sink(readers, nodes, database),
+        );
+    }
+    let scrapes = settings::prometheus(readers, database.is_some());
+    files.add(format!("{PROMETHEUS}/prometheus.yml"), scrapes);
+    files.add(format!("{PROMETHEUS}/qiang-alerts.yml"), settings::ALERTS);
+    let absolute = std::path::absolute(dir).map_err(|error| unwritable(dir, &error))?;
+    files.add("admin.env", settings::admin(&absolute, nodes));
+    files.write(dir)
+}
+
+/// Writes the folder of a node that joins the cluster in `dir`.
+pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<Vec<PathBuf>, Failure> {
+    let credentials = read_credentials(dir)?;
+    let mut nodes = read_nodes(dir)?;
+    nodes.push(node.clone());
+    check_layout(&nodes)?;
+    let mut files = NewFiles::default();
+    add_node_files(&mut files, &credentials, node, &nodes, Start::Join)?;
+    files.write(dir)
+}
+
+/// Issues a new certificate for every node in `dir`. The keys stay, so one file changes per node.
+pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let authority = read_credentials(dir)?.authority;
+    let now = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    let mut kept = NewFiles::default();
+    let mut renewed = NewFiles::default();
+    let mut paths = Vec::new();
+    for Machine { host, .. } in read_nodes(dir)? {
+        let key = read_key(&dir.join(format!("{host}/node.key")))?;
+        let path = format!("{host}/node.pem");
+        renewed.add(&path, authority.issue(&host, &key)?);
+        // An interrupted renewal may have left a node without a certificate.
+        if dir.join(&path).exists() {
+            kept.add(
+                format!("{REPLACED}/{now}/{host}.pem"),
+                read(&dir.join(&path))?,
+            );
+            paths.push(dir.join(path));
+        }
+    }
+    kept.write(dir)?;
+    for path in paths {
+        fs::remove_file(&path).map_err(|error| unwritable(&path, &error))?;
+    }
+    renewed.write(dir)
+}
+
+/// Adds each token's own file. Returns the content of the nodes' token file.
+fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<String, Failure> {
+    let always = [
+        ("admin", Role::Admin, "admin.token".to_owned()),
+        ("shop", Role::Checkout, "shop.token".to_owned()),
+        (
+            "prometheus",
+            Role::Monitor,
+            format!("{PROMETHEUS}/qiang.token"),
+        ),
+        ("archiver", Role::Feed, format!("{readers}/archive.token")),
+    ];
+    let sink = has_sink.then(|| ("sink", Role::Feed, format!("{readers}/sink.token")));
+    let mut lines = String::new();
+    for (name, role, path) in always.into_iter().chain(sink) {
+        let (token, line) = generate_token(name, role.into())
+            .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
+        files.add(path, token + "\n");
+        lines += &(line + "\n");
+    }
+    Ok(lines)
+}
+
+fn add_node_files(
+    files: &mut NewFiles,
+    credentials: &Credentials,
+    node: &Machine,
+    all: &[Machine],
+    start: Start,
+) -> Result<(), Failure> {
+    let host = &node.host;
+    let key = generate_key()?;
+    for (name, content) in [
+        ("node.toml", settings::node(node, all, start)),
+        ("node.pem", credentials.authority.issue(host, &key)?),
+        ("node.key", key.serialize_pem()),
+        (
+            AUTHORITY_CERTIFICATE,
+            credentials.authority_certificate.clone(),
+        ),
+        (TOKENS, credentials.tokens.clone()),
+    ] {
+        files.add(format!("{host}/{name}"), content);
+    }
+    let target = settings::prometheus_target(host);
+    files.add(format!("{PROMETHEUS}/qiang-node-{host}.yml"), target);
+    Ok(())
+}
+
+/// Rejects the nodes that could never form a cluster.
+fn check_layout(nodes: &[Machine]) -> Result<(), Failure> {
+    for (at, Machine { host, .. }) in nodes.iter().enumerate() {
+        check_folder_name(host)?;
+        if nodes[..at].iter().any(|other| other.host == *host) {
+            return Err(Failure::Usage(format!("{host} already has a node")));
+        }
+    }
+    let mut centres: BTreeSet<&str> = nodes.iter().map(|node| node.dc.as_str()).collect();
+    centres.remove(WITNESS_DC);
+    if !(1..=2).contains(&centres.len()) {
+        return Err(Failure::Usage(format!(
+            "a cluster has one or two data centres, not {}. A node in a third place is written as {WITNESS_DC}=HOST",
+            centres.len()
+        )));
+    }
+    Ok(())
+}
+
+fn check_folder_name(host: &Host) -> Result<(), Failure> {
+    if [TOKENS, PROMETHEUS, REPLACED].contains(&host.to_string().as_str()) {
+        return Err(Failure::Usage(format!(
+            "the folder name {host} is taken: give that machine's full name or its address"
+        )));
+    }
+    Ok(())
+}
+
+fn read_credentials(dir: &Path) -> Result<Credentials, Failure> {
+    Ok(Credentials {
+        authority: Authority::new(read_key(&dir.join(AUTHORITY_KEY))?),
+        authority_certificate: read(&dir.join(AUTHORITY_CERTIFICATE))?,
+        tokens: read(&dir.join(TOKENS))?,
+    })
+}
+
+fn read_key(path: &Path) -> Result<KeyPair, Failure> {
+    KeyPair::from_pem(&read(path)?)
+        .map_err(|error| Failure::Usage(format!("{} is not a key: {error}", path.display())))
+}
+
+/// The machines whose folders hold a node's settings.
+fn read_nodes(dir: &Path) -> Result<Vec<Machine>, Failure> {
+    let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", dir.display()));
+    let mut nodes = Vec::new();
+    for entry in fs::read_dir(dir).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        let file = entry.path().join("node.toml");
+        if let Ok(host) = entry.file_name().to_string_lossy().parse()
+            && file.exists()
+        {
+            let settings = EffectiveConfig::load(Some(&file), [], &[]);
+            let settings = settings.map_err(|error| Failure::Usage(error.to_string()))?;
+            let dc = settings.config.node.dc;
+            nodes.push(Machine { dc, host });
+        }
+    }
+    nodes.sort_by_key(|node| node.host.to_string());
+    Ok(nodes)
+}

@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# Runs commands on an operator's machine that can reach the given empty machines. It must be the
+# first process of new mount, network and process namespaces, so that nothing is kept or reached
+# outside. Each machine has its own network, /etc, /usr/bin and /var/lib. ssh, scp, apt and systemctl
+# are small stand-ins; the package's scripts, units and binary are the real ones.
+commands=$1 binary=$2 repository=$3 home=$4 addresses=$5
+export PATH=/usr/sbin:/usr/bin:/sbin:/bin home package=$repository/server/package
+hash adduser curl ip nsenter setpriv
+mount -t tmpfs -o mode=755 none "$home"
+cp "$binary" "$home/qiang"
+ip link set lo up
+ip link add bridge type bridge
+ip addr add 10.9.9.9/8 dev bridge
+ip link set bridge up
+
+make_empty() {
+    for folder in /etc /usr/bin; do
+        mkdir -p "$home/$1"/{upper,work}$folder
+        mount -t overlay none -o "lowerdir=$folder,upperdir=$home/$1/upper$folder,workdir=$home/$1/work$folder" $folder
+    done
+    # Only what is written takes memory.
+    mount -t tmpfs -o mode=755,size=20g none /var/lib
+    mount -t tmpfs -o mode=755 none /var/log
+    mount -t tmpfs -o mode=755 none /run
+    sed -i '/^qiang:/d' /etc/{passwd,group,shadow,gshadow}
+    rm -rf /etc/qiang
+    mkdir "$home/$1/root"
+}
+
+ssh() {
+    local machine=${1#root@}
+    nsenter --mount --net --target "$(<"$home/$machine/pid")" bash -ec "cd $home/$machine/root; $2"
+}
+
+scp() {
+    local target=${*: -1}
+    target=${target#root@}
+    cp "${@:1:$#-1}" "$home/${target%:}/root"
+}
+
+apt() {
+    test -e "$3"
+    ln -sf "$home/qiang" /usr/bin/qiang
+    install -D -m 644 -t /etc/qiang "$package"/{node.toml,archive.env}
+    sh "$package/postinst" configure
+}
+
+systemctl() {
+    local name=${*: -1} line variables=()
+    unit() { sed -n "s/^$1=//p" "$package/$name.service"; }
+    if [ "$name" = prometheus ]; then
+        setpriv --reuid prometheus --regid prometheus --clear-groups test -r /etc/prometheus/qiang.token
+        prometheus --config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/var/lib/prometheus \
+            --scrape.discovery-reload-interval=100ms &>>"$home/prometheus.log" &
+        return
+    fi
+    install -d -o "$(unit User)" -m 700 "/var/lib/$(unit StateDirectory)"
+    [ -z "$(unit EnvironmentFile)" ] || mapfile -t variables < <(grep '^[A-Z]' "$(unit EnvironmentFile)")
+    line="exec setpriv --reuid $(unit User) --regid $(unit Group) --init-groups $(unit ExecStart)"
+    # The default preallocates 64 MiB, and the default timeout suits machines that are not shared.
+    env "${variables[@]}" QIANG_STORAGE__WAL_WARM_BYTES=1048576 QIANG_PEER__ELECTION_TIMEOUT_MS=1000 \
+        bash -c "$line" &>>"$home/units.log" &
+}
+export -f make_empty ssh scp apt systemctl
+
+# Repeats a command until it succeeds, as a person would, and prints its last output.
+eventually() {
+    local deadline=$((SECONDS + 60)) status=0
+    until "$@" &>"$home/output"; do
+        ((SECONDS < deadline)) || { status=1; break; }
+        sleep 0.3
+    done
+    cat "$home/output"
+    return $status
+}
+
+for machine in $addresses; do
+    mkdir "$home/$machine"
+    unshare --mount --net bash -ec "make_empty $machine; echo \$\$ >$home/$machine/pid; exec sleep infinity" &
+    until [ -s "$home/$machine/pid" ]; do kill -0 $!; sleep 0.02; done
+    ip link add "plug$!" type veth peer name cable netns $!
+    ip link set "plug$!" master bridge up
+    ssh "$machine" "ip addr add $machine/8 dev cable; ip link set cable up; ip link set lo up"
+done
+make_empty operator
+cd "$home/operator/root" || exit
+touch qiang_1_all.deb
+# Not every root may act as another user.
+setpriv --reuid 999 --regid 999 --clear-groups true
+umask 022
+echo "the machines are empty"
+
+trap 'tail -n 40 "$home"/*.log >&2' EXIT
+eval "$commands"
