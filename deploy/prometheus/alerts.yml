@@ -168,6 +168,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has been in degraded mode (lowered limits) for an hour"
 
+      - alert: QiangExpiryLeftHeld
+        expr: max by (job) (qiang_expiry_hold_remaining_seconds) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has held expiry for an hour, so unpaid orders keep their units"
+
       # The next two rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
       - alert: QiangSinkStalled
         expr: qiang_sink_stalled_seconds > 300

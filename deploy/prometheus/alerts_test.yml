@@ -143,6 +143,19 @@ tests:
       - {eval_time: 80s, alertname: QiangMemoryFull}
       - {eval_time: 80s, alertname: QiangMemoryFills}
 
+  - name: a long hold of expiry warns until it ends
+    interval: 1m
+    input_series:
+      - {series: 'qiang_expiry_hold_remaining_seconds{job="qiang", instance="n1"}', values: 4200-60x70 0x5}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: QiangExpiryLeftHeld}
+      - eval_time: 61m
+        alertname: QiangExpiryLeftHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "qiang has held expiry for an hour, so unpaid orders keep their units"}
+      - {eval_time: 72m, alertname: QiangExpiryLeftHeld}
+
   - name: one node is cut off from a cluster that sells
     interval: 5s
     input_series:

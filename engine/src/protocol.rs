@@ -73,3 +73,6 @@ pub const SCAN_LIMITS: u16 = 15;
 
 /// A node's report has the fields `archivers` and `memory`.
 pub const READINESS_CHECKS: u16 = 16;
+
+/// Heartbeats say when the cluster last served, and every node obeys a hold of expiry.
+pub const EXPIRY_HOLD: u16 = 16;

@@ -16,6 +16,7 @@ use qiang_storage::new_node_id;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::clock::uptime::UptimeRecord;
 use crate::cluster::audit::{AuditedMetaCommand, Requester};
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::history::HistoryChange;
@@ -262,9 +263,25 @@ fn a_heartbeat_keeps_its_encoding_unless_the_memory_is_full() {
         lease_ms: 200,
         is_memory_full: codec::Since(is_full),
         source_member: codec::Since(None),
+        uptime: codec::Since(None),
     };
     assert_eq!(codec::encode(&heartbeat(None)), codec::encode(&200_u64));
     golden_value("heartbeat_memory_full", &heartbeat(Some(true)));
+}
+
+#[test]
+fn a_heartbeat_with_an_uptime_record_keeps_its_encoding() {
+    let record = UptimeRecord {
+        served_at: UnixMs(1_781_740_800_000),
+        held_until: UnixMs(1_781_740_920_000),
+    };
+    let heartbeat = NodeHeartbeat {
+        lease_ms: 200,
+        is_memory_full: codec::Since(None),
+        source_member: codec::Since(None),
+        uptime: codec::Since(Some(record)),
+    };
+    golden_value("heartbeat_uptime", &heartbeat);
 }
 
 #[test]
@@ -284,6 +301,7 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
         lease_ms: 200,
         is_memory_full: codec::Since(None),
         source_member: codec::Since(Some(SourceMember { identity, address })),
+        uptime: codec::Since(None),
     };
     golden_value("heartbeat_source_member", &heartbeat);
 }

@@ -40,6 +40,7 @@ pub use across_nodes::flows::FlowPage;
 pub use across_nodes::stale_reads::StaleRead;
 pub use across_nodes::timeline::LogChunk;
 pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
+pub use clock::uptime::ExpiryHold;
 pub use cluster::audit::MetaChange;
 pub use cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal, NODES_MAX};
 pub use cluster::history::HistoryChange;
@@ -66,6 +67,6 @@ pub use node::messages::{MetaResponse, NodeReport, SplitBrain};
 pub use node::readers::KnownReaders;
 pub use node::redundancy::{CertificateExpiry, Redundancy};
 pub use options::{
-    DiscoveryOptions, Environment, NodeOptions, Policy, StartError, StartMode, Timing,
+    DiscoveryOptions, Environment, ExpiryPolicy, NodeOptions, Policy, StartError, StartMode, Timing,
 };
 pub use qiang_engine::Flow;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam::atomic::AtomicCell;
+use qiang_engine::UnixMs;
 use qiang_engine::promotion::Rate;
 use qiang_storage::{Identity, OpenError, Store};
 
@@ -190,6 +191,17 @@ pub struct Policy {
     pub order_retention_ms: u64,
     /// How long flows are kept, in milliseconds.
     pub flow_retention_ms: u64,
+    /// `None` while the configuration is unknown. No order expires then.
+    pub expiry: Option<ExpiryPolicy>,
+}
+
+/// The settings that hold the expiry of unpaid orders. The default holds nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ExpiryPolicy {
+    /// The end of an operator's hold.
+    pub held_until: Option<UnixMs>,
+    /// The longest hold after an outage, in milliseconds.
+    pub outage_hold_ms_max: u64,
 }
 
 /// A shared handle to the current policy.

@@ -355,8 +355,7 @@ async fn install(
 
 fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, String> {
     let heartbeat: NodeHeartbeat = decode(payload)?;
-    let groups = node.groups();
-    groups.liveness.record(from, &heartbeat, Instant::now());
+    node.record_heartbeat(from, &heartbeat, Instant::now());
     match node.store().fault() {
         Some(fault) => Err(fault),
         None => Ok(node.own_heartbeat()),

@@ -91,6 +91,7 @@ pub async fn start_node(dir: &TempDir, newest: u16) -> Node {
         rate_percent: 100,
         order_retention_ms: u64::MAX / 2,
         flow_retention_ms: u64::MAX / 2,
+        expiry: None,
     };
     let node = Node::start(options, policy, Environment::default());
     node.await.expect("the node starts")

@@ -165,6 +165,7 @@ impl Cluster {
             rate_percent: 100,
             order_retention_ms: u64::MAX / 2,
             flow_retention_ms: u64::MAX / 2,
+            expiry: Some(qiang_raft::ExpiryPolicy::default()),
         };
         let node = Node::start(options, policy, Environment::default()).await?;
         node.serve_peers(listener);

@@ -79,12 +79,14 @@ const whyNothing = (known) =>
 
 /** @type {(known: Known, place: Place) => Child} */
 function notices(known, { view }) {
-  const { config, loaded, done } = known;
+  const { config, cluster, loaded, done } = known;
+  const hold = cluster?.expiry_hold;
   // The cluster's page says more about a quorum.
   const wrong = isCutOff(known) && view !== "cluster" ? noQuorum() : trouble(known);
   const age = loaded?.isOld && paragraph(null, t("frame.old", { time: time(loaded.at) }));
   return [
     config?.degraded && paragraph("notice warning", t("frame.lowered", config), " ", link(t("config.title"), "config")),
+    hold && paragraph("notice warning", t(`held.${hold.reason}`, { time: time(hold.until) })),
     wrong && element("div", { class: "notice trouble" }, wrong, age),
     done && paragraph("notice done", done),
   ];

@@ -1,4 +1,6 @@
-//! The two clocks of a node: agreed time for decisions, and steady time for retention.
+//! The clocks of a node: agreed time for decisions, steady time for retention, and the cluster's
+//! uptime, from which the length of an outage follows.
 
 pub mod agreed_time;
 pub mod steady_time;
+pub mod uptime;

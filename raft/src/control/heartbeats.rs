@@ -36,6 +36,7 @@ pub async fn run_heartbeats(node: Node) {
         node.campaign_if_leaderless(&mut leaderless);
         node.pause_heartbeats_without_quorum(&mut quorum_times);
         node.check_for_full_nodes();
+        follow_older_leader(&node);
         node.update_suspension();
         let others = node.other_nodes().into_iter();
         for other in others.filter(|other| *other > node.node_id()) {
@@ -44,12 +45,13 @@ pub async fn run_heartbeats(node: Node) {
             let call = groups
                 .peers
                 .call(other, TrafficClass::Control, kind, &heartbeat);
-            let (groups, timeout) = (groups.clone(), 2 * interval);
+            let node = node.clone();
+            let timeout = 2 * interval;
             spawn(async move {
                 if let Ok(heartbeat) =
                     rpc::decode_response::<NodeHeartbeat>(call.with_timeout(timeout).await)
                 {
-                    groups.liveness.record(other, &heartbeat, requested_at);
+                    node.record_heartbeat(other, &heartbeat, requested_at);
                 }
             });
         }
@@ -61,11 +63,33 @@ impl Node {
     pub(crate) fn own_heartbeat(&self) -> NodeHeartbeat {
         let reports_full =
             self.protocol_version() >= protocol::MEMORY_FULL && self.is_memory_full();
+        let reports_uptime = self.protocol_version() >= protocol::EXPIRY_HOLD;
         NodeHeartbeat {
             lease_ms: self.timing().election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
             source_member: Since(self.own_source_member()),
+            uptime: Since(self.inner.uptime.record().filter(|_| reports_uptime)),
         }
+    }
+
+    /// Records a heartbeat that shows that node `from` was alive at `at` or later.
+    pub(crate) fn record_heartbeat(&self, from: u64, heartbeat: &NodeHeartbeat, at: Instant) {
+        self.groups().liveness.record(from, heartbeat, at);
+        if let Some(record) = heartbeat.uptime.0 {
+            self.inner.uptime.merge(record, self.now());
+        }
+    }
+}
+
+/// Before its protocol, heartbeats have no uptime record. A follower then relies on its own contact
+/// with the leader, so that a failover during a rolling upgrade does not look like an outage.
+fn follow_older_leader(node: &Node) {
+    if node.protocol_version() >= protocol::EXPIRY_HOLD {
+        return;
+    }
+    let sales = &node.readiness_statuses()[0];
+    if sales.has_quorum && !sales.leads {
+        node.inner.uptime.record_following(node.now());
     }
 }
 

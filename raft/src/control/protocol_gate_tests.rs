@@ -83,6 +83,18 @@ async fn a_report_names_archivers_and_memory_only_from_protocol_16() {
     assert_eq!(is_named, [(false, false), (true, true)]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_has_an_uptime_record_only_from_protocol_16() {
+    for (newest, is_sent) in [(15, false), (16, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start_node(&dir, newest).await;
+        node.inner.uptime.record_following(node.now());
+        let heartbeat = node.own_heartbeat();
+        node.stop().await;
+        assert_eq!(heartbeat.uptime.0.is_some(), is_sent, "protocol {newest}");
+    }
+}
+
 /// A new history needs such a comparison too.
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_compared_only_after_the_switch() {

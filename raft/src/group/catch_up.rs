@@ -4,6 +4,7 @@
 //! The tracking uses only data from Raft's own messages, so the other nodes may run any version.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,12 +15,15 @@ use tokio::time::Instant;
 use crate::group::groups::Groups;
 use crate::group::replication_lag::ReplicationLag;
 use crate::lease::leadership::Leadership;
-use crate::log::group_id::GROUPS;
+use crate::log::group_id::{GROUPS, META_GROUP};
 use crate::log::types::TypeConfig;
 use crate::runtime::sleep_to_tick;
 
 /// How often the lags are sampled. A lag is overestimated by at most this much.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a starting node checks whether it has the cluster's configuration.
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The lags that this node observes.
 #[derive(Default)]
@@ -41,6 +45,21 @@ pub async fn run_lag_sampler(groups: Arc<Groups>) {
             groups.with_lags(group, |_, _| ());
         }
     }
+}
+
+/// Waits until the meta group has first caught up, and then lets orders expire. Before that, this
+/// node may lack a hold of expiry that an operator set while it was down.
+pub async fn wait_for_current_config(groups: Arc<Groups>) {
+    let has_caught_up = || match groups.raft(META_GROUP) {
+        Some(raft) if raft.is_leader() => raft.with_metrics(|it| Leadership(it).is_caught_up()),
+        _ => groups.has_caught_up(META_GROUP),
+    };
+    while !has_caught_up() {
+        sleep_to_tick(CONFIG_POLL_INTERVAL).await;
+    }
+    let shards = &groups.shards;
+    shards.has_current_config.store(true, Ordering::Release);
+    shards.mailbox.wake();
 }
 
 impl Groups {

@@ -50,6 +50,9 @@ pub struct ShardGroup {
     pub suspended: AtomicBool,
     /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
+    /// Set once this process has caught up with the cluster's configuration. Until then, no order
+    /// expires.
+    pub has_current_config: AtomicBool,
     /// The protocol version that all nodes of the cluster are known to support.
     protocol_version: AtomicU16,
     /// The log index of the last committed entry that the sequencer has handled.
@@ -124,6 +127,7 @@ impl ShardGroup {
             paused: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
             revoked_term: AtomicU64::new(0),
+            has_current_config: AtomicBool::new(false),
             protocol_version: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
             read_view_index: AtomicU64::new(0),

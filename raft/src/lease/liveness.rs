@@ -12,6 +12,7 @@ use qiang_engine::codec::Since;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::clock::uptime::UptimeRecord;
 use crate::options::Timing;
 use crate::peer::PeerIdentity;
 
@@ -31,6 +32,8 @@ pub struct NodeHeartbeat {
     /// Set while the sender's cluster, a restored copy, is in contact with the original cluster. A
     /// restored cluster always starts with protocol 15 or later.
     pub source_member: Since<15, SourceMember>,
+    /// When the cluster last served, as far as the sender knows.
+    pub uptime: Since<16, UptimeRecord>,
 }
 
 /// A running member of the source cluster. This cluster is a restored copy of that one.
@@ -211,6 +214,7 @@ mod tests {
                 lease_ms,
                 is_memory_full: Since(None),
                 source_member: Since(None),
+                uptime: Since(None),
             };
             liveness.record(2, &heartbeat, Instant::now());
             lease.get().as_millis()
@@ -226,6 +230,7 @@ mod tests {
                 lease_ms: 200,
                 is_memory_full: Since(is_full),
                 source_member: Since(None),
+                uptime: Since(None),
             };
             liveness.record(node, &heartbeat, Instant::now());
             liveness.nodes_with_full_memory()

@@ -18,6 +18,7 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
+use crate::clock::uptime::{ExpiryHold, Uptime};
 use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::number_reservations::NumberReservations;
@@ -50,6 +51,7 @@ pub(crate) type TimelineHandler = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Se
 pub(crate) struct NodeState {
     pub options: NodeOptions,
     pub clock: AgreedTime,
+    pub uptime: Uptime,
     pub tls: Option<Tls>,
     pub discovery: MemberDiscovery,
     pub groups: Arc<Groups>,
@@ -196,6 +198,12 @@ impl Node {
     pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
         let offsets = self.inner.clock.offsets_ms().into_iter();
         offsets.map(|(id, ms)| (node_number(id), ms)).collect()
+    }
+
+    /// The hold of expiry that is in effect, as far as this node knows.
+    pub fn expiry_hold(&self) -> Option<ExpiryHold> {
+        let policy = self.inner.policy.get().expiry?;
+        self.inner.uptime.hold(policy, self.now())
     }
 
     /// The node's timing settings.

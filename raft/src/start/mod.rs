@@ -30,6 +30,7 @@ use self::store::{known_founding, known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
+use crate::clock::uptime::{Uptime, UptimeRecord};
 use crate::cluster::desired_state::Cluster;
 use crate::commands::early_response::EarlyResponder;
 use crate::commands::read_view::ReadView;
@@ -45,7 +46,7 @@ use crate::control::recover::split_brain::run_split_brain_detector;
 use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
-use crate::group::catch_up::run_lag_sampler;
+use crate::group::catch_up::{run_lag_sampler, wait_for_current_config};
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
@@ -94,6 +95,9 @@ impl Node {
         let lease = Lease::of(options.timing);
         let clock = AgreedTime::new(store.identity().node_id, environment.clock);
         let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
+        let first = (is_new && !is_restored).then(|| UptimeRecord::first(clock.now()));
+        let record = UptimeRecord::load(store.dir()).or(first);
+        let uptime = Uptime::new(record, clock.now(), options.timing);
         let context = SequencerContext {
             read_view: read_view.clone(),
             policy: policy.clone(),
@@ -101,6 +105,7 @@ impl Node {
             clock: clock.clone(),
             waits_for_clocks: known.protocol >= protocol::CLOCK_READINGS,
             steady_time: time_updater.time(),
+            uptime: uptime.clone(),
         };
         let doing = "start the threads of the shard actors";
         let threads = ShardThreads::start(options.shard_threads);
@@ -158,6 +163,7 @@ impl Node {
             router: Arc::new(Router::new(groups.clone(), early)),
             started_at: clock.now(),
             clock,
+            uptime,
             discovery: MemberDiscovery::new(&options, environment.dial, founding),
             tls: environment.tls,
             options,
@@ -199,7 +205,10 @@ impl Node {
         self.apply_meta_state(&self.meta_state().borrow());
         self.add_task(spawn(run_reconciler(self.clone())));
         self.add_task(spawn(run_heartbeats(self.clone())));
+        let uptime = self.inner.uptime.clone();
+        self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));
         self.add_task(spawn(run_lag_sampler(self.groups().clone())));
+        self.add_task(spawn(wait_for_current_config(self.groups().clone())));
         self.add_task(spawn(run_divergence_monitor(self.clone())));
         self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
         self.add_task(spawn(run_backfill(self.clone())));

@@ -44,6 +44,7 @@ fn policy() -> Policy {
         rate_percent: 100,
         order_retention_ms: u64::MAX / 2,
         flow_retention_ms: u64::MAX / 2,
+        expiry: Some(qiang_raft::ExpiryPolicy::default()),
     }
 }
 

@@ -15,6 +15,7 @@ fn keep_flows_for(node: &Node, flow_retention_ms: u64) {
         rate_percent: 100,
         order_retention_ms: u64::MAX / 2,
         flow_retention_ms,
+        expiry: Some(qiang_raft::ExpiryPolicy::default()),
     });
 }
 

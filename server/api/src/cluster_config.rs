@@ -7,12 +7,15 @@
 
 use std::fmt;
 
+use qiang_engine::UnixMs;
 use qiang_engine::limits::{DECLARED_CHANNELS_MAX, WINDOW_MS_MAX};
 use qiang_engine::promotion::{Channel, Rate};
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{MapAccess, Visitor};
+use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
+
+use crate::reply::time::{Time, parse_time};
 
 /// Minimum retention: one minute, in milliseconds. A shorter retention could purge an order while a
 /// client is still retrying its grab, confirmation or cancellation.
@@ -27,6 +30,17 @@ pub const GRAB_CONCURRENCY_MAX: u32 = 1_000_000;
 /// Maximum number of attempts per window: 2⁵³ − 1, the largest integer that every JSON parser
 /// represents exactly.
 pub const ATTEMPTS_MAX: u64 = (1 << 53) - 1;
+
+/// The longest hold of expiry, in milliseconds. A forgotten hold keeps unpaid units off sale, so it
+/// must end by itself.
+pub const HOLD_MS_MAX: u64 = DAY_MS;
+
+/// The default of `outage_hold_ms_max`. It outlasts the backoff of a shop's first retries.
+pub const OUTAGE_HOLD_MS_DEFAULT: u64 = 120_000;
+
+/// The fields that are omitted while they have their defaults, so that nodes of older versions
+/// accept the document.
+const OMITTED_FIELDS: [&str; 3] = ["channels", "expiry_held_until", "outage_hold_ms_max"];
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -49,6 +63,13 @@ pub struct ClusterConfig {
     /// that nodes of older versions accept the document.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<String>,
+    /// No unpaid order expires before this time.
+    #[serde(deserialize_with = "any_time", skip_serializing_if = "Option::is_none")]
+    pub expiry_held_until: Option<Time>,
+    /// After an outage, expiry is held for as long as the outage lasted, but at most for this many
+    /// milliseconds.
+    #[serde(skip_serializing_if = "is_default_outage_hold")]
+    pub outage_hold_ms_max: u64,
     /// How long a closed order is retained, in milliseconds. For a paid order, this period starts
     /// when its promotions have ended. A returned order is retained for at least a day if any of
     /// its promotions is still on sale.
@@ -78,6 +99,8 @@ impl Default for ClusterConfig {
             degraded: false,
             degraded_percent: 50,
             channels: Vec::new(),
+            expiry_held_until: None,
+            outage_hold_ms_max: OUTAGE_HOLD_MS_DEFAULT,
             order_retention_ms: 30 * DAY_MS,
             flow_retention_ms: 90 * DAY_MS,
         }
@@ -96,7 +119,7 @@ impl ClusterConfig {
             read.filter(|read| read.validate().is_ok())
         };
         let names = json!(Self::default());
-        let is_unknown = |name: &str| name != "channels" && names.get(name).is_none();
+        let is_unknown = |name: &str| !OMITTED_FIELDS.contains(&name) && names.get(name).is_none();
         let later = fields.clone().into_iter();
         let later = later.filter(|(name, _)| is_unknown(name)).collect();
         fields.retain(|name, _| !is_unknown(name));
@@ -132,6 +155,12 @@ impl ClusterConfig {
         let most = u64::from(GRAB_CONCURRENCY_MAX);
         within("grab_concurrency", self.grab_concurrency.into(), 1, most)?;
         within("degraded_percent", self.degraded_percent.into(), 1, 100)?;
+        within(
+            "outage_hold_ms_max",
+            self.outage_hold_ms_max,
+            0,
+            HOLD_MS_MAX,
+        )?;
         if let Some(rate) = self.rate {
             within("rate.window_ms", rate.window_ms, 1, WINDOW_MS_MAX)?;
             within("rate.attempts", rate.attempts, 0, ATTEMPTS_MAX)?;
@@ -143,6 +172,34 @@ impl ClusterConfig {
         let (least, most) = (*retention.start(), *retention.end());
         within("order_retention_ms", self.order_retention_ms, least, most)?;
         within("flow_retention_ms", self.flow_retention_ms, least, most)
+    }
+
+    /// Checks a newly set `expiry_held_until` against the clock.
+    ///
+    /// # Errors
+    /// The time has passed, or is too far ahead.
+    pub fn validate_hold(&self, now: UnixMs) -> Result<(), InvalidConfig> {
+        let Some(until) = self.expiry_held_until else {
+            return Ok(());
+        };
+        let detail = if until.0 <= now {
+            format!("is {until}, which has passed: give a later time, or null to end a hold")
+        } else if until.0.ms_since(now) > HOLD_MS_MAX {
+            format!("is {until}: a hold lasts at most 24 hours, and can be extended later")
+        } else {
+            return Ok(());
+        };
+        let field = "expiry_held_until";
+        Err(InvalidConfig { field, detail })
+    }
+
+    /// This configuration with the hold of `current`, unless that hold has ended.
+    #[must_use]
+    pub fn with_hold_of(self, current: &Self, now: UnixMs) -> Self {
+        ClusterConfig {
+            expiry_held_until: current.expiry_held_until.filter(|until| until.0 > now),
+            ..self
+        }
     }
 
     fn validate_channels(&self) -> Result<(), String> {
@@ -176,6 +233,21 @@ impl ClusterConfig {
         let percent = u64::from(self.degraded_percent.min(100));
         (usual * percent).div_ceil(100).max(1)
     }
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_default_outage_hold(ms: &u64) -> bool {
+    *ms == OUTAGE_HOLD_MS_DEFAULT
+}
+
+/// Deserializes a time with any offset, or null.
+fn any_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Time>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    let time = text.map(|text| parse_time(&text).map(Time));
+    time.transpose().map_err(D::Error::custom)
 }
 
 /// Deserializes a rate strictly. The engine's `Rate` is a storage format, so it accepts unknown

@@ -4,8 +4,9 @@ import { may } from "../base/access.js";
 import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, namesIn } from "../base/format.js";
-import { DAY_MS, span } from "../base/time.js";
+import { DAY_MS, fromField, HOUR_MS, now, span, time } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
+import { timeField } from "../parts/fields.js";
 import { button, facts, heading, moment, numbers, paragraph, subheading, table } from "../parts/parts.js";
 import { rateFields, rateOf, rateText } from "../parts/rate.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -41,6 +42,8 @@ export function show({ config, versions }) {
     heading(
       title(),
       may("administer") && [
+        isHeld(config) && button(t("release.button"), () => release(config)),
+        button(t("hold.button"), () => hold(config)),
         button(t(`${deed}.button`), () => lower(config, deed)),
         button(t("word.change"), () => change(config), "main"),
       ],
@@ -66,13 +69,15 @@ const members = ({ version, at, rate, ...others }) =>
 function valueText(name, value) {
   if (typeof value === "boolean") return t(value ? "word.yes" : "word.no");
   if (typeof value === "number") return name.endsWith("_ms") ? span(value) : count(value);
-  return String(value);
+  return name.endsWith("_until") ? time(String(value)) : String(value);
 }
 
 /** @type {(before: Config, after: Config) => Child} */
 function changes(before, after) {
   const was = new Map(members(before));
-  return members(after)
+  // A field that has its default may be omitted.
+  const gone = new Map([...was.keys()].map((name) => [name, "–"]));
+  return [...new Map([...gone, ...members(after)])]
     .filter(([name, value]) => value !== was.get(name))
     .map(([name, value]) => element("div", {}, t("word.named", { name, text: `${was.get(name) ?? "–"} → ${value}` })));
 }
@@ -94,8 +99,45 @@ const lower = (config, deed) =>
     done: inForce,
   });
 
+/** @param {Config} config */
+const isHeld = ({ expiry_held_until: until }) => until !== undefined && Date.parse(until) > now();
+
+/**
+ * The switch for a failure of the payment provider.
+ * @param {Config} config
+ */
+const hold = (config) =>
+  openDialog({
+    title: t("hold.title"),
+    about: [t("hold.about")],
+    fields: [
+      timeField(
+        "expiry_held_until",
+        t("setting.expiry_held_until"),
+        isHeld(config) ? config.expiry_held_until : now() + HOUR_MS / 2,
+      ),
+    ],
+    action: t("hold.button"),
+    send: (values) => api.putConfig({ ...config, expiry_held_until: fromField(values.expiry_held_until) }),
+    done: inForce,
+  });
+
+/** @param {Config} config */
+const release = (config) =>
+  openDialog({
+    title: t("release.title"),
+    about: [t("release.about")],
+    action: t("release.button"),
+    danger: true,
+    send: () => api.putConfig({ ...config, expiry_held_until: null }),
+    done: inForce,
+  });
+
+/** A node omits `outage_hold_ms_max` while it has this value. */
+const OUTAGE_HOLD_MS_DEFAULT = 120_000;
+
 const WHOLE = { type: "number", min: 1, required: true };
-const DAYS = { type: "number", min: 0, step: "any", required: true };
+const DECIMAL = { type: "number", min: 0, step: "any", required: true };
 
 /** @param {Config} config */
 const change = (config) =>
@@ -118,8 +160,19 @@ const change = (config) =>
         value: config.channels?.join(", "),
         placeholder: t("hint.commas"),
       },
-      { name: "order_retention_ms", label: t("config.order_days"), value: config.order_retention_ms / DAY_MS, ...DAYS },
-      { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DAYS },
+      {
+        name: "outage_hold_ms_max",
+        label: t("config.outage_hold_seconds"),
+        value: (config.outage_hold_ms_max ?? OUTAGE_HOLD_MS_DEFAULT) / 1000,
+        ...DECIMAL,
+      },
+      {
+        name: "order_retention_ms",
+        label: t("config.order_days"),
+        value: config.order_retention_ms / DAY_MS,
+        ...DECIMAL,
+      },
+      { name: "flow_retention_ms", label: t("config.flow_days"), value: config.flow_retention_ms / DAY_MS, ...DECIMAL },
     ],
     action: t("config.action"),
     send: (values) =>
@@ -129,17 +182,22 @@ const change = (config) =>
         degraded_percent: Number(values.degraded_percent),
         rate: rateOf(values),
         channels: values.channels ? namesIn(values.channels) : undefined,
+        outage_hold_ms_max: Math.round(Number(values.outage_hold_ms_max) * 1000),
         order_retention_ms: Math.round(Number(values.order_retention_ms) * DAY_MS),
         flow_retention_ms: Math.round(Number(values.flow_retention_ms) * DAY_MS),
       }),
     done: inForce,
   });
 
+/** @type {(config: Config) => Config} */
+const withoutHold = ({ expiry_held_until, ...others }) => others;
+
 /** @type {(present: Config, past: Config) => Node} */
 const rollback = (present, past) =>
   openDialog({
     title: t("rollback.title", past),
-    about: [t("rollback.about", present), changes(present, past)],
+    // A rollback keeps the hold.
+    about: [t("rollback.about", present), changes(withoutHold(present), withoutHold(past))],
     action: t("rollback.button"),
     danger: true,
     send: () => api.rollbackConfig({ version: past.version, expected_version: present.version }),

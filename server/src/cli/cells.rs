@@ -32,7 +32,8 @@ pub(crate) fn time_cell(at: Option<Time>) -> String {
 /// Formats the value of any field. The field's name decides whether the value is a time, because a
 /// title or an id may look like a time.
 pub(crate) fn field_cell(name: &str, value: &Value) -> String {
-    let is_time = name == "pay_by" || name.rsplit(['_', '.']).next() == Some("at");
+    let is_time =
+        name == "pay_by" || matches!(name.rsplit(['_', '.']).next(), Some("at" | "until"));
     let at = Time::deserialize(value).ok().filter(|_| is_time);
     at.map_or_else(|| cell(value), local_time)
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::Session;
 use super::cells::field_cell;
 use super::output::Output;
-use super::values::read_json;
+use super::values::{TimeArg, read_json};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -26,11 +26,14 @@ pub(crate) enum ConfigCommand {
     #[command(after_help = "Example:\n  qiang config get")]
     Get,
     /// Change the cluster's configuration
-    #[command(after_help = "Example:\n  qiang config set degraded=true\n  \
+    #[command(
+        after_help = "Example:\n  qiang config set degraded=true\n  qiang config set expiry_held_until=+30m\n  \
         qiang config set rate.window_ms=1000 rate.attempts=60000\n  qiang config set --file config.json\n\n\
         Values are parsed as JSON; anything else is a string. Other fields keep their values. If another client\n\
         changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
-        The field channels also accepts names separated by commas.")]
+        The field channels also accepts names separated by commas. The field expiry_held_until accepts a time,\n\
+        or a time from now such as +30m; null ends the hold."
+    )]
     Set(SetArgs),
     /// Show earlier versions
     #[command(after_help = "Example:\n  qiang config history")]
@@ -98,6 +101,9 @@ impl std::str::FromStr for SettingArg {
         let value = match value {
             Value::String(names) if path == ["channels"] => {
                 names.split_terminator(',').map(str::trim).collect()
+            }
+            Value::String(time) if path == ["expiry_held_until"] => {
+                time.parse::<TimeArg>()?.to_json()
             }
             value => value,
         };

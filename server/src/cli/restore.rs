@@ -163,7 +163,7 @@ pub(crate) async fn run(
     }
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
-         Promotions: {}. Held orders: {}, of which {} are overdue and expire when the node starts\n\
+         Promotions: {}. Held orders: {}, of which {} are overdue. Expiry is held for a while after the start\n\
          Stop the old cluster, then start it: {}",
         options.data_dir.display(),
         options.node_id,

@@ -164,6 +164,14 @@ pub fn run_lost_voter(seed: u64) -> Result<(), String> {
     simulated(seed, schedule::lost_voter::play(seed))
 }
 
+/// Runs the `outage` schedule.
+///
+/// # Errors
+/// The violated invariant.
+pub fn run_outage(seed: u64) -> Result<(), String> {
+    simulated(seed, schedule::outage::play(seed))
+}
+
 /// Runs the `wrong_clock` schedule.
 ///
 /// # Errors

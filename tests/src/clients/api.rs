@@ -47,6 +47,38 @@ impl Client {
             query: String::new(),
         }
     }
+
+    /// Turns off the hold of expiry after an outage, and ends a running one.
+    #[track_caller]
+    pub fn disable_outage_hold(&self) {
+        // Right after a start, the node may not have the newest configuration yet.
+        wait_until(Duration::from_secs(30), "the hold is disabled", || {
+            let mut config = self.get("/v1/config").expect(200);
+            config["outage_hold_ms_max"] = 0.into();
+            let response = self.put("/v1/config", &config);
+            let is_done = response.status == 200;
+            is_done.then_some(()).ok_or(response.to_string())
+        });
+    }
+
+    /// Waits until this node reports a hold of expiry, and returns it.
+    #[track_caller]
+    pub fn wait_for_expiry_hold(&self) -> Value {
+        wait_until(Duration::from_secs(30), "expiry is held", || {
+            let view = self.get("/v1/cluster?local=true").expect(200);
+            let hold = Some(view["expiry_hold"].clone()).filter(Value::is_object);
+            hold.ok_or(view.to_string())
+        })
+    }
+
+    /// The value of a metric without labels.
+    #[track_caller]
+    pub fn metric(&self, name: &str) -> f64 {
+        let page = self.get("/metrics").text;
+        let mut samples = page.lines().filter_map(|line| line.split_once(' '));
+        let (_, value) = samples.find(|(found, _)| *found == name).expect(name);
+        value.parse().expect("a number")
+    }
 }
 
 /// Percent-encodes an id for a URL path or query.

@@ -41,9 +41,9 @@ impl<R> Sequencer<R> {
         Ok(self.legacy_orders_from.is_none())
     }
 
-    /// Expires unpaid orders, up to a budget. The clock may be up to `clock_error_ms` ahead, so
-    /// each expiry is delayed by that much.
-    pub fn expire_orders(&mut self, clock_error_ms: u64) -> Result<(), Fatal> {
+    /// Expires unpaid orders, up to a budget. Each expiry is delayed by `delay_ms`, for example
+    /// because the clock may be that far ahead.
+    pub fn expire_orders(&mut self, delay_ms: u64) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl<R> Sequencer<R> {
             records => records.clamp(EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE),
         };
         let now = self.batch.context.now;
-        let due_by = UnixMs(now.0.saturating_sub(clock_error_ms));
+        let due_by = UnixMs(now.0.saturating_sub(delay_ms));
         for shard in self.shards_round_robin() {
             while budget > 0
                 && let Some(slot) = self.replica.shard(shard).first_due(due_by)

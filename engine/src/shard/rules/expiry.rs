@@ -16,6 +16,11 @@ impl Shard {
         self.deadlines.first_due(now)
     }
 
+    /// Whether any order has a payment deadline.
+    pub fn has_unpaid_orders(&self) -> bool {
+        self.deadlines.next_bucket(0).is_some()
+    }
+
     /// At most `limit` records that close promotions whose end time has passed.
     pub fn ended(&self, now: UnixMs, limit: usize) -> Vec<FlowRecord> {
         let over = self.promotions.due(PromotionStage::Open, now);

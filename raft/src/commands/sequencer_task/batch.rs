@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use qiang_engine::limits::GRAB_RETRY_WINDOW_MS;
 use qiang_engine::sequencer::Sequencer;
-use qiang_engine::shard::{DecisionContext, Retention};
+use qiang_engine::shard::{DecisionContext, Retention, Shard};
 use qiang_engine::{Fatal, UnixMs};
 use tokio::time::Instant;
 
 use super::SequencerTask;
+use crate::clock::uptime::Serving;
 use crate::group::status::members;
+use crate::lease::leadership::Leadership;
 use crate::mailbox::command_list::ReplySender;
+use crate::options::ExpiryPolicy;
 use crate::runtime::spawn;
 
 /// How often the leader checks for ended promotions and data past its retention.
@@ -53,8 +56,12 @@ impl SequencerTask {
             is_memory_full: self.group.memory.is_any_node_full(),
             ..DecisionContext::at(now)
         });
+        // This comes before the commands, whose new orders an earlier outage cannot have affected.
+        let expiry_delay_ms = self.record_serving(sequencer, policy.expiry);
         let had_commands = sequencer.resolve_legacy_orders()? && self.decide_queued(sequencer)?;
-        sequencer.expire_orders(self.context.clock.uncertainty_ms())?;
+        if let Some(delay_ms) = expiry_delay_ms {
+            sequencer.expire_orders(delay_ms)?;
+        }
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
@@ -65,6 +72,32 @@ impl SequencerTask {
         sequencer.end_batch(self.has_lease());
         self.group.mailbox.end_batch();
         Ok(had_commands)
+    }
+
+    /// Records that this leader serves. Returns how long past its deadline an order must be to
+    /// expire in this batch, in milliseconds, or `None` if expiry is held.
+    fn record_serving(
+        &self,
+        sequencer: &Sequencer<ReplySender>,
+        policy: Option<ExpiryPolicy>,
+    ) -> Option<u64> {
+        let acked_at = self
+            .group
+            .with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
+        let began_at = self.leadership_began_at;
+        let quorum_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
+        let is_current = self.group.has_current_config.load(Ordering::Acquire);
+        let may_expire = self.context.uptime.record_serving(Serving {
+            now: sequencer.context().now,
+            quorum_at,
+            has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
+            policy: policy.filter(|_| is_current),
+        });
+        // A leader that has lost its quorum still proposes entries, and they are committed when the
+        // quorum returns. So the deadlines stand still from the end of its lease.
+        let without_quorum = quorum_at.elapsed().saturating_sub(self.context.lease.get());
+        let without_quorum_ms = u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX);
+        may_expire.then(|| without_quorum_ms.saturating_add(self.context.clock.uncertainty_ms()))
     }
 
     /// Decides commands from the mailbox until it is empty or the batch is full. Commands that

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::{Fatal, Replica};
 use rand::RngExt;
+use tokio::time::Instant;
 
 use super::{SequencerTask, new_sequencer};
 use crate::log::types::LogId;
@@ -88,6 +89,7 @@ impl SequencerTask {
             return Ok(());
         }
         self.leadership = leader;
+        self.leadership_began_at = Instant::now();
         sequencer.handle_blank(index, leader.map(|_| Random.random_range(1..=u64::MAX)))
     }
 

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTime;
+use crate::clock::uptime::Uptime;
 use crate::commands::proposal::propose;
 use crate::commands::read_view::ReadView;
 use crate::group::shard_group::ShardGroup;
@@ -72,6 +73,8 @@ pub struct SequencerContext {
     pub waits_for_clocks: bool,
     /// The clock for retention.
     pub steady_time: SteadyTime,
+    /// Decides whether expiry is held.
+    pub uptime: Uptime,
 }
 
 /// The state of the sequencer's task.
@@ -82,6 +85,8 @@ pub struct SequencerTask {
     sequencer: Option<Sequencer<ReplySender>>,
     /// The no-op entry that started this node's current leadership.
     leadership: Option<LogId>,
+    /// When that entry was delivered. Its commit proves that there was a quorum.
+    leadership_began_at: Instant,
     actions: Vec<SequencerAction<ReplySender>>,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
@@ -153,6 +158,7 @@ impl SequencerTask {
             group,
             context,
             leadership: None,
+            leadership_began_at: now,
             actions: Vec::new(),
             events_max: capacity(ITERATION_EVENTS_MAX),
             next_maintenance_at: now,

@@ -27,6 +27,7 @@ fn task() -> SequencerTask {
         rate_percent: 100,
         order_retention_ms: 1,
         flow_retention_ms: 1,
+        expiry: None,
     };
     let context = SequencerContext {
         read_view: ReadView::default(),
@@ -35,6 +36,7 @@ fn task() -> SequencerTask {
         clock: AgreedTime::new(1, Clock::default()),
         waits_for_clocks: false,
         steady_time: SteadyTime::from(Clock::default().now()),
+        uptime: Uptime::new(None, Clock::default().now(), Timing::default()),
     };
     SequencerTask::new(Arc::new(crate::testing::shard_group()), context)
 }

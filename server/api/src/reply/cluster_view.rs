@@ -36,6 +36,15 @@ pub struct ClusterView {
     pub sinks: Vec<ReaderView>,
     #[serde(default)]
     pub archivers: Vec<ReaderView>,
+    pub expiry_hold: Option<ExpiryHoldView>,
+}
+
+/// A hold of expiry: no unpaid order expires before `until`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ExpiryHoldView {
+    pub until: Time,
+    /// `operator` or `outage`.
+    pub reason: String,
 }
 
 /// A sink or an archiver that has reported to a node.

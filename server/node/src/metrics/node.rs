@@ -61,6 +61,14 @@ impl NodeCollector {
         page.gauge("grab_concurrency", help, bound)?;
         let help = "1 while degraded mode (load shedding) is on";
         page.gauge("degraded", help, config.document.degraded)?;
+        let help = "How much longer expiry is held, by an operator or after an outage";
+        let hold = self.service.node().expiry_hold();
+        let held_ms = hold.map_or(0, |hold| hold.until.ms_since(self.service.now()));
+        page.gauge(
+            "expiry_hold_remaining_seconds",
+            help,
+            held_ms.div_ceil(1000),
+        )?;
         let help = "Version of the current cluster configuration";
         page.gauge("config_version", help, config.version)?;
         let help = "1 on split brain: a cluster that was recovered separately, or the source of a restore, has the same units";

@@ -27,7 +27,9 @@ use qiang_api::request::channels::DeclaredChannels;
 use qiang_engine::promotion::{Channel, PromotionState, PromotionView};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs};
-use qiang_raft::{FlowError, FlowPage, Node, NodeReport, Policy, ReadView, ScanLimit};
+use qiang_raft::{
+    ExpiryPolicy, FlowError, FlowPage, Node, NodeReport, Policy, ReadView, ScanLimit,
+};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -262,6 +264,19 @@ impl Service {
         self.shared.apply_latest_config(&self.node)
     }
 
+    /// The current configuration, once it has reached `version`. Fails if that takes too long.
+    pub async fn config_at_least(&self, version: u64) -> Result<Arc<DecodedConfig>, ConfigRefusal> {
+        let mut state = self.node.meta_state();
+        let synced = async { while self.config().version < version && state.next().await {} };
+        let _ = timeout(CONFIG_SYNC_TIMEOUT, synced).await;
+        let known = self.config();
+        if known.version < version {
+            let current = known.version;
+            return Err(ConfigRefusal::Conflict { current });
+        }
+        Ok(known)
+    }
+
     /// The current limit of grabs in flight.
     pub fn grabs_max(&self) -> u64 {
         self.shared.grabs_max.load(Ordering::Relaxed)
@@ -275,16 +290,7 @@ impl Service {
         document: ClusterConfig,
         by: Option<&str>,
     ) -> Result<DecodedConfig, ConfigRefusal> {
-        let mut state = self.node.meta_state();
-        let synced =
-            async { while self.config().version < expected_version && state.next().await {} };
-        let _ = timeout(CONFIG_SYNC_TIMEOUT, synced).await;
-        let known = self.config();
-        if known.version < expected_version {
-            let current = known.version;
-            return Err(ConfigRefusal::Conflict { current });
-        }
-        let later = known.later.clone();
+        let later = self.config_at_least(expected_version).await?.later.clone();
         self.put_config_with_unknown_fields(expected_version, document, later, by)
             .await
     }
@@ -422,17 +428,22 @@ pub fn policy_of(config: &ClusterConfig) -> Policy {
         },
         order_retention_ms: config.order_retention_ms,
         flow_retention_ms: config.flow_retention_ms,
+        expiry: Some(ExpiryPolicy {
+            held_until: config.expiry_held_until.map(|until| until.0),
+            outage_hold_ms_max: config.outage_hold_ms_max,
+        }),
     }
 }
 
-/// The policy that shards use until the node knows the configuration. It has the maximum retention,
-/// so nothing is purged too early.
+/// The policy that shards use until the node knows the configuration. Nothing expires or is purged
+/// too early under it.
 pub fn initial_policy() -> Policy {
-    policy_of(&ClusterConfig {
+    Policy {
         order_retention_ms: RETENTION_MS_MAX,
         flow_retention_ms: RETENTION_MS_MAX,
-        ..ClusterConfig::default()
-    })
+        expiry: None,
+        ..policy_of(&ClusterConfig::default())
+    }
 }
 
 fn newest_config(node: &Node) -> DecodedConfig {

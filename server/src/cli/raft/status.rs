@@ -10,6 +10,7 @@ use qiang_programs::program::terminal::{print_stderr, printable};
 
 use super::{redundancy, upgrade};
 use crate::cli::Session;
+use crate::cli::cells::local_time;
 use crate::cli::output::table;
 
 #[derive(Debug, Clone, Copy, Args)]
@@ -46,7 +47,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         out.json(response.text()?)?;
     } else {
         out.text(&rows(&view))?;
-        let lines = node_problems(&view).into_iter();
+        let lines = node_problems(&view).into_iter().chain(hold_notice(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
         for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(&line);
@@ -141,6 +142,19 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         ))
     });
     reasons.chain(memories).chain(clocks).collect()
+}
+
+/// Says until when expiry is held, if it is.
+fn hold_notice(view: &ClusterView) -> Option<String> {
+    let hold = view.expiry_hold.as_ref()?;
+    let until = local_time(hold.until);
+    Some(if hold.reason == "operator" {
+        format!(
+            "expiry is held until {until}; to end the hold now, run `qiang config set expiry_held_until=null`"
+        )
+    } else {
+        format!("expiry is held until {until} after an outage, so that late confirmations succeed")
+    })
 }
 
 /// Fails if any group is known to have no leader with a quorum.

@@ -6,6 +6,7 @@
 //! - a leader that returns after its removal;
 //! - a slow network that loses packets between the data centres;
 //! - a voter that never returns;
+//! - an outage during which payment deadlines pass;
 //! - a clock that is wrong by days.
 //!
 //! Invariant: once a new leader has granted an order, the old leader never answers a read with the
@@ -18,6 +19,7 @@ pub mod full_disk;
 pub mod large_draw;
 pub mod leader_transfer;
 pub mod lost_voter;
+pub mod outage;
 pub mod removed_leader;
 pub mod slow_clock;
 #[cfg(test)]

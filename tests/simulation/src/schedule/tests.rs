@@ -3,8 +3,8 @@
 
 use crate::{
     run_delayed_acks, run_distant_centres, run_distant_failover, run_frozen_leader, run_full_disk,
-    run_large_draw, run_leader_transfer, run_lost_voter, run_removed_leader, run_slow_clock,
-    run_wrong_clock, seeds,
+    run_large_draw, run_leader_transfer, run_lost_voter, run_outage, run_removed_leader,
+    run_slow_clock, run_wrong_clock, seeds,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -19,6 +19,7 @@ const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_LARGE_DRAW: u64 = 4;
 const SEEDS_WRONG_CLOCK: u64 = 8;
+const SEEDS_OUTAGE: u64 = 8;
 
 /// Runs a scenario and returns how many seeds reached the state that it tests.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
@@ -104,6 +105,13 @@ fn a_new_leader_continues_a_draw_in_the_order_of_its_seed() {
 #[test]
 fn a_learner_replaces_a_voter_that_stays_unreachable() {
     run_lost_voter(1).unwrap_or_else(|why| panic!("{why}"));
+}
+
+#[test]
+fn an_outage_holds_expiry_and_an_election_does_not() {
+    for seed in 1..=SEEDS_OUTAGE {
+        run_outage(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_api::cluster_config::ClusterConfig;
 use qiang_engine::command::Code;
 use qiang_engine::order::OrderState;
 use qiang_engine::promotion::Terms;
@@ -29,6 +30,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
         let today = create(sim, "today", now.0, now.0 + DAY_MS).await?;
         let later = create(sim, "later", now.0 + DAY_MS, now.0 + 9 * DAY_MS).await?;
         let leader = Leader::of(sim, &today).await?;
+        disable_outage_hold(&leader.process).await?;
         let days = if seed.is_multiple_of(4) { -4 } else { 4 };
         sim.set_clock(leader.id, days * DAY_MS.cast_signed());
         sleep(CLOCK_JUMP_ACCEPTED_AFTER + Duration::from_secs(1)).await;
@@ -61,6 +63,18 @@ pub async fn play(seed: u64) -> Result<(), String> {
         settle(sim, &mut InvariantChecker::default()).await
     };
     super::play(seed, |_| any_speed(), schedule).await
+}
+
+/// A hold after the power cut would hide an early expiry.
+async fn disable_outage_hold(process: &Process) -> Result<(), String> {
+    let config = ClusterConfig {
+        outage_hold_ms_max: 0,
+        ..ClusterConfig::default()
+    };
+    let service = process.service.clone();
+    let put = async move { service.put_config(0, config, None).await };
+    let put = process.life.spawn(put).await.expect("it is not killed");
+    put.map(drop).map_err(|refusal| format!("{refusal:?}"))
 }
 
 async fn create(sim: &Arc<Sim>, id: &str, from: u64, to: u64) -> Result<PromotionId, String> {

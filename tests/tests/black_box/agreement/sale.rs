@@ -64,8 +64,11 @@ impl Sale {
             _ => Database::start_with(DatabaseKind::Postgres, &["-c", "timezone=UTC"]),
         }?;
         let (node, redis_address) = serving(clock.apply_to(snapshotting(Node::builder())));
-        let config =
-            json!({"version": 0, "order_retention_ms": RETENTION_MS, "channels": ["kiosk"]});
+        // Skipping time looks like an outage, and must let orders expire at once.
+        let config = json!({
+            "version": 0, "order_retention_ms": RETENTION_MS, "channels": ["kiosk"],
+            "outage_hold_ms_max": 0,
+        });
         node.put("/v1/config", &config).expect(200);
         Some(Sale {
             _sink: Sink::start(&database, &node),

@@ -197,7 +197,7 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
 }
 
 #[test]
-fn overdue_holds_are_counted_and_expire_when_the_node_starts() {
+fn overdue_orders_are_counted_and_expire_when_the_hold_after_the_restore_ends() {
     let node = Node::start();
     let archive = Archive::of(&node, &[]);
     node.promotion("A").quantity(10).create();
@@ -221,6 +221,9 @@ fn overdue_holds_are_counted_and_expire_when_the_node_starts() {
     let report = archive.restore("new", &["--until", &until]).json();
     assert_eq!([&report["held_orders"], &report["overdue_orders"]], [2, 1]);
     let restored = archive.node_on("new");
+    assert_eq!(restored.wait_for_expiry_hold()["reason"], "outage");
+    assert_eq!(restored.order("early").state(), "held");
+    restored.disable_outage_hold();
     wait_until(WITHIN, "the overdue order expires", || {
         let state = restored.order("early").state();
         (state == "returned").then_some(()).ok_or(state)

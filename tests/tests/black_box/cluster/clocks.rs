@@ -135,6 +135,8 @@ fn a_leader_of_two_nodes_that_restarts_with_its_clock_ahead_expires_nothing() {
         .ends_in_ms(DAY_S * 1000)
         .create();
     cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
+    // A hold would hide an early expiry.
+    cluster.node(1).disable_outage_hold();
     cluster.node_mut(1).kill();
     clock.set_ahead(4 * DAY_S);
     cluster.node_mut(1).restart();

@@ -112,3 +112,22 @@ fn a_node_that_knows_no_voters_reports_the_lost_quorum_without_advice() {
         .sees("Not serving: Shards 0")
         .does_not_see("qiang raft recover --dc");
 }
+
+#[test]
+fn an_operator_holds_expiry_and_ends_the_hold() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    page.open(&node, "config")
+        .press("Hold expiry")
+        .sees("A hold lasts at most 24 hours")
+        .press("Hold expiry")
+        .sees("Expiry is held until");
+    assert_eq!(node.wait_for_expiry_hold()["reason"], "operator");
+    page.press("End the hold")
+        .sees("All overdue orders expire at once")
+        .press("End the hold")
+        .sees("Configuration version 2 applied");
+    assert!(node.get("/v1/cluster").expect(200)["expiry_hold"].is_null());
+}

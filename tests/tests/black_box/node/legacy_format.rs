@@ -69,6 +69,7 @@ fn node_on(name: &str) -> Node {
 /// Asserts that the node has exactly the acknowledged orders. The unpaid ones have expired.
 #[track_caller]
 fn has_everything(node: &Node) {
+    node.disable_outage_hold();
     let ended = |order: &str| {
         wait_until(SOON, "the order is over", || {
             let shown = node.get(&format!("/v1/orders/{order}")).expect(200);
@@ -205,6 +206,7 @@ fn a_cluster_with_merged_logs_grows_and_new_nodes_get_the_old_flows() {
 /// when the cluster was shrunk.
 #[track_caller]
 fn has_what_four_nodes_sold(node: &Node) {
+    node.disable_outage_hold();
     for (order, state, reason) in [
         ("paid", "confirmed", Value::Null),
         ("cancelled", "returned", json!("user")),

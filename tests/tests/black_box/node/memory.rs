@@ -19,13 +19,6 @@ const BATCH_GRABS: usize = 500;
 /// Far more batches than fit into the budget.
 const BATCHES_MAX: usize = 200;
 
-fn metric(node: &Node, name: &str) -> f64 {
-    let page = node.get("/metrics").text;
-    let mut samples = page.lines().filter_map(|line| line.split_once(' '));
-    let (_, value) = samples.find(|(found, _)| *found == name).expect(name);
-    value.parse().expect("a number")
-}
-
 /// A field of the process's status in `/proc`, in bytes.
 fn status_bytes(node: &Node, name: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("Linux");
@@ -84,7 +77,7 @@ fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
     node.promotion("B").quantity(1).create();
     node.grab("paid", "alice").of("A", 1).granted();
     node.grab("returned", "bob").of("B", 1).granted();
-    assert!(metric(&node, "qiang_memory_full") < 0.5);
+    assert!(node.metric("qiang_memory_full") < 0.5);
     fill(&node);
 
     let new = node.grab("new", "carol").of("A", 1);
@@ -105,7 +98,7 @@ fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
     node.order("returned").cancel("user").expect(200);
     assert_eq!(node.promotion_by_id("B").remaining(), 1);
     assert_eq!(node.get("/readyz").status, 200);
-    assert!(metric(&node, "qiang_memory_full") > 0.5);
+    assert!(node.metric("qiang_memory_full") > 0.5);
     assert!(node.log().contains("memory is full"), "{}", node.log());
 
     let backup = node.scratch("backup");
@@ -126,7 +119,7 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
     assert_eq!(cluster.leader_of(0), 1);
     cluster.any().promotion("A").quantity(1_000_000).create();
     fill(cluster.node(1));
-    assert!(metric(cluster.node(1), "qiang_memory_full") < 0.5);
+    assert!(cluster.node(1).metric("qiang_memory_full") < 0.5);
     let forwarded = cluster.node(2).grab("new", "alice").of("A", 1);
     forwarded.refused(429, "memory_full");
     for node in cluster.running() {
@@ -151,19 +144,19 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
 #[test]
 fn the_process_metrics_agree_with_the_system() {
     let node = Node::start();
-    let ratio = |name, field| metric(&node, name) / status_bytes(&node, field) as f64;
+    let ratio = |name, field| node.metric(name) / status_bytes(&node, field) as f64;
     let resident = ratio("process_resident_memory_bytes", "VmRSS:");
     assert!((0.5..2.0).contains(&resident), "{resident}");
     let size = ratio("process_virtual_memory_bytes", "VmSize:");
     assert!((0.5..2.0).contains(&size), "{size}");
-    assert!(metric(&node, "process_cpu_seconds_total") > 0.0);
+    assert!(node.metric("process_cpu_seconds_total") > 0.0);
     let age = millis_since_epoch(SystemTime::now()) as f64 / 1e3
-        - metric(&node, "process_start_time_seconds");
+        - node.metric("process_start_time_seconds");
     assert!(age.abs() < 3_600.0, "started {age} s ago");
-    let open = metric(&node, "process_open_fds");
-    assert!((3.0..metric(&node, "process_max_fds")).contains(&open));
-    let needed = metric(&node, "qiang_memory_needed_bytes");
-    assert!((1.0..metric(&node, "qiang_memory_budget_bytes")).contains(&needed));
+    let open = node.metric("process_open_fds");
+    assert!((3.0..node.metric("process_max_fds")).contains(&open));
+    let needed = node.metric("qiang_memory_needed_bytes");
+    assert!((1.0..node.metric("qiang_memory_budget_bytes")).contains(&needed));
 }
 
 #[test]

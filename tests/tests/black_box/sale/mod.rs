@@ -8,6 +8,7 @@ mod deadlines;
 pub(crate) mod erasure;
 mod event_filters;
 mod events;
+mod expiry_hold;
 mod expiry_in_bulk;
 mod flows;
 mod grabs;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use qiang_api::Problem;
-use qiang_api::cluster_config::{ClusterConfig, UnknownFields};
+use qiang_api::cluster_config::{ClusterConfig, InvalidConfig, UnknownFields};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::json::{BoundedUint, Object, parse};
@@ -25,6 +25,10 @@ use crate::service::{ConfigRefusal, DecodedConfig};
 
 /// The field that is sent with the configuration but is not part of it.
 const VERSION: &str = "version";
+
+/// The one field that keeps its value if a PUT omits it, and in a rollback. A script that changes
+/// another setting must not release all overdue orders.
+const HOLD: &str = "expiry_held_until";
 
 /// A configuration with its version, the format of both GET and PUT.
 #[derive(Debug, Serialize)]
@@ -68,7 +72,18 @@ pub(crate) fn get(context: &ServerContext, query: Option<&str>) -> ApiResult {
 pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     Query::parse(request.query)?.finish()?;
     let body = strip_unknown_fields(request.body, &context.service.config().later);
-    let (expected, document) = parse_put(&body)?;
+    let (expected, mut document) = parse_put(&body)?;
+    let current = context.service.config_at_least(expected).await;
+    let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+    let names_hold = parse::<UnknownFields>(&body)?.contains_key(HOLD);
+    if !names_hold || document.expiry_held_until == current.document.expiry_held_until {
+        document = document.with_hold_of(&current.document, context.service.now());
+    } else if document.expiry_held_until.is_some() {
+        // A leader of an older version would ignore the hold.
+        context.require_protocol(protocol::EXPIRY_HOLD)?;
+        let valid = document.validate_hold(context.service.now());
+        valid.map_err(|invalid| invalid_field(&invalid))?;
+    }
     // New promotions would use the declared channels, and nodes of an older version could not
     // decode such promotions.
     if !document.channels.is_empty() {
@@ -110,7 +125,11 @@ pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -
     let expected = body
         .expected_version
         .map_or_else(|| context.service.config().version, |expected| expected.0);
-    let (document, later) = (past.document.clone(), past.later.clone());
+    let current = context.service.config_at_least(expected).await;
+    let current = current.map_err(|refusal| to_problem(expected, &refusal))?;
+    let now = context.service.now();
+    let document = past.document.clone().with_hold_of(&current.document, now);
+    let later = past.later.clone();
     let put =
         context
             .service
@@ -120,11 +139,19 @@ pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -
 
 fn put_reply(expected: u64, put: Result<DecodedConfig, ConfigRefusal>) -> ApiResult {
     put.map(|version| show(&version))
-        .map_err(|refusal| match refusal {
-            ConfigRefusal::Conflict { current } => Problem::version_conflict(expected, current),
-            ConfigRefusal::Unavailable => Problem::unavailable(),
-            ConfigRefusal::OutcomeUnknown => Problem::outcome_unknown(),
-        })
+        .map_err(|refusal| to_problem(expected, &refusal))
+}
+
+fn to_problem(expected: u64, refusal: &ConfigRefusal) -> Problem {
+    match refusal {
+        ConfigRefusal::Conflict { current } => Problem::version_conflict(expected, *current),
+        ConfigRefusal::Unavailable => Problem::unavailable(),
+        ConfigRefusal::OutcomeUnknown => Problem::outcome_unknown(),
+    }
+}
+
+fn invalid_field(invalid: &InvalidConfig) -> Problem {
+    Problem::invalid(invalid.field, &invalid.detail)
 }
 
 fn show(version: &DecodedConfig) -> Reply {
@@ -152,10 +179,9 @@ fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u
 
 fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
     let ConfigWithVersion { version, document } = parse(body)?;
-    let wrong = |invalid: qiang_api::cluster_config::InvalidConfig| {
-        Problem::invalid(invalid.field, &invalid.detail)
-    };
-    document.validate().map_err(wrong)?;
+    document
+        .validate()
+        .map_err(|invalid| invalid_field(&invalid))?;
     Ok((version, document))
 }
 
@@ -284,6 +310,12 @@ mod tests {
                 json!({"version": 1, "grab_concurrency": "many"}),
             ),
             ("degraded", json!({"version": 1, "degraded": "yes"})),
+            (HOLD, json!({"version": 1, HOLD: "tomorrow"})),
+            (HOLD, json!({"version": 1, HOLD: 7})),
+            (
+                "outage_hold_ms_max",
+                json!({"version": 1, "outage_hold_ms_max": 86_400_001}),
+            ),
             (
                 "rate.window_ms",
                 json!({"version": 1, "rate": {"window_ms": 0, "attempts": 1}}),

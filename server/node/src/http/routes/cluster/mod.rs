@@ -98,6 +98,7 @@ async fn status(context: &ServerContext, local: bool) -> ClusterView {
     known.second_life = node.split_brain();
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
+    known.expiry_hold = node.expiry_hold();
     known.upgrade = UpgradeView {
         newest_protocol: node.newest_protocol(),
         rollback_possible: node.is_rollback_possible(),

@@ -10,12 +10,13 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::cluster_view::{
-    CertificateView, ClusterView, GroupView, NodeView, ReaderView, SecondLifeView, UpgradeView,
+    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, ReaderView, SecondLifeView,
+    UpgradeView,
 };
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, NodeInfo, NodeReport, SplitBrain};
+use qiang_raft::{Cluster, Duty, ExpiryHold, NodeInfo, NodeReport, SplitBrain};
 use qiang_storage::node_number;
 
 use super::group_view::{Scope, group_view};
@@ -54,6 +55,7 @@ pub(super) struct ClusterReport {
     pub(super) clock_offsets_ms: BTreeMap<u64, i64>,
     /// Whether each node's memory is full, as far as `told_by` knows.
     pub(super) memory_full: BTreeMap<u64, bool>,
+    pub(super) expiry_hold: Option<ExpiryHold>,
     pub(super) protocol: u16,
     pub(super) upgrade: UpgradeView,
     scope: Scope,
@@ -88,6 +90,7 @@ impl ClusterReport {
             second_life: None,
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
+            expiry_hold: None,
             protocol: protocol::OLDEST,
             upgrade: UpgradeView::default(),
             scope,
@@ -127,6 +130,10 @@ impl ClusterReport {
             meta,
             sinks: latest_progress(reports.iter().flat_map(|it| &it.sinks.0)),
             archivers: latest_progress(reports.iter().flat_map(|it| &it.archivers.0)),
+            expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
+                until: Time(hold.until),
+                reason: if hold.is_manual { "operator" } else { "outage" }.to_owned(),
+            }),
             second_life: self.second_life.as_ref().map(|met| SecondLifeView {
                 node_id: node_number(met.node_id),
                 peer_address: met.address.clone(),
