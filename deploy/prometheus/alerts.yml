@@ -175,6 +175,14 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has held expiry for an hour, so unpaid orders keep their units"
 
+      # Every node reports the same units, so the instance is dropped.
+      - alert: QiangUnitsKept
+        expr: max by (job, promotion) (qiang_promotion_kept) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.promotion }} has kept units for a waiting order for 30 minutes, so nobody can buy them"
+
       # The next two rules apply if you run `qiang sink --metrics`. An idle sink reports up to 20 seconds.
       - alert: QiangSinkStalled
         expr: qiang_sink_stalled_seconds > 300

@@ -419,3 +419,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: archiver/shop/qiang}
             exp_annotations: {summary: "archiver/shop/qiang had a scrape target within the last day, and now has none"}
+
+  - name: one strict list keeps units for a moment, and another for long
+    interval: 1m
+    input_series:
+      - {series: 'qiang_promotion_kept{job="qiang", instance="n1", promotion="brief"}', values: 1x10 stale}
+      - {series: 'qiang_promotion_kept{job="qiang", instance="n1", promotion="hall"}', values: 499x40}
+      - {series: 'qiang_promotion_kept{job="qiang", instance="n2", promotion="hall"}', values: 499x40}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: QiangUnitsKept}
+      - eval_time: 35m
+        alertname: QiangUnitsKept
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, promotion: hall}
+            exp_annotations: {summary: "hall has kept units for a waiting order for 30 minutes, so nobody can buy them"}

@@ -195,6 +195,7 @@ impl Row {
             items: (0..items).map(item).collect(),
             caller_limits: CallerLimits::default(),
             options: Since::default(),
+            flags: Since(None),
         })
     }
 

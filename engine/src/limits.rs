@@ -172,6 +172,10 @@ pub const COMMAND_ITEMS_MAX: usize = 18 * ORDER_LINES_MAX;
 /// The most items that the commands of one chunk can add to a log entry.
 pub const CHUNK_ITEMS_MAX: usize = 8_192;
 
+/// The most items in the records that add one item to a cart. It allows a cart of [`ITEMS_MAX`]
+/// items on all shards, and a chunk of such commands stays within [`CHUNK_ITEMS_MAX`].
+pub const CART_ITEM_ITEMS_MAX: usize = CHUNK_ITEMS_MAX / CHUNK_COMMANDS_MAX - 2 * (1 + POOLS_MAX);
+
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.
 pub const BATCH_RECORDS_MAX: usize = 8_192;
 

@@ -76,3 +76,14 @@ pub const READINESS_CHECKS: u16 = 16;
 
 /// Heartbeats say when the cluster last served, and every node obeys a hold of expiry.
 pub const EXPIRY_HOLD: u16 = 16;
+
+/// An exchange of paid units moves revenue between promotions, instead of refunding it.
+pub const MOVED_REVENUE: u16 = 16;
+
+/// A cancel can take units off sale. Also carts of one script call for each item, and retries on a
+/// channel that is no longer declared.
+pub const ORDER_OPTIONS: u16 = 16;
+
+/// Responses report kept units, the sell-out behind a rate limit, and the units that a shrunk entry
+/// was served.
+pub const STOCK_DETAILS: u16 = 16;

@@ -299,6 +299,7 @@ fn grab(order: &str, id: &str) -> Command {
         items: Items::from_iter([item]),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     })
 }
 

@@ -32,6 +32,7 @@ pub fn grab(number: usize, promotion: &PromotionId, orders_per_ip: usize) -> Gra
         .collect(),
         caller_limits: CallerLimits::default(),
         options: Since::default(),
+        flags: Since(None),
     }
 }
 

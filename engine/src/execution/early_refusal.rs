@@ -25,7 +25,8 @@ pub struct EarlyRefusal {
 /// [`ShardSet::decide`](crate::shard::ShardSet::decide). `shard_index` is that promotion's shard.
 ///
 /// Returns `None` if the shard actor must decide. That is always so while an uncommitted change set
-/// could change the outcome. This function does not count attempts.
+/// could change the outcome. This function does not count attempts, and does not read the
+/// promotion's pools. If it has any, call [`Rejection::note_sell_out`] with their stock.
 pub fn refuse(
     published: &PublishedPromotion,
     grab: &Grab,
@@ -42,10 +43,16 @@ pub fn refuse(
         return None;
     }
     let (terms, attempts) = (published.terms(), published.attempts());
+    // The shard actor checks the channel before the promotion.
+    grab.check_channel().ok()?;
     let item = grab.items.first()?;
     let refused = |code, counts_as_attempt| {
         let promotion_id = Some(item.promotion_id.clone());
-        let rejection = Rejection::new(code, promotion_id);
+        let mut rejection = Rejection::new(code, promotion_id);
+        if matches!(code, Code::RateLimited { .. }) {
+            let remaining = published.counters().remaining;
+            rejection.note_sell_out(grab, terms, remaining, context.protocol_version);
+        }
         let overtakes_max = if counts_as_attempt {
             overtakes_max(published, grab, context)
         } else {

@@ -1,15 +1,48 @@
 //! Whether a promotion is on sale. Grabs, early refusals and product pages share this rule.
 //!
 //! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores purchase
-//! limits and rate limits, because they depend on the buyer or change quickly. In two cases, units
-//! that are kept for waiting entries count as free: during a large release, and when another member
-//! of a pool has a strict waiting list.
+//! limits and rate limits, because they depend on the buyer or change quickly.
 
-use crate::command::Code;
+use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::UnixMs;
-use crate::promotion::{Channel, Promotion, PromotionState};
+use crate::promotion::{Channel, Promotion, PromotionState, PromotionView, Terms};
+use crate::protocol;
+
+impl Grab {
+    /// Rejects a grab on a channel that is not declared. Call it once the grab is known to be new.
+    #[inline]
+    pub(crate) fn check_channel(&self) -> Result<(), Rejection> {
+        if !self.flags().has_unknown_channel {
+            return Ok(());
+        }
+        Err(Rejection {
+            basis: Basis::UnknownChannel(self.channel),
+            ..Rejection::new(Code::ChannelClosed, None)
+        })
+    }
+}
+
+impl Rejection {
+    /// Marks a rejection for a rate limit if a retry is pointless, because no unit is `available`
+    /// and the grab would not join a waiting list.
+    pub fn note_sell_out(&mut self, grab: &Grab, terms: &Terms, available: u64, protocol: u16) {
+        if matches!(self.code, Code::RateLimited { .. })
+            && available == 0
+            && !(grab.waits() && terms.waiting_list.is_some())
+            && protocol >= protocol::STOCK_DETAILS
+        {
+            self.basis = Basis::SoldOut;
+        }
+    }
+}
 
 impl Promotion {
+    /// The units that it offers in total, whether they are sold or not.
+    pub(crate) fn total_quantity(&self) -> u64 {
+        let counters = &self.counters;
+        counters.original.saturating_add_signed(counters.added)
+    }
+
     /// The first check of a grab: the promotion must be on sale on this channel at `now`. Before
     /// its draw, the promotion accepts only grabs with `wait`.
     #[inline]
@@ -47,45 +80,39 @@ pub struct Availability {
 }
 
 impl Availability {
-    /// The availability of a promotion that has `waiting` entries. `pools` has each of its pools in
-    /// order, or `None` for a pool that was purged.
-    pub fn of(
-        promotion: &Promotion,
-        waiting: u32,
-        pools: &[Option<Promotion>],
-        now: UnixMs,
-    ) -> Self {
+    /// The availability of a promotion. `pools` has each of its pools in order, or `None` for a
+    /// pool that was purged.
+    pub fn of(view: &PromotionView, pools: &[Option<PromotionView>], now: UnixMs) -> Self {
+        let promotion = &view.promotion;
         let channel = best_channel(promotion, pools);
         // As in a grab, the promotion is checked before its pools, and its state before its stock.
         let check = |waits: bool| {
-            let check_stock = |source: &Promotion| match source.counters.remaining {
+            let check_stock = |source: &PromotionView| match source.free_units() {
                 0 if !waits => Err(Code::SoldOut { remaining: 0 }),
                 _ => Ok(()),
             };
             promotion.check_on_sale(&channel, waits, now)?;
-            check_stock(promotion)?;
+            check_stock(view)?;
             pools.iter().try_for_each(|pool| {
                 let pool = pool.as_ref().ok_or(Code::PromotionNotFound)?;
-                pool.check_on_sale(&channel, false, now)?;
+                pool.promotion.check_on_sale(&channel, false, now)?;
                 check_stock(pool)
             })
         };
         let list = promotion.terms.waiting_list;
-        // A strict waiting list reserves all free units for its first entry, if it has one.
-        let is_kept = waiting > 0 && list.is_some_and(|list| list.strict);
-        let sold_out = is_kept.then_some(Code::SoldOut { remaining: 0 });
+        let waiting = view.waiting.0.unwrap_or(0);
         Availability {
-            rejection: check(false).err().or(sold_out),
+            rejection: check(false).err(),
             is_list_open: list.is_some_and(|list| waiting < list.max) && check(true).is_ok(),
         }
     }
 }
 
 /// One of the promotion's channels. A channel that all its pools allow is preferred.
-fn best_channel(promotion: &Promotion, pools: &[Option<Promotion>]) -> Channel {
+fn best_channel(promotion: &Promotion, pools: &[Option<PromotionView>]) -> Channel {
     let is_shared = |channel: &Channel| {
         let mut pools = pools.iter().flatten();
-        pools.all(|pool| pool.terms.channels.contains(*channel))
+        pools.all(|pool| pool.promotion.terms.channels.contains(*channel))
     };
     let own = || promotion.terms.channels.iter();
     let best = own().find(is_shared).or_else(|| own().next());

@@ -7,7 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::ids::{OrderId, UnixMs};
+use crate::ids::{OrderId, PromotionId, UnixMs};
 
 /// The terms of a promotion's waiting list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -30,6 +30,16 @@ impl WaitingList {
             payment_timeout_ms: None,
         }
     }
+}
+
+/// The remaining units of a promotion that no grab may take, because entries wait for them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kept {
+    pub units: u64,
+    /// The oldest order for which they are kept.
+    pub order_id: OrderId,
+    /// The promotion on whose list that order waits.
+    pub promotion_id: PromotionId,
 }
 
 /// A SHA-256 hash, or the seed of a draw.
@@ -118,7 +128,7 @@ impl Ticket {
 
 /// Marks an order that has joined a waiting list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "(bool, u8)", into = "(bool, u8)")]
+#[serde(from = "(bool, Stage)", into = "(bool, Stage)")]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Listing {
     /// Whether it took part in the draw.
@@ -130,10 +140,56 @@ pub struct Listing {
     pub is_offer: bool,
     /// Whether it was served fewer units than its grab requested.
     pub is_shrunk: bool,
+    /// The units that it was served, if it [is shrunk](Listing::is_shrunk). `None` if it was served
+    /// before [`STOCK_DETAILS`](crate::protocol::STOCK_DETAILS).
+    pub served_units: Option<u32>,
 }
 
-/// The `u8` is the *stage*: 0 for an entry that was not served, and otherwise 1 to 4. Earlier
-/// protocols stored only `served` in that byte.
+/// The stored form of a listing. The first five variants are encoded like the numbers 0 to 4.
+#[derive(Serialize, Deserialize)]
+enum Stage {
+    Unserved,
+    Served,
+    Offered,
+    Shrunk,
+    ShrunkOffer,
+    ShrunkTo { units: u32, is_offer: bool },
+}
+
+impl From<Listing> for (bool, Stage) {
+    fn from(listing: Listing) -> Self {
+        let is_offer = listing.is_offer;
+        let stage = match (listing.served_units, listing.is_shrunk, is_offer) {
+            _ if !listing.served => Stage::Unserved,
+            (Some(units), ..) => Stage::ShrunkTo { units, is_offer },
+            (None, false, false) => Stage::Served,
+            (None, false, true) => Stage::Offered,
+            (None, true, false) => Stage::Shrunk,
+            (None, true, true) => Stage::ShrunkOffer,
+        };
+        (listing.in_draw, stage)
+    }
+}
+
+impl From<(bool, Stage)> for Listing {
+    fn from((in_draw, stage): (bool, Stage)) -> Self {
+        let (number, served_units) = match stage {
+            Stage::Unserved => (0_u8, None),
+            Stage::Served => (1, None),
+            Stage::Offered => (2, None),
+            Stage::Shrunk => (3, None),
+            Stage::ShrunkOffer => (4, None),
+            Stage::ShrunkTo { units, is_offer } => (3 + u8::from(is_offer), Some(units)),
+        };
+        Listing {
+            served_units,
+            ..(in_draw, number).into()
+        }
+    }
+}
+
+/// The form in an order's slot, without the served units. The `u8` is 0 for an entry that was not
+/// served, and otherwise 1 to 4.
 impl From<Listing> for (bool, u8) {
     fn from(listing: Listing) -> Self {
         let options = u8::from(listing.is_offer) | u8::from(listing.is_shrunk) << 1;
@@ -149,6 +205,7 @@ impl From<(bool, u8)> for Listing {
             served: stage > 0,
             is_offer: options & 1 != 0,
             is_shrunk: options & 2 != 0,
+            served_units: None,
         }
     }
 }

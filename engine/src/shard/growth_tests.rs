@@ -72,6 +72,7 @@ fn grab(id: &str, order: &str, pin: &str) -> Grab {
         items: sum_items([(id.parse().unwrap(), 1)]).unwrap(),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     }
 }
 

@@ -46,6 +46,7 @@ fn grab(number: usize) -> Command {
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
         options: Since::default(),
+        flags: Since(None),
     })
 }
 
@@ -143,6 +144,7 @@ fn purged_orders_leak_no_memory() {
                 refund,
                 promotion_ids,
                 promotion_hint: None,
+                scope: Since(None),
             }
         };
         accept(&mut shard, &close);
@@ -153,6 +155,7 @@ fn purged_orders_leak_no_memory() {
         refund: false,
         promotion_ids: vec![promotion_id("A")],
         promotion_hint: None,
+        scope: Since(None),
     };
     accept(&mut shard, &tombstone);
     for name in ["A", "B"] {

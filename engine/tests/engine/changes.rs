@@ -118,6 +118,7 @@ pub fn refund(order: &str) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

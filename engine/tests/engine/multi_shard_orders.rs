@@ -401,6 +401,7 @@ impl Shop {
                 .map(|at| promotion_id(PROMOTIONS[*at]))
                 .collect(),
             promotion_hint: None,
+            scope: Since(None),
         };
         let returned = OrderState::Returned {
             at: UnixMs(self.now),
@@ -672,6 +673,7 @@ fn an_order_is_not_found_by_a_promotion_that_it_does_not_have() {
             refund: true,
             promotion_ids: named.iter().map(|name| promotion_id(name)).collect(),
             promotion_hint: Some(promotion_id(other)),
+            scope: Since(None),
         };
         let confirm = Command::Confirm {
             order_id: order_id.clone(),
@@ -704,6 +706,7 @@ fn a_cancel_that_came_first_is_found_by_each_promotion_that_it_named() {
         refund: false,
         promotion_ids: vec![promotion_id("A"), promotion_id("C")],
         promotion_hint: None,
+        scope: Since(None),
     };
     shop.ask(ShardIndex(0), &cancel).unwrap();
     for name in ["A", "C"] {
@@ -823,6 +826,7 @@ fn cancel(order: usize, promotions: &[&str]) -> Command {
         refund: false,
         promotion_ids: promotions.iter().map(|id| promotion_id(id)).collect(),
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

@@ -460,6 +460,7 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
         amounts: [Amount {
             promotion_id: promotion_id("A"),
             total,
+            moved: 0,
         }]
         .into(),
         refund: refund.clone(),
@@ -540,6 +541,40 @@ fn records_of_version_1_decode_and_encode_as_they_were_written() {
         );
         assert_eq!(hex(&codec::encode(&record)), hex(&bytes), "{name} encoded");
     }
+}
+
+#[test]
+fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
+    let amount = |id, paid: u64, moved| Amount {
+        promotion_id: promotion_id(id),
+        total: Total {
+            currency: Currency::new("CNY").unwrap(),
+            paid: paid.into(),
+            refunded: 0.into(),
+        },
+        moved,
+    };
+    let exchange = FlowRecord::Booked(Box::new(Booking {
+        order_id: order_id("o-1"),
+        amounts: vec![amount("A", 0, -3_000), amount("B", 4_000, 3_000)].into(),
+        refund: None,
+        at: AT,
+    }));
+    assert_eq!(exchange.min_protocol_version(), 16);
+    let bytes = golden("booked_exchange", &codec::encode(&exchange));
+    assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), exchange);
+    assert_eq!(codec::encode(&exchange), bytes);
+
+    let listing = qiang_engine::waiting_list::Listing {
+        in_draw: false,
+        served: true,
+        is_offer: true,
+        is_shrunk: true,
+        served_units: Some(300),
+    };
+    let bytes = golden("listing_with_served_units", &codec::encode(&listing));
+    assert_eq!(codec::decode(&bytes).ok(), Some(listing));
+    assert_eq!(codec::encode(&listing), bytes);
 }
 
 #[test]

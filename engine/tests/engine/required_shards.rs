@@ -39,6 +39,7 @@ fn cancel(order: &str, promotions: &[&str], hint: Option<&str>) -> Command {
         refund: true,
         promotion_ids: promotions.iter().map(|name| promotion_id(name)).collect(),
         promotion_hint: hint.map(promotion_id),
+        scope: Since(None),
     }
 }
 

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use bytes::Bytes;
 use qiang_engine::change_set::ChangeSet;
+use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, CommandChunk};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
@@ -168,6 +169,7 @@ fn cancel(order: &str) -> Command {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

@@ -303,6 +303,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 items: items_of(items),
                 caller_limits: *caller_limits,
                 options: Since::default(),
+                flags: Since(None),
             }),
             Step::Confirm { order } => Command::Confirm {
                 order_id: order_at(order),
@@ -319,6 +320,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 refund: *refund,
                 promotion_ids: promotion.iter().map(promotion_at).collect(),
                 promotion_hint: None,
+                scope: Since(None),
             },
             Step::GetOrder { order } => Command::GetOrder {
                 order_id: order_at(order),

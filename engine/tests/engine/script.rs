@@ -255,6 +255,7 @@ impl<'l> ScriptLine<'l> {
                     .map(|ids| ids.split(',').map(promotion_id).collect())
                     .unwrap_or_default(),
                 promotion_hint: self.text("lead").map(promotion_id),
+                scope: Since(None),
             },
             "order" => Command::GetOrder {
                 order_id: order(),
@@ -285,6 +286,7 @@ impl<'l> ScriptLine<'l> {
             ),
             caller_limits: CallerLimits::default(),
             options: Since((options != GrabOptions::default()).then(|| Box::new(options))),
+            flags: Since(None),
         }
     }
 }

@@ -44,6 +44,7 @@ pub fn grab(order: &str, buyer: &str, from: &str, items: &[(&str, u32)]) -> Grab
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
         options: Since::default(),
+        flags: Since(None),
     }
 }
 

@@ -168,9 +168,9 @@ fn units_of_a_pool_keep_their_prices_when_the_order_takes_a_member() {
 }
 
 /// Moves a paid order to a new seat until that is refused. Returns the last seat and the refusal.
-fn swap_paid_seats(terms: &str) -> (usize, Option<Refusal>) {
+fn swap_paid_seats(terms: fn(usize) -> String) -> (usize, Option<Refusal>) {
     let mut sale = SaleScript::new();
-    let create = |seat| format!("create s{seat} quantity=1 {terms}");
+    let create = |seat| format!("create s{seat} quantity=1 {}", terms(seat));
     accept(
         &mut sale,
         &format!("{}; grab o ann 10.0.0.1 s0:1; confirm o", create(0)),
@@ -187,10 +187,13 @@ fn swap_paid_seats(terms: &str) -> (usize, Option<Refusal>) {
 
 #[test]
 fn a_paid_order_forgets_emptied_lines_unless_they_have_a_refund() {
-    assert_eq!(swap_paid_seats("counts_cancels=true"), (140, None));
+    let counted = |_| "counts_cancels=true".to_owned();
+    assert_eq!(swap_paid_seats(counted), (140, None));
+    assert_eq!(swap_paid_seats(|_| "price=10".to_owned()), (140, None));
+    let cheaper = |seat| format!("price={}", 200 - seat);
     let full = Rejection::new(Code::TooManyItems, "s128".parse().ok());
     assert_eq!(
-        swap_paid_seats("price=10"),
+        swap_paid_seats(cheaper),
         (ORDER_LINES_MAX, Some(Refusal::Rejected(full)))
     );
 }

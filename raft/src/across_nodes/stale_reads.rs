@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use qiang_engine::PromotionId;
 use qiang_engine::codec::Since;
 use qiang_engine::promotion::{Promotion, PromotionView};
+use qiang_engine::protocol;
+use qiang_engine::waiting_list::Kept;
 use serde::{Deserialize, Serialize};
 
 use crate::log::group_id::SALES_GROUP;
@@ -31,6 +33,8 @@ pub struct StaleRead {
     pub waiting: Since<14, u32>,
     /// As in [`PromotionView`].
     pub pool_remaining: Since<14, u64>,
+    /// The units that are kept for waiting entries, if any are.
+    pub kept: Since<16, Kept>,
 }
 
 impl Node {
@@ -86,6 +90,11 @@ impl Node {
         Some(StaleRead {
             waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
             pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
+            kept: Since(
+                view.as_ref()
+                    .and_then(|view| view.kept.0.clone())
+                    .filter(|_| self.protocol_version() >= protocol::STOCK_DETAILS),
+            ),
             promotion: view.map(|view| view.promotion),
             applied_index,
             lag_entries: committed.saturating_sub(applied_index),

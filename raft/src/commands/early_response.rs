@@ -20,11 +20,11 @@ use std::sync::atomic::Ordering;
 use qiang_engine::command::{Code, CommandResult, Grab};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{
-    Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal,
+    Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal, protocol,
 };
 
 use crate::clock::agreed_time::AgreedTime;
-use crate::commands::read_view::{ReadView, own_view};
+use crate::commands::read_view::ReadView;
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::mailbox::command_list::shard_index_of;
@@ -73,10 +73,10 @@ impl EarlyResponder {
         }
         let context = self.decision_context(group);
         let view = self.read_view.with_promotion(promotion_id, |published| {
-            own_view(
-                published,
-                published.attempts().at(published.terms(), &context),
-            )
+            let mut view = published.view(published.attempts().at(published.terms(), &context));
+            // The response may be forwarded to a node that cannot decode this field.
+            (view.kept.0).take_if(|_| context.protocol_version < protocol::STOCK_DETAILS);
+            view
         });
         let view = view.map(|view| self.read_view.with_pools(view));
         // A promotion's waiting list and pools are read in separate steps. The results are
@@ -110,28 +110,39 @@ impl EarlyResponder {
         let overtaken = group.mailbox.overtaken_by(&grab.order_id)? + unsubmitted.len() as u64;
         let item = grab.items.first()?;
         let context = self.decision_context(group);
-        self.read_view
-            .with_promotion(&item.promotion_id, |published| {
-                let refused = early_refusal::refuse(
-                    published,
-                    grab,
-                    (&group.known_keys, shard_index),
-                    &context,
-                )?;
-                if overtaken > refused.overtakes_max || !may_overtake(&grab.order_id, unsubmitted) {
-                    return None;
-                }
-                // The order matters: `term` was read first, then the view, and the lease is checked
-                // last. A valid lease for `term` then proves that no other node was leader in
-                // between.
-                if !group.is_confirmed_leader(term, self.lease.get()) {
-                    return None;
-                }
-                if refused.counts_as_attempt {
-                    published.attempts().count_early();
-                }
-                Some(refused.rejection)
-            })?
+        let (mut rejection, has_pools) =
+            self.read_view
+                .with_promotion(&item.promotion_id, |published| {
+                    let refused = early_refusal::refuse(
+                        published,
+                        grab,
+                        (&group.known_keys, shard_index),
+                        &context,
+                    )?;
+                    if overtaken > refused.overtakes_max
+                        || !may_overtake(&grab.order_id, unsubmitted)
+                    {
+                        return None;
+                    }
+                    // The order matters: `term` was read first, then the view, and the lease is
+                    // checked last. A valid lease for `term` then proves that no other node was
+                    // leader in between.
+                    if !group.is_confirmed_leader(term, self.lease.get()) {
+                        return None;
+                    }
+                    if refused.counts_as_attempt {
+                        published.attempts().count_early();
+                    }
+                    Some((refused.rejection, !published.terms().pools.is_empty()))
+                })??;
+        if has_pools
+            && matches!(rejection.code, Code::RateLimited { .. })
+            && let Some(view) = self.read_view.view(&item.promotion_id)
+        {
+            let terms = &view.promotion.terms;
+            rejection.note_sell_out(grab, terms, view.available(), context.protocol_version);
+        }
+        Some(rejection)
     }
 
     fn decision_context(&self, group: &ShardGroup) -> DecisionContext {

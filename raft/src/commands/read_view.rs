@@ -2,7 +2,7 @@
 //! through the sequencer. The view is updated before replies are sent, so it is never older than a
 //! reply. It never shows a state that a failover could undo.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::ops::{Bound, Deref};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -42,16 +42,8 @@ pub struct ReadView {
     open: Arc<Mutex<ById>>,
     /// The most recently closed promotions.
     closed_last: Arc<Mutex<ByClosing>>,
-}
-
-/// The view of a promotion, without its pools' stock.
-pub(crate) fn own_view(published: &PublishedPromotion, attempts: u64) -> PromotionView {
-    PromotionView {
-        promotion: published.promotion(),
-        attempts,
-        waiting: Since(published.waiting()),
-        pool_remaining: Since(None),
-    }
+    /// The promotions that keep units for waiting entries. A snapshot may leave outdated ids.
+    keeping: Arc<Mutex<BTreeSet<PromotionId>>>,
 }
 
 fn bucket_of(promotion_id: &PromotionId) -> u64 {
@@ -88,6 +80,7 @@ impl Default for ReadView {
             count: Arc::default(),
             open: Arc::default(),
             closed_last: Arc::default(),
+            keeping: Arc::default(),
         }
     }
 }
@@ -95,6 +88,11 @@ impl Default for ReadView {
 impl ReadView {
     /// Publishes a committed change.
     pub fn publish(&self, change: ViewUpdate) {
+        match change.kept_change() {
+            Some((id, true)) => drop(lock(&self.keeping).insert(id.clone())),
+            Some((id, false)) => drop(lock(&self.keeping).remove(id)),
+            None => {}
+        }
         change.publish(|published, visibility| match visibility {
             Visibility::Begins => self.put(published),
             Visibility::Ends => self.take(published),
@@ -108,6 +106,7 @@ impl ReadView {
         }
         self.count.store(0, Ordering::Relaxed);
         lock(&self.closed_last).clear();
+        lock(&self.keeping).clear();
         let open = std::mem::take(&mut *lock(&self.open));
         drop(open);
     }
@@ -122,6 +121,16 @@ impl ReadView {
         lock(&self.open).len()
     }
 
+    /// The promotions that keep units for waiting entries, with those units, in the order of their
+    /// ids.
+    pub fn kept_units(&self) -> impl Iterator<Item = (PromotionId, u64)> {
+        let ids = lock(&self.keeping).clone().into_iter();
+        ids.filter_map(|id| {
+            let units = self.with_promotion(&id, PublishedPromotion::kept_units)?;
+            (units > 0).then_some((id, units))
+        })
+    }
+
     /// A promotion as it was last committed.
     pub fn get(&self, promotion_id: &PromotionId) -> Option<Promotion> {
         self.with_promotion(promotion_id, PublishedPromotion::promotion)
@@ -130,7 +139,7 @@ impl ReadView {
     /// A promotion with its waiting entries and its pools' stock, but without its attempts. The
     /// parts are read one after another, so they may stem from different log entries.
     pub fn view(&self, promotion_id: &PromotionId) -> Option<PromotionView> {
-        let view = self.with_promotion(promotion_id, |published| own_view(published, 0))?;
+        let view = self.with_promotion(promotion_id, |published| published.view(0))?;
         Some(self.with_pools(view))
     }
 

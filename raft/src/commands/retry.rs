@@ -281,6 +281,7 @@ mod tests {
             items: Items::new(),
             caller_limits: CallerLimits::default(),
             options: Since(None),
+            flags: Since(None),
         });
         let (done, shed) = (Ok(Answer::Done), Err(Refusal::Overloaded));
         let (missed, rejected) = (Err(Refusal::Unavailable), Err(not_found()));

@@ -245,6 +245,7 @@ fn grab(id: &str) -> Command {
         items: sum_items([(PromotionId::new("A").expect("an id"), 1)]).expect("one unit"),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     })
 }
 
@@ -294,6 +295,7 @@ fn a_refusal_does_not_overtake_a_cancel() {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: None,
+        scope: Since(None),
     };
     assert_eq!(overtaken(&[cancel, grab("o-3")]), None);
 }

@@ -206,6 +206,7 @@ fn grab(order: usize, first: usize, items: usize) -> Command {
         items: sum_items(items).unwrap(),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     })
 }
 
@@ -263,6 +264,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
                 .map(promotion_id)
                 .collect(),
             promotion_hint,
+            scope: Since(None),
         },
         _ => Command::ChangeOrder(Box::new(OrderChange {
             order_id,
@@ -360,6 +362,7 @@ fn cancel_in_advance(batch: usize) -> Command {
         refund: false,
         promotion_ids: vec![promotion_id(batch)],
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

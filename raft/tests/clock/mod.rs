@@ -89,6 +89,7 @@ pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal
         items: Items::from_iter([item]),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     };
     let shard = shard_of(&promotion(id));
     match node.execute(shard, Command::Grab(grab), deadline()).await? {
@@ -141,6 +142,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
             refund: false,
             promotion_ids: Vec::new(),
             promotion_hint: None,
+            scope: Since(None),
         },
         Command::DeletePromotion {
             promotion_id: promotion("A"),

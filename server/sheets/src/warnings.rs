@@ -54,6 +54,8 @@ pub enum Warning {
     UnreadComment,
     #[error("is in a workbook with another sheet that is not read")]
     UnreadSheet,
+    #[error("has a strict waiting list without a limit per order, so one large order can block it")]
+    StrictWithoutPerOrder,
 }
 
 impl Warning {
@@ -75,6 +77,7 @@ impl Warning {
             ["per_pin", "per_order", "per_ip"].map(|key| promotion["limits"][key].as_i64());
         let is_above = quantity.is_some() && limits.iter().any(|limit| *limit > quantity);
         let has_no_start = promotion["starts_at"].is_null();
+        let is_strict = promotion["waiting_list"]["strict"] == true;
         let checks = [
             (Self::StartsAtOnce, "starts_at", has_no_start),
             (Self::StartedInThePast, "starts_at", is_past("starts_at")),
@@ -83,6 +86,11 @@ impl Warning {
             (Self::NoLimitPerPin, "limits.per_pin", limits[0].is_none()),
             (Self::PriceNearZero, "price", sale.is_some_and(is_near_zero)),
             (Self::LimitAboveQuantity, "", is_above),
+            (
+                Self::StrictWithoutPerOrder,
+                "waiting_list",
+                is_strict && limits[1].is_none(),
+            ),
         ];
         let is_concerned = |field| {
             let mut changed = changes.iter().filter_map(|change| change["field"].as_str());

@@ -45,7 +45,7 @@ pub(crate) enum OrderCommand {
     Update(UpdateOrderArgs),
     /// Cancel an order and release its units
     #[command(
-        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --refund --reason stock\n\n\
+        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --reason stock --no-restock\n\n\
         A cancellation that arrives before its grab blocks that grab, if you list the promotions with --promotions."
     )]
     Cancel(CancelArgs),
@@ -103,7 +103,8 @@ pub(crate) struct UpdateOrderArgs {
     /// A key of the buyer, if a promotion in --take limits it; can be repeated
     #[arg(long = "key", value_name = "NAME=VALUE", requires = "take")]
     keys: Vec<KeyArg>,
-    /// Swap paid units one for one at the price that was paid, also after the promotion's end
+    /// Swap paid units one for one at the price that was paid, also after the promotion's end;
+    /// nothing is refunded
     #[arg(long, requires = "take")]
     keep_price: bool,
     /// Move a waiting order to the front of its list; the only position is 1
@@ -139,6 +140,12 @@ pub(crate) struct CancelArgs {
     /// Cancel the order even if it was paid
     #[arg(long)]
     refund: bool,
+    /// Do not return the order's units to stock
+    #[arg(long)]
+    no_restock: bool,
+    /// Do not return this promotion's units to stock, but return all others; can be repeated
+    #[arg(long, value_name = "PROMOTION_ID")]
+    missing: Vec<PromotionId>,
     /// The order's promotions, for a cancellation that may arrive before its grab
     #[arg(long, value_name = "PROMOTION_ID", value_delimiter = ',')]
     promotions: Vec<PromotionId>,
@@ -170,6 +177,12 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             if args.refund {
                 body["refund"] = json!(true);
             }
+            if args.no_restock {
+                body["restock"] = json!(false);
+            }
+            if !args.missing.is_empty() {
+                body["missing"] = json!(args.missing);
+            }
             let ids = args.promotions.iter().chain(&args.of);
             let ids: Vec<&str> = ids.map(PromotionId::as_str).collect();
             if !ids.is_empty() {
@@ -180,13 +193,19 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
                 .await?
         }
         OrderCommand::Refund(args) => {
+            // Before the cluster writes bookings, a returned order does not show that it was paid.
+            let before = client.get(&args.order.path("")).await?;
+            let before: Received<OrderJson<'_>> = before.read()?;
             let body = json!({"reason": args.reason, "refund": true});
             let response = client
                 .post(&args.order.path("/cancel"), Some(&body))
                 .await?;
             let order: Received<OrderJson<'_>> = response.read()?;
-            if order.view.confirmed_at.is_none() {
-                print_stderr("the order was not paid, so it is cancelled without a refund");
+            match &*before.view.state {
+                "returned" => print_stderr("the order was already returned, so nothing changed"),
+                "confirmed" => {}
+                _ if order.view.confirmed_at.is_some() => {}
+                _ => print_stderr("the order was not paid, so it is cancelled without a refund"),
             }
             response
         }

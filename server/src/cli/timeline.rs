@@ -104,6 +104,7 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
         &counts.cancelled,
         &counts.refunded,
     ]));
+    columns.extend(counts.exchanged.iter().map(|counts| ("exchanged", counts)));
     columns.extend(counts.waiting.iter().map(|counts| ("waiting", counts)));
     columns.extend(
         counts

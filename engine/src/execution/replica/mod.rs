@@ -24,7 +24,7 @@ use crate::limits::{
 };
 use crate::order::Order;
 use crate::routing::shard_of;
-use crate::shard::{ApplyError, RemovedLimit, Shard, ViewUpdate};
+use crate::shard::{ApplyError, KeptChange, RemovedLimit, Shard, ShardSet, ViewUpdate};
 
 /// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
@@ -46,6 +46,8 @@ pub struct Replica {
     pub audit: AuditTrail,
     /// The result of [`Replica::build_filters`], until a sequencer takes it.
     pub(crate) filters: Option<Filters>,
+    /// The result of [`Replica::note_kept_units`], until the updates are taken.
+    kept_changes: Vec<KeptChange>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +108,7 @@ impl Replica {
             skipped_entries: Vec::new(),
             audit: AuditTrail::default(),
             filters: None,
+            kept_changes: Vec::new(),
         }
     }
 
@@ -315,6 +318,7 @@ impl Replica {
 
     /// Makes every actor collect the promotions that changed since the last call.
     pub(crate) fn note_updates(&mut self, executor: &dyn Executor) {
+        self.note_kept_units();
         let load = |actor: &ShardActor| actor.shard.dirty_count();
         for_each(
             &mut self.actors,
@@ -325,8 +329,28 @@ impl Replica {
         );
     }
 
+    /// Computes the kept units that have changed. They depend on several shards, so call this
+    /// before the actors collect their changed promotions.
+    pub(crate) fn note_kept_units(&mut self) {
+        self.kept_changes = ShardSet::new(self.shards()).kept_changes();
+    }
+
+    /// The updates that publish all promotions. The whole state must be committed.
+    pub(crate) fn publish_all(&mut self) -> Vec<ViewUpdate> {
+        let mut updates: Vec<_> = self.shards_mut().flat_map(Shard::publish_all).collect();
+        let all_kept = ShardSet::new(self.shards()).all_kept();
+        for (shard, number, kept) in all_kept {
+            updates.extend(self.shard_mut(shard).kept_update(number, kept));
+        }
+        updates
+    }
+
     /// Takes the updates that the actors have noted. Each must later be published or withdrawn.
     pub(crate) fn take_updates(&mut self) -> Updates {
+        for (shard, number, kept) in std::mem::take(&mut self.kept_changes) {
+            let actor = &mut self.actors[shard.index()];
+            actor.updates.extend(actor.shard.kept_update(number, kept));
+        }
         let actors = self
             .actors
             .iter_mut()
@@ -381,6 +405,7 @@ impl Clone for Replica {
             skipped_entries: self.skipped_entries.clone(),
             audit: self.audit.clone(),
             filters: None,
+            kept_changes: Vec::new(),
         }
     }
 }

@@ -16,11 +16,11 @@ use super::find_shards::{FindShardsJob, RoutedCommand};
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
 use crate::actor::decide_queued;
 use crate::change_set::ChangeSetSize;
-use crate::command::{CommandChunk, CommandResults, Refusal};
+use crate::command::{Answer, Command, CommandChunk, CommandResults, Refusal};
 use crate::executor::extra_threads_for;
 use crate::ids::ShardIndex;
 use crate::key_filter::Key;
-use crate::limits::COMMANDS_PER_THREAD_MIN;
+use crate::limits::{CART_ITEM_ITEMS_MAX, COMMANDS_PER_THREAD_MIN, SHARDS};
 use crate::shard::ShardMask;
 
 /// The commands that were submitted and are not decided yet.
@@ -31,6 +31,24 @@ pub(super) struct Submitted<R> {
     callers: Vec<(R, usize)>,
     /// The maximum size that these commands can add to the batch's change set.
     pub(super) size_max: ChangeSetSize,
+    cart_ids: SeenKeys,
+}
+
+/// A set of keys with one bit for each. It may report a key that it has not seen.
+#[derive(Debug, Default)]
+struct SeenKeys(Vec<u64>);
+
+impl SeenKeys {
+    /// Enough for 3 % of false positives among the commands of one call.
+    const WORDS: usize = 1024;
+
+    /// Adds a key, and returns whether it may have been there.
+    fn replace(&mut self, Key(hash): Key) -> bool {
+        self.0.resize(Self::WORDS, 0);
+        let word = &mut self.0[(hash >> 6) as usize % Self::WORDS];
+        let bit = 1 << (hash % 64);
+        std::mem::replace(word, *word | bit) & bit != 0
+    }
 }
 
 impl<R> Default for Submitted<R> {
@@ -39,6 +57,7 @@ impl<R> Default for Submitted<R> {
             chunks: Vec::new(),
             callers: Vec::new(),
             size_max: ChangeSetSize::default(),
+            cart_ids: SeenKeys::default(),
         }
     }
 }
@@ -56,9 +75,27 @@ impl<R> Sequencer<R> {
     /// submitting when the [batch is full](Sequencer::batch_full).
     pub fn submit(&mut self, chunk: CommandChunk, reply_to: R) {
         self.submitted.size_max += chunk.size_max();
+        self.reserve_for_cart_items(&chunk);
         let commands = chunk.positions().len();
         self.submitted.callers.push((reply_to, commands));
         self.submitted.chunks.push(chunk);
+    }
+
+    /// A cart item that joins an order rewrites the whole order. Nearly all of them start a new
+    /// order instead, so the larger size is reserved only if the order id may be known.
+    fn reserve_for_cart_items(&mut self, chunk: &CommandChunk) {
+        for command in chunk.commands() {
+            if let Command::Grab(grab) = command
+                && grab.flags().is_cart_item
+            {
+                let filters = self.known_keys.filters();
+                let key = filters.orders().order(&grab.order_id);
+                if self.submitted.cart_ids.replace(key) || filters.orders().may_have(key) {
+                    self.submitted.size_max.records += usize::from(SHARDS);
+                    self.submitted.size_max.items += CART_ITEM_ITEMS_MAX;
+                }
+            }
+        }
     }
 
     /// Runs the shard actors to decide the submitted commands.
@@ -86,14 +123,14 @@ impl<R> Sequencer<R> {
         }
         decide_queued(
             actors,
-            chunks,
+            chunks.clone(),
             plan.barriers,
             self.batch.context,
             &*self.executor,
             self.extra_threads,
         )
         .map_err(Fatal::undecided)?;
-        self.collect(&plan.outcome_holders);
+        self.collect(&chunks, &plan.outcome_holders);
         Ok(())
     }
 
@@ -155,7 +192,7 @@ impl<R> Sequencer<R> {
     }
 
     /// Adds what the actors accepted to the batch, and queues a reply for each chunk.
-    fn collect(&mut self, outcome_holders: &[ShardIndex]) {
+    fn collect(&mut self, chunks: &[CommandChunk], outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
         // The index of the first chunk whose reply waits for the change set to commit. Earlier
         // replies were decided before the batch had a record, so they wait for the lease.
@@ -168,12 +205,18 @@ impl<R> Sequencer<R> {
                 first_awaiting_commit.min(accepted.first_chunk.unwrap_or(usize::MAX));
         }
         self.submitted.size_max = ChangeSetSize::default();
+        self.submitted.cart_ids.0.clear();
         let mut holders = outcome_holders.iter();
         for (chunk, (to, commands)) in self.submitted.callers.drain(..).enumerate() {
             let mut outcomes = CommandResults::with_capacity(commands);
             for shard in holders.by_ref().take(commands) {
                 let outcome = actors[shard.index()].outcomes.pop_front();
                 outcomes.push(outcome.expect("every command was decided"));
+            }
+            if chunk >= first_awaiting_commit {
+                let reply = self.batch.replies.len();
+                let entries = changed_entries(&chunks[chunk], &outcomes);
+                (self.batch.changed_entries).extend(entries.map(|position| (reply, position)));
             }
             if chunk < first_awaiting_commit {
                 self.batch
@@ -184,6 +227,14 @@ impl<R> Sequencer<R> {
             }
         }
     }
+}
+
+/// The positions of the chunk's changes that left an order waiting.
+fn changed_entries(chunk: &CommandChunk, outcomes: &CommandResults) -> impl Iterator<Item = usize> {
+    (0..outcomes.len()).filter(move |position| {
+        matches!(&outcomes[*position], Ok(Answer::Order(order)) if order.state.is_waiting())
+            && matches!(chunk.commands()[*position].inner(), Command::ChangeOrder(_))
+    })
 }
 
 /// For each order id, the shards required by earlier commands with that id in this `decide` call.

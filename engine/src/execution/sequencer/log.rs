@@ -96,8 +96,7 @@ impl<R> Sequencer<R> {
         let old = std::mem::replace(&mut self.replica, replica);
         self.register_keys();
         self.applied_index = index;
-        let shards = self.replica.shards_mut();
-        let mut updates: Vec<_> = shards.flat_map(Shard::publish_all).collect();
+        let mut updates = self.replica.publish_all();
         // The snapshot may no longer contain some published promotions, so remove those from the
         // read view.
         for (old, new) in old.shards().zip(self.replica.shards()) {

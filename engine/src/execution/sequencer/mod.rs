@@ -107,6 +107,8 @@ struct CurrentBatch<R> {
     awaiting_lease: Vec<DeferredReply<R>>,
     /// Replies that wait for the batch's change set.
     replies: Vec<DeferredReply<R>>,
+    /// The changes that left an order waiting, as positions in `replies` and in their outcomes.
+    changed_entries: Vec<(usize, usize)>,
 }
 
 impl<R> CurrentBatch<R> {
@@ -174,6 +176,7 @@ impl<R> Sequencer<R> {
                 changes: 0,
                 awaiting_lease: Vec::new(),
                 replies: Vec::new(),
+                changed_entries: Vec::new(),
             },
             submitted: dispatch::Submitted::default(),
             actions: Vec::new(),

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
+use crate::command::Answer;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
 use crate::shard::{Candidate, KeptUnits, ListRef, NextEntry, Records, ShardSet};
@@ -73,12 +74,10 @@ impl OldestFirst {
                 self.entries.extend(entry.map(Reverse));
             } else if self.must_wait(shards, expected.list) {
                 self.postpone(shards, expected.list);
-            } else if let Some(units) = shards.units_to_keep(expected, &self.kept, now) {
-                for id in shards.sources_of(expected.list) {
-                    *self.kept.entry(id.clone()).or_default() += units;
-                }
-            } else {
+            } else if expected.fits {
                 return entry;
+            } else {
+                shards.keep_units(expected, &mut self.kept);
             }
         }
     }
@@ -160,7 +159,22 @@ impl<R> Sequencer<R> {
             oldest.include(&shards, *list, now);
         }
         let budget = self.serve_entries(oldest)?;
-        self.dismiss_entries(lists, budget)
+        self.dismiss_entries(lists, budget)?;
+        self.refresh_changed_entries();
+        Ok(())
+    }
+
+    /// Updates the responses to changes of entries. Such a change may have got its entry served or
+    /// dismissed in the same log entry.
+    fn refresh_changed_entries(&mut self) {
+        let shards = ShardSet::new(self.replica.shards());
+        for (reply, position) in self.batch.changed_entries.drain(..) {
+            if let Ok(Answer::Order(order)) = &mut self.batch.replies[reply].outcomes[position]
+                && let Some(current) = shards.current_order(order)
+            {
+                **order = current;
+            }
+        }
     }
 
     /// Whether a scan of all lists is running. The next batch should then not wait for commands.
@@ -204,7 +218,7 @@ impl<R> Sequencer<R> {
                 oldest.postpone(&self.shard_set(), entry.list);
                 continue;
             }
-            let records = self.shard_set().serving_records(entry, now);
+            let records = self.shard_set().serving_records(entry, &self.batch.context);
             // Charge at least two items per record, so that the budget also bounds the records.
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;

@@ -74,6 +74,7 @@ fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, 
             items: sum_items([(id, units)]).unwrap(),
             caller_limits: CallerLimits::default(),
             options: Since(wait.then(|| Box::new(options))),
+            flags: Since(None),
         })
     })
 }
@@ -262,10 +263,10 @@ fn after_a_clock_is_set_back_entries_are_served_once_their_pool_starts_again() {
 }
 
 #[test]
-fn lists_with_the_same_pools_claim_a_free_unit_once_and_are_not_visited_for_it() {
+fn strict_lists_that_keep_units_of_the_same_pools_are_not_visited_by_a_grab() {
     let reads_with = |members: usize| {
         let sequencer = &mut leader();
-        create(sequencer, "hall", 9, Terms::default());
+        create(sequencer, "hall", 2 * members as u64 + 8, Terms::default());
         create(sequencer, "stalls", 9, Terms::default());
         grab_units(sequencer, "stalls", "ann", 8, false);
         for number in 0..members {
@@ -277,7 +278,7 @@ fn lists_with_the_same_pools_claim_a_free_unit_once_and_are_not_visited_for_it()
         }
         grab_units(sequencer, "hall", "bob", 8, false)
     };
-    assert_eq!(reads_with(200), reads_with(1_000));
+    assert_eq!(reads_with(200), reads_with(600));
 }
 
 #[test]
@@ -339,6 +340,7 @@ fn cancel(sequencer: &mut Sequencer<()>, id: &str, order: &str) -> u64 {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_hint: Some(id),
+        scope: Since(None),
     })
 }
 

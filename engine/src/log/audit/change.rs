@@ -32,6 +32,12 @@ pub enum AuditedChange {
     },
     /// A waiting order shrank or was moved.
     Entry(AuditedEntry),
+    /// An exchange of paid units that moved revenue between promotions.
+    Exchange {
+        order: AuditedOrder,
+        /// Whether the buyer also gets money back.
+        is_refund: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,10 +105,12 @@ impl AuditedChange {
                 records.next().and_then(AuditedEntry::of).map(Self::Entry)
             }
             Answer::Order(order) => {
-                let effect = OrderEffect::of(records, &order.order_id);
+                let effect = OrderEffect::of(records.clone(), &order.order_id);
                 Some(match &audited.called_off {
                     Some(promotion_id) => Self::CallOff(CallOffProgress::of(promotion_id, &effect)),
-                    None => Self::Order(AuditedOrder::of(&audited.command, &effect, order)),
+                    None => {
+                        Self::of_order(AuditedOrder::of(&audited.command, &effect, order), records)
+                    }
                 })
             }
             Answer::Erased(step) => Some(Self::Erasure {
@@ -113,11 +121,27 @@ impl AuditedChange {
         }
     }
 
+    fn of_order<'a>(
+        order: AuditedOrder,
+        records: impl Iterator<Item = &'a FlowRecord> + Clone,
+    ) -> Self {
+        let bookings = records.filter_map(|record| match record {
+            FlowRecord::Booked(booking) => Some(booking),
+            _ => None,
+        });
+        if !bookings.clone().any(|booking| booking.moves_revenue()) {
+            return Self::Order(order);
+        }
+        let mut amounts = bookings.flat_map(|booking| &booking.amounts);
+        let is_refund = amounts.any(|amount| !amount.total.refunded.is_zero());
+        Self::Exchange { order, is_refund }
+    }
+
     /// Whether the change concerns this promotion, or an order that has units of the promotion.
     pub fn concerns_promotion(&self, id: &PromotionId) -> bool {
         match self {
             Self::Promotion(promotion) => promotion.promotion_id == *id,
-            Self::Order(order) => {
+            Self::Order(order) | Self::Exchange { order, .. } => {
                 order.pools.contains(id) || order.items.iter().any(|item| item.promotion_id == *id)
             }
             Self::Entry(entry) => entry.promotion_ids.contains(id),
@@ -128,7 +152,7 @@ impl AuditedChange {
 
     pub fn concerns_order(&self, id: &OrderId) -> bool {
         match self {
-            Self::Order(order) => order.order_id == *id,
+            Self::Order(order) | Self::Exchange { order, .. } => order.order_id == *id,
             Self::Entry(entry) => entry.order_id == *id,
             Self::Erasure { order_ids, .. } => order_ids.contains(id),
             Self::Promotion(_) | Self::CallOff(_) => false,
@@ -149,10 +173,9 @@ fn erased_order_ids<'a>(records: impl Iterator<Item = &'a FlowRecord>) -> Vec<Or
 impl AuditedPromotion {
     /// The change that `record` made. `promotion` is the result.
     fn of(record: &FlowRecord, promotion: &Promotion) -> Option<Self> {
-        let counters = &promotion.counters;
         let mut after = PromotionValues {
             terms: None,
-            stock: counters.original.saturating_add_signed(counters.added),
+            stock: promotion.total_quantity(),
             stopped: promotion.stopped,
             closed: promotion.closed.map(|(reason, _)| reason),
         };

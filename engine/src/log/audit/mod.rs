@@ -39,7 +39,8 @@ const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
 pub struct AuditTrail {
     last_seq: u64,
     promotions: EntryList<AuditedChange>,
-    /// Refunds, transfers to another buyer, moves to the front of a waiting list, and erasures.
+    /// Releases of paid units, transfers to another buyer, moves to the front of a waiting list,
+    /// and erasures.
     refunds: EntryList<AuditedChange>,
     other_orders: EntryList<AuditedChange>,
 }
@@ -96,10 +97,12 @@ impl AuditTrail {
             AuditedChange::Promotion(_) | AuditedChange::CallOff(_) => {
                 (&mut self.promotions, PROMOTIONS_BYTES_MAX)
             }
-            AuditedChange::Order(order) if order.is_refund() || order.is_handed_over => {
+            AuditedChange::Order(order) if order.releases_paid_units() || order.is_handed_over => {
                 (&mut self.refunds, REFUNDS_BYTES_MAX)
             }
-            AuditedChange::Erasure { .. } => (&mut self.refunds, REFUNDS_BYTES_MAX),
+            AuditedChange::Erasure { .. } | AuditedChange::Exchange { .. } => {
+                (&mut self.refunds, REFUNDS_BYTES_MAX)
+            }
             AuditedChange::Entry(entry) if entry.is_moved => (&mut self.refunds, REFUNDS_BYTES_MAX),
             AuditedChange::Order(_) | AuditedChange::Entry(_) => {
                 (&mut self.other_orders, OTHER_ORDERS_BYTES_MAX)

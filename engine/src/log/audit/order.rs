@@ -5,6 +5,8 @@
 //!
 //! Invariant: a description holds no pin, IP address or key.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Command, OrderStage};
@@ -190,7 +192,7 @@ impl AuditedOrder {
             items,
             pools,
             returned,
-            restocked: !matches!(command, Command::ChangeOrder(change) if !change.restock),
+            restocked: command.restocks(),
             pay_by: effect.pay_by,
             is_handed_over: effect.is_handed_over,
         }
@@ -204,8 +206,21 @@ impl AuditedOrder {
         self.items.iter().any(|item| item.after > item.before)
     }
 
-    /// Whether the change released units that were paid.
-    pub fn is_refund(&self) -> bool {
+    pub(super) fn releases_paid_units(&self) -> bool {
         self.stage == OrderStage::Confirmed && self.has_released()
+    }
+
+    /// Whether the buyer gets money back: in some currency, the released units are worth more than
+    /// the new ones. Among items without a price, the units are compared instead.
+    pub fn is_refund(&self) -> bool {
+        let mut released = BTreeMap::<_, i128>::new();
+        for item in &self.items {
+            let units = i128::from(item.before) - i128::from(item.after);
+            let value = item.price.map_or(1, |price| price.cents);
+            let currency = item.price.map(UnitPrice::currency_code);
+            *released.entry(currency).or_default() += units * i128::from(value);
+        }
+        let is_covered = self.has_taken() && released.values().all(|value| *value <= 0);
+        self.releases_paid_units() && !is_covered
     }
 }

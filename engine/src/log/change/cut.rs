@@ -73,7 +73,7 @@ struct Requests {
 
 struct Withdrawal {
     promotion_id: PromotionId,
-    /// `None` for an exchange. Its record shows only the net change, not the released units.
+    /// `None` for an exchange or a cancel, whose record does not show the withdrawn units.
     units: Option<u32>,
 }
 
@@ -92,11 +92,12 @@ impl Requests {
         for stored in decision {
             self.latest.remove(&stored.shard);
         }
+        let has_missing = details.is_some_and(|details| !details.missing().is_empty());
         if release.is_none_or(|release| !release.restocked) {
             for stored in decision {
                 let latest = self.latest.entry(stored.shard);
                 let (_, expected) = latest.or_insert((position, Vec::new()));
-                expected.extend(withdrawals_after(&stored.record));
+                expected.extend(withdrawals_after(&stored.record, has_missing));
             }
         }
         position
@@ -122,8 +123,9 @@ impl Requests {
     }
 }
 
-/// The withdrawals that follow a record if its released units are not restocked.
-fn withdrawals_after(record: &FlowRecord) -> Vec<Withdrawal> {
+/// The withdrawals that follow a record if its released units are not restocked. `has_missing` is
+/// whether the record belongs to a cancel that takes units off sale.
+fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> {
     let of = |promotion_id: &PromotionId, units| Withdrawal {
         promotion_id: promotion_id.clone(),
         units,
@@ -139,6 +141,10 @@ fn withdrawals_after(record: &FlowRecord) -> Vec<Withdrawal> {
             if !replaced.is_grant() && !replaced.changes_entry() =>
         {
             replaced.units().map(|(id, ..)| of(id, None)).collect()
+        }
+        FlowRecord::Returned { lines, .. } if has_missing => {
+            let lines = lines.iter();
+            lines.map(|line| of(&line.promotion_id, None)).collect()
         }
         _ => Vec::new(),
     }

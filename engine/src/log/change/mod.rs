@@ -21,7 +21,7 @@ use self::decisions::{StoredRecord, decisions_in};
 use crate::codec::DecodeError;
 pub use crate::details::Release;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::money::Amount;
+use crate::money::{Amount, offset_refunds};
 use crate::promotion::{CloseReason, Promotion};
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
 
@@ -150,11 +150,15 @@ impl ChangeEvent {
     }
 }
 
-/// What a decision pays and refunds, on all its shards.
+/// What a decision pays and refunds, on all its shards. Before
+/// [`MOVED_REVENUE`](crate::protocol::MOVED_REVENUE), an exchange is booked as a refund and a
+/// payment. It is shown like any other exchange.
 fn amounts_of(decision: &[&StoredRecord]) -> Vec<Amount> {
     let bookings = decision.iter().filter_map(|stored| stored.booking.as_ref());
     let amounts = bookings.flat_map(|booking| &booking.amounts);
-    amounts.cloned().collect()
+    let mut amounts: Vec<Amount> = amounts.cloned().collect();
+    offset_refunds(&mut amounts);
+    amounts
 }
 
 /// The events of an encoded change set, in order.

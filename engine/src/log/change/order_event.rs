@@ -31,6 +31,8 @@ pub struct OrderEvent {
     /// The order's optional parts after the decision. A newly placed or served order lists all its
     /// keys. An exchange lists only the keys that it added. Other events list no keys.
     pub extras: Option<Box<OrderExtras>>,
+    /// The items whose units a cancel took off sale. Its other items are on sale again.
+    pub missing: Vec<PromotionId>,
     /// What the decision pays and refunds.
     pub amounts: Vec<Amount>,
     pub kind: OrderEventKind,
@@ -183,7 +185,7 @@ impl<'a> DecisionRecords<'a> {
         let kind = OrderEventKind::Returned {
             release: Release {
                 reason,
-                restocked: true,
+                restocked: self.missing().is_empty(),
             },
             paid: matches!(from, ReturnedFrom::Confirmed { .. }),
             before_grab,
@@ -266,10 +268,15 @@ impl<'a> DecisionRecords<'a> {
             pools: pools_of(&items, self.extras()),
             extras: self.extras().cloned().map(Box::new),
             items,
+            missing: self.missing().to_vec(),
             amounts: Vec::new(),
             kind,
             at: self.main.at(),
         }
+    }
+
+    fn missing(self) -> &'a [PromotionId] {
+        self.details.map_or(&[], OrderDetails::missing)
     }
 
     fn extras(self) -> Option<&'a OrderExtras> {

@@ -66,6 +66,7 @@ pub(super) fn placed(all: &[&StoredRecord], details: Option<&OrderDetails>) -> O
         pools: pools_of(&items, Some(&extras)),
         extras: extras.boxed(),
         items,
+        missing: Vec::new(),
         amounts: Vec::new(),
         kind,
         at: grant.at,
@@ -113,6 +114,7 @@ pub(super) fn replaced(
         pools: pools_of(&items, Some(&extras)),
         extras: extras.boxed(),
         items,
+        missing: Vec::new(),
         amounts: Vec::new(),
         at: first.at,
     })

@@ -13,6 +13,7 @@ impl FlowRecord {
         match self {
             FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => protocol::ERASURE,
             FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
+            FlowRecord::Booked(booking) if booking.moves_revenue() => protocol::MOVED_REVENUE,
             FlowRecord::Booked(_) | FlowRecord::RevenueCounted(_) => protocol::EXACT_MONEY,
             FlowRecord::PromotionCreated { promotion } if promotion.revenue.is_counted() => {
                 protocol::EXACT_MONEY.max(promotion.terms.min_protocol_version())
@@ -22,6 +23,11 @@ impl FlowRecord {
             | FlowRecord::PromotionReopened { changed, .. } => {
                 let terms = changed.terms_after.as_deref();
                 terms.map_or(protocol::OLDEST, Terms::min_protocol_version)
+            }
+            FlowRecord::OrderReplaced(replaced)
+                if replaced.after.extras().served_units().is_some() =>
+            {
+                protocol::STOCK_DETAILS
             }
             FlowRecord::OrderReplaced(replaced) if replaced.changes_entry() => {
                 protocol::LIST_OPTIONS

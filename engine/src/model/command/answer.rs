@@ -7,7 +7,7 @@ use super::search::Position;
 use crate::erasure::ErasureStep;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItems, Order, Prices};
-use crate::promotion::PromotionView;
+use crate::promotion::{Channel, PromotionView};
 
 /// The response to a successful grab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl Rejection {
     }
 }
 
-/// The orders or the key that caused a rejection.
+/// What caused a rejection, besides its rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Basis {
     /// No order caused it, or the orders are not reported.
@@ -106,6 +106,10 @@ pub enum Basis {
     Holders(Vec<OrderId>),
     /// The kind of key that is missing or has reached its limit.
     Key(String),
+    /// A grab that reached a rate limit would also have found no units. Since protocol 16.
+    SoldOut,
+    /// The channel that is not declared. Since protocol 16.
+    UnknownChannel(Channel),
 }
 
 /// The business rule that refused a command.

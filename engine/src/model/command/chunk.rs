@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 
 use super::{Answer, Command, Refusal};
 use crate::change_set::ChangeSetSize;
+use crate::codec::Since;
 use crate::ids::ShardIndex;
 use crate::limits::{
     AUDIT_BYTES_PER_ITEM, CHUNK_COMMANDS_MAX, CHUNK_ITEMS_MAX, COMMAND_ITEMS_MAX,
@@ -122,6 +123,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
                 size.terms_bytes,
             )
         }
+        // The sequencer adds the size of a cart item that may join an order.
         // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
@@ -132,13 +134,17 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
+        Command::Cancel {
+            scope: Since(Some(_)),
+            ..
+        }
+        | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
         // The order's pools, additions and amounts count as further items.
         Command::Confirm { .. } | Command::Cancel { .. } => {
             let items = 2 * ORDER_LINES_MAX + 3 * ITEMS_MAX + 1;
             (2 * usize::from(SHARDS) + 1, items, 0)
         }
-        Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         Command::ErasePin { .. } => {
             let items = ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX;
             (usize::from(SHARDS), items, 0)

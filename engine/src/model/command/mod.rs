@@ -37,6 +37,17 @@ pub struct Grab {
     pub caller_limits: CallerLimits,
     /// Set only if the grab uses one of these options.
     pub options: Since<14, Box<GrabOptions>>,
+    /// Set only if one of the flags is.
+    pub flags: Since<16, GrabFlags>,
+}
+
+/// The options of a [`Grab`] that need [`protocol::ORDER_OPTIONS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GrabFlags {
+    /// Whether the grab's only item may join a held order with the same id and buyer.
+    pub is_cart_item: bool,
+    /// Whether the channel is not declared. Such a grab succeeds only as a retry.
+    pub has_unknown_channel: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -48,6 +59,11 @@ pub struct GrabOptions {
 }
 
 impl Grab {
+    /// The flags, which are all off unless the grab sets them.
+    pub fn flags(&self) -> GrabFlags {
+        self.flags.0.unwrap_or_default()
+    }
+
     /// Whether the buyer wants to join a waiting list.
     pub fn waits(&self) -> bool {
         let options = self.options.0.as_deref();
@@ -206,6 +222,22 @@ pub struct ChangeOptions {
 }
 
 impl OrderChange {
+    /// A change of this order that changes nothing.
+    pub(crate) fn of(order_id: &OrderId) -> Self {
+        OrderChange {
+            order_id: order_id.clone(),
+            promotion_hint: None,
+            items: Items::new(),
+            reason: ReturnReason::User,
+            refund: false,
+            restock: true,
+            pay_by: None,
+            pin: None,
+            exchange: Since(None),
+            options: Since(None),
+        }
+    }
+
     /// The options, which are all off unless the change sets them.
     pub fn options(&self) -> ChangeOptions {
         self.options.0.unwrap_or_default()
@@ -232,6 +264,15 @@ pub struct Exchange {
     pub keys: Vec<RequestKey>,
 }
 
+/// The variants of a cancel that need [`protocol::ORDER_OPTIONS`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CancelScope {
+    /// The units of these items are taken off sale, or all units if the list is empty.
+    Missing(Vec<PromotionId>),
+    /// Only the item of the one named promotion is released. See [`GrabFlags::is_cart_item`].
+    CartItem,
+}
+
 /// A request to the engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -253,6 +294,8 @@ pub enum Command {
         promotion_ids: Vec<PromotionId>,
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
+        /// Set unless the cancel puts all units of the order back on sale.
+        scope: Since<16, CancelScope>,
     },
     GetOrder {
         order_id: OrderId,
@@ -347,6 +390,14 @@ impl Command {
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
         let has_extras = match self.inner() {
+            Command::Grab(Grab {
+                flags: Since(Some(_)),
+                ..
+            })
+            | Command::Cancel {
+                scope: Since(Some(_)),
+                ..
+            } => return protocol::ORDER_OPTIONS,
             Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => return change.min_protocol_version(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
@@ -363,6 +414,25 @@ impl Command {
             protocol::FAIR_SALES
         } else {
             protocol::OLDEST
+        }
+    }
+
+    /// The promotions that a cancel reports as [missing](CancelScope::Missing).
+    pub(crate) fn missing(&self) -> Option<&[PromotionId]> {
+        match self.inner() {
+            Command::Cancel {
+                scope: Since(Some(CancelScope::Missing(missing))),
+                ..
+            } => Some(missing),
+            _ => None,
+        }
+    }
+
+    /// Whether all units that the command releases go back on sale.
+    pub fn restocks(&self) -> bool {
+        match self.inner() {
+            Command::ChangeOrder(change) => change.restock,
+            command => command.missing().is_none(),
         }
     }
 

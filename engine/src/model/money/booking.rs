@@ -10,6 +10,7 @@ use crate::ids::{OrderId, PromotionId, UnixMs};
 /// The payments and refunds of a decision on one shard. In the log, a booking directly follows the
 /// record that confirms, returns or changes the sub-order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedBooking", into = "EncodedBooking")]
 pub struct Booking {
     pub order_id: OrderId,
     /// The amounts to add to the revenue of this shard's promotions.
@@ -19,11 +20,84 @@ pub struct Booking {
     pub at: UnixMs,
 }
 
-/// The payment and the refund of a decision, for one promotion, in one currency.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The money that a decision moves, for one promotion, in one currency.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Amount {
     pub promotion_id: PromotionId,
+    /// What the buyer pays, and what the buyer gets back.
     pub total: Total,
+    /// The earlier payment that an exchange moves to this promotion, or away from it if negative.
+    /// In each currency, these values of a decision sum to zero.
+    pub moved: i128,
+}
+
+impl Amount {
+    /// What the amount adds to the revenue of its promotion. A payment that moves away makes `paid`
+    /// wrap around, and adding it to the revenue wraps it back.
+    pub fn revenue(&self) -> Total {
+        Total {
+            paid: Cents(self.total.paid.0.wrapping_add_signed(self.moved)),
+            ..self.total
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedBooking {
+    order_id: OrderId,
+    amounts: SmallVec<[(PromotionId, Total); 1]>,
+    more: MoreFields,
+    at: UnixMs,
+}
+
+/// The first two variants are encoded like an `Option`.
+#[derive(Serialize, Deserialize)]
+enum MoreFields {
+    Nothing,
+    Refund(Box<Refund>),
+    /// [`Amount::moved`] of each amount.
+    Moved(Option<Box<Refund>>, Vec<i128>),
+}
+
+impl From<Booking> for EncodedBooking {
+    fn from(booking: Booking) -> Self {
+        let more = if booking.moves_revenue() {
+            let moved = booking.amounts.iter().map(|amount| amount.moved);
+            MoreFields::Moved(booking.refund, moved.collect())
+        } else {
+            (booking.refund).map_or(MoreFields::Nothing, MoreFields::Refund)
+        };
+        let amounts = booking.amounts.into_iter();
+        let amounts = amounts.map(|amount| (amount.promotion_id, amount.total));
+        EncodedBooking {
+            order_id: booking.order_id,
+            amounts: amounts.collect(),
+            more,
+            at: booking.at,
+        }
+    }
+}
+
+impl From<EncodedBooking> for Booking {
+    fn from(stored: EncodedBooking) -> Self {
+        let (refund, moved) = match stored.more {
+            MoreFields::Nothing => (None, Vec::new()),
+            MoreFields::Refund(refund) => (Some(refund), Vec::new()),
+            MoreFields::Moved(refund, moved) => (refund, moved),
+        };
+        let mut moved = moved.into_iter();
+        let amount = |(promotion_id, total)| Amount {
+            promotion_id,
+            total,
+            moved: moved.next().unwrap_or(0),
+        };
+        Booking {
+            order_id: stored.order_id,
+            amounts: stored.amounts.into_iter().map(amount).collect(),
+            refund,
+            at: stored.at,
+        }
+    }
 }
 
 /// The refund totals that an order stores.
@@ -51,6 +125,11 @@ impl RefundedAmount {
 }
 
 impl Booking {
+    /// Whether it moves an earlier payment between promotions.
+    pub(crate) fn moves_revenue(&self) -> bool {
+        self.amounts.iter().any(|amount| amount.moved != 0)
+    }
+
     /// The sub-order's refund totals before this booking. `None` if they do not change.
     pub(crate) fn refund_before(&self) -> Option<Refund> {
         let mut refund = self.refund.as_deref()?.clone();

@@ -56,8 +56,30 @@ impl Total {
     }
 }
 
-/// The payments and refunds that result when an order changes from `before` to `after`. `None`
-/// stands for an order that is not paid.
+/// Lets the released units of an exchange pay for its new units. Afterwards the buyer either pays
+/// or gets money back in each currency, but not both. A second call changes nothing.
+///
+/// The promotions take their turn in the order of their ids.
+pub(crate) fn offset_refunds(amounts: &mut [Amount]) {
+    let mut by_id: SmallVec<[usize; 2]> = (0..amounts.len()).collect();
+    by_id.sort_by_key(|position| &amounts[*position].promotion_id);
+    for &from in &by_id {
+        for &to in &by_id {
+            let released = amounts[from].total;
+            let taken = amounts[to].total;
+            if released.currency == taken.currency {
+                let cents = released.refunded.0.min(taken.paid.0);
+                amounts[from].total.refunded.0 -= cents;
+                amounts[from].moved -= cents.cast_signed();
+                amounts[to].total.paid.0 -= cents;
+                amounts[to].moved += cents.cast_signed();
+            }
+        }
+    }
+}
+
+/// The value that an order gains (`paid`) and loses (`refunded`) when it changes from `before` to
+/// `after`. `None` stands for an order that is not paid.
 pub(crate) fn amounts_between(
     before: Option<&Order>,
     after: Option<&Order>,
@@ -85,6 +107,7 @@ pub(crate) fn amounts_between(
             None => amounts.push(Amount {
                 promotion_id: promotion_id.clone(),
                 total,
+                moved: 0,
             }),
         }
     }

@@ -5,6 +5,9 @@
 //! computes the amounts from the whole order. It stores them in a [`Booking`], right after the
 //! record that changed the order.
 //!
+//! A *refund* is only what the buyer gets back. In an exchange, the payment for the released units
+//! *moves* to the promotions of the new units, and only the difference is paid or refunded.
+//!
 //! Invariant: only records introduced by [`crate::protocol::EXACT_MONEY`] change an amount. Every
 //! replica therefore has the same amounts. There are no amounts until the cluster has switched to
 //! that protocol.
@@ -18,7 +21,7 @@ mod revenue;
 use serde::{Deserialize, Serialize};
 
 pub use self::booking::{Amount, Booking, Refund, RefundedAmount};
-pub(crate) use self::lots::amounts_between;
+pub(crate) use self::lots::{amounts_between, offset_refunds};
 pub use self::revenue::{Coverage, Revenue, RevenueCounted, Total};
 
 /// The largest amount that is shown, in minor units. Databases and clients store 64-bit integers.

@@ -20,7 +20,8 @@ pub struct Revenue {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Total {
     pub currency: Currency,
-    /// All payments, including those that were refunded later.
+    /// All payments, including those that were refunded later. An exchange moves a payment to the
+    /// promotion of the new units.
     pub paid: Cents,
     /// All refunds.
     pub refunded: Cents,

@@ -59,6 +59,11 @@ impl OrderExtras {
         self.listing.is_some_and(|listing| listing.is_offer)
     }
 
+    /// See [`Listing::served_units`].
+    pub fn served_units(&self) -> Option<u32> {
+        self.listing?.served_units
+    }
+
     /// Whether an item of the order takes units from this promotion.
     pub fn is_pool(&self, id: &PromotionId) -> bool {
         self.pools.iter().any(|link| link.pool == *id)
@@ -66,7 +71,11 @@ impl OrderExtras {
 
     /// The size of these parts, counted in order items, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
-        self.pools.len() + self.keys.len().div_ceil(2) + self.additions.len() + self.abandoned.len()
+        self.pools.len()
+            + self.keys.len().div_ceil(2)
+            + self.additions.len()
+            + self.abandoned.len()
+            + usize::from(self.served_units().is_some())
     }
 }
 

@@ -20,7 +20,7 @@ use crate::limits::{
 };
 use crate::money::Revenue;
 use crate::protocol;
-use crate::waiting_list::{Draw, WaitingList};
+use crate::waiting_list::{Draw, Kept, WaitingList};
 
 /// Purchase limits per order, pin, IP address and key. `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -349,12 +349,21 @@ pub struct PromotionView {
     pub waiting: Since<14, u32>,
     /// The lowest remaining stock among its pools, if it has any. A purged pool counts as 0.
     pub pool_remaining: Since<14, u64>,
+    /// The units that are kept for waiting entries, if any are. Only reads report them, because the
+    /// lists are served after the commands of a batch.
+    pub kept: Since<16, Kept>,
 }
 
 impl PromotionView {
     /// The state at `now`. A promotion is sold out if one of its pools is.
     pub fn state(&self, now: UnixMs) -> PromotionState {
         self.promotion.state_with_pools(self.pool_remaining.0, now)
+    }
+
+    /// The remaining units that are not kept.
+    pub fn free_units(&self) -> u64 {
+        let kept = self.kept.0.as_ref().map_or(0, |kept| kept.units);
+        self.promotion.counters.remaining.saturating_sub(kept)
     }
 
     /// The lowest remaining stock among the promotion and its pools.

@@ -9,7 +9,7 @@ impl Shard {
     /// Applies a booking, or reverts it if `forward` is false.
     pub(super) fn book(&mut self, booking: &Booking, forward: bool) -> Result<(), ApplyError> {
         for amount in &booking.amounts {
-            let add = |revenue: &mut Revenue| revenue.add(amount.total, forward);
+            let add = |revenue: &mut Revenue| revenue.add(amount.revenue(), forward);
             self.change_revenue(&amount.promotion_id, add)?;
         }
         let refund = if forward {

@@ -15,17 +15,20 @@
 //! - If a promotion has no uncommitted change, its published version and remaining quantity are at
 //!   least as new as those that any client has seen.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use crossbeam::atomic::AtomicCell;
 
+use crate::codec::Since;
 use crate::command::{Code, Grab};
 use crate::ids::{PromotionId, UnixMs};
 use crate::keys::{KeyHash, RequestKey};
-use crate::promotion::{CloseReason, Counters, Promotion, Terms};
-use crate::shard::Shard;
+use crate::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
+use crate::protocol;
 use crate::shard::state::attempts::Attempts;
+use crate::shard::{DecisionContext, Shard};
+use crate::waiting_list::Kept;
 
 /// A promotion that any thread may read: its last committed state, and its live attempt counter.
 #[derive(Debug)]
@@ -49,9 +52,19 @@ pub(crate) struct SharedCounters {
     /// units. Any thread may read it. Only one thread at a time writes it: the actor during a job,
     /// or the sequencer's thread between jobs.
     uncommitted_changes: AtomicU32,
+    /// The committed units that are kept for waiting entries.
+    kept: RwLock<Option<Arc<Kept>>>,
+    /// The units in `kept`. Nearly all readers find 0 here, and so take no lock.
+    kept_units: AtomicU64,
 }
 
 impl SharedCounters {
+    fn set_kept(&self, kept: Option<Arc<Kept>>) {
+        let units = kept.as_ref().map_or(0, |kept| kept.units);
+        *self.kept.write().unwrap_or_else(PoisonError::into_inner) = kept;
+        self.kept_units.store(units, Ordering::Release);
+    }
+
     fn begin_change(&self) {
         let uncommitted_changes = self.uncommitted_changes.load(Ordering::Relaxed);
         self.uncommitted_changes
@@ -101,6 +114,11 @@ enum UpdateKind {
     /// published promotion, if any.
     Put(Option<Arc<PublishedPromotion>>),
     Remove,
+    /// The kept units have changed.
+    Kept {
+        before: Option<Arc<Kept>>,
+        after: Option<Arc<Kept>>,
+    },
 }
 
 /// How the caller must change its read view for a promotion.
@@ -121,6 +139,14 @@ impl ViewUpdate {
         }
     }
 
+    /// If the update changes the kept units: their promotion, and whether it keeps any afterwards.
+    pub fn kept_change(&self) -> Option<(&PromotionId, bool)> {
+        match &self.kind {
+            UpdateKind::Kept { after, .. } => Some((self.published.id(), after.is_some())),
+            _ => None,
+        }
+    }
+
     /// Publishes the update. `change_view` inserts a promotion into the read view or removes it.
     pub fn publish(self, change_view: impl FnOnce(&Arc<PublishedPromotion>, Visibility)) {
         match self.kind {
@@ -130,6 +156,7 @@ impl ViewUpdate {
             }
             UpdateKind::Put(_) => change_view(&self.published, Visibility::Begins),
             UpdateKind::Remove => change_view(&self.published, Visibility::Ends),
+            UpdateKind::Kept { after, .. } => self.published.shared.set_kept(after),
         }
         // Readers must see the new values before the count of uncommitted changes drops.
         if self.ends_change {
@@ -179,6 +206,31 @@ impl PublishedPromotion {
     pub fn waiting(&self) -> Option<u32> {
         let list = self.promotion.terms.waiting_list;
         list.map(|_| self.waiting.load(Ordering::Acquire))
+    }
+
+    /// The committed number of units that are kept for waiting entries.
+    pub fn kept_units(&self) -> u64 {
+        self.shared.kept_units.load(Ordering::Acquire)
+    }
+
+    /// The committed units that are kept for waiting entries, if any are.
+    pub fn kept(&self) -> Option<Kept> {
+        if self.kept_units() == 0 {
+            return None;
+        }
+        let kept = self.shared.kept.read();
+        (kept.unwrap_or_else(PoisonError::into_inner).as_deref()).cloned()
+    }
+
+    /// The view of the promotion, without its pools' stock.
+    pub fn view(&self, attempts: u64) -> PromotionView {
+        PromotionView {
+            promotion: self.promotion(),
+            attempts,
+            waiting: Since(self.waiting()),
+            pool_remaining: Since(None),
+            kept: Since(self.kept()),
+        }
     }
 
     /// Whether an unpublished change set changes the promotion's version or remaining units. Call
@@ -252,12 +304,41 @@ impl Shard {
         if update.ends_change {
             update.published.shared.end_change();
         }
-        let newest = &mut self.promotions.derived_mut(update.number).published;
+        let newest = self.promotions.derived_mut(update.number);
         match update.kind {
             UpdateKind::Counters(..) => {}
-            UpdateKind::Put(replaced) => *newest = replaced,
-            UpdateKind::Remove => *newest = Some(update.published),
+            UpdateKind::Put(replaced) => newest.published = replaced,
+            UpdateKind::Remove => newest.published = Some(update.published),
+            UpdateKind::Kept { before, .. } => newest.kept = before,
         }
+    }
+
+    /// The kept units of a promotion as of the last change set, even if that is not committed.
+    pub(crate) fn newest_kept(&self, number: u32) -> Option<&Kept> {
+        self.promotions.derived(number).kept.as_deref()
+    }
+
+    /// The view that a read returns.
+    pub(crate) fn view_with_kept(&self, number: u32, context: &DecisionContext) -> PromotionView {
+        let may_send = context.protocol_version >= protocol::STOCK_DETAILS;
+        PromotionView {
+            kept: Since(self.newest_kept(number).filter(|_| may_send).cloned()),
+            ..self.view_at(number, context)
+        }
+    }
+
+    /// The update that publishes new kept units. `None` if the promotion is not published.
+    pub(crate) fn kept_update(&mut self, number: u32, kept: Option<Kept>) -> Option<ViewUpdate> {
+        let newest = self.promotions.derived_mut(number);
+        let published = newest.published.clone()?;
+        let after = kept.map(Arc::new);
+        let before = std::mem::replace(&mut newest.kept, after.clone());
+        Some(ViewUpdate {
+            number,
+            published,
+            kind: UpdateKind::Kept { before, after },
+            ends_change: false,
+        })
     }
 
     /// Clears the list of changed promotions.
@@ -272,7 +353,10 @@ impl Shard {
         self.clear_dirty();
         let mut updates = Vec::with_capacity(self.promotions.len());
         for number in (0..).take(self.promotions.end()) {
-            self.promotions.derived_mut(number).published = None;
+            let newest = self.promotions.derived_mut(number);
+            newest.published = None;
+            newest.kept = None;
+            newest.shared.set_kept(None);
             self.update_view(number, false, &mut updates);
         }
         updates

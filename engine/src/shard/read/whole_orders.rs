@@ -28,6 +28,12 @@ impl ShardSet<'_> {
         Order::join(stored(first), others.map(stored))
     }
 
+    /// The current state of an order from an earlier response.
+    pub(crate) fn current_order(&self, earlier: &Order) -> Option<Order> {
+        let first = self.order_with(&earlier.order_id, earlier.first_promotion())?;
+        Some(self.order_response(first))
+    }
+
     /// The order with this first sub-order, prepared for a response.
     pub(crate) fn order_response(&self, first: SubOrderRef) -> Order {
         let position = || self.shard(first.shard_index).position_at(first.slot);

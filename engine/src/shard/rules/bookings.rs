@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::{OrderId, ShardIndex, UnixMs};
-use crate::money::{Amount, Booking, Refund, amounts_between};
+use crate::money::{Amount, Booking, Refund, amounts_between, offset_refunds};
 use crate::order::{Order, OrderLines, OrderState};
 use crate::pool::units_in;
 use crate::protocol;
@@ -47,7 +47,7 @@ impl ShardSet<'_> {
         let order = self.whole_order(first);
         let paid_at = order.confirmed_at();
         let is_returned = records.iter().any(|(_, record)| returns_order(record));
-        let amounts = match paid_at {
+        let mut amounts = match paid_at {
             None => amounts_between(None, Some(&order)),
             Some(_) if is_returned => amounts_between(Some(&order), None),
             Some(_) => amounts_between(Some(&order), Some(&changed(&order, records))),
@@ -62,6 +62,10 @@ impl ShardSet<'_> {
         };
         if context.protocol_version < protocol::EXACT_MONEY && !amounts.iter().any(is_counted) {
             return;
+        }
+        // A revenue that is not counted yet may lack the payment that would move away from it.
+        if context.protocol_version >= protocol::MOVED_REVENUE && amounts.iter().all(is_counted) {
+            offset_refunds(&mut amounts);
         }
         let mut booked: SmallVec<[ShardIndex; 2]> = SmallVec::new();
         for position in (0..records.len()).rev() {

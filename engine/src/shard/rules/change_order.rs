@@ -26,6 +26,16 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let first = self.find(&change.order_id, change.promotion_hint.as_ref())?;
+        self.decide_change_of(first, change, context)
+    }
+
+    /// Decides a change of the order whose first sub-order is `first`.
+    pub(super) fn decide_change_of(
+        &self,
+        first: SubOrderRef,
+        change: &OrderChange,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         let shard = self.shard(first.shard_index);
         let order = shard.orders.get(first.slot);
         let state = order.state();
@@ -200,7 +210,7 @@ impl ShardSet<'_> {
     }
 
     /// The record that withdraws returned units from sale.
-    fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, FlowRecord) {
+    pub(super) fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, FlowRecord) {
         let shard_index = self.shard_index_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
         let record = self

@@ -5,8 +5,8 @@ use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
 use crate::erasure::ErasureStep;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::ORDERS_MAX;
-use crate::order::OrderState;
 use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, Prices, SubOrderLink};
+use crate::order::{OrderExtras, OrderState};
 use crate::order::{items_of, listed_prices};
 use crate::pool::without_pools;
 use crate::promotion::{Channel, CloseReason, Promotion};
@@ -141,7 +141,10 @@ impl Shard {
             }
             Command::GetPromotion { promotion_id } => {
                 let number = self.known_promotion(promotion_id)?;
-                let answer = self.promotion_answer(number, false, context);
+                let answer = Answer::Promotion {
+                    view: Box::new(self.view_with_kept(number, context)),
+                    created: false,
+                };
                 Ok(PromotionDecision::Answer(answer))
             }
             Command::Grab(_)
@@ -347,7 +350,11 @@ impl Shard {
         }
         let (order, mut items) = (self.orders.get(slot), self.items_as_granted(slot));
         // If the order was reduced while it waited, report the reduced quantity as granted.
-        if order.listing().is_some_and(|listing| listing.is_shrunk) && order.line.quantity > 0 {
+        if let Some(units) = self.extras_at(slot).and_then(OrderExtras::served_units) {
+            items[0].quantity = units;
+        } else if order.listing().is_some_and(|listing| listing.is_shrunk)
+            && order.line.quantity > 0
+        {
             items[0].quantity = items[0].quantity.min(order.line.quantity);
         }
         Answer::Granted(Granted {

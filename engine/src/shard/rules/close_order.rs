@@ -10,6 +10,7 @@ use super::sub_orders::SubOrderRef;
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::order::{Item, Items, OrderState, ReturnReason};
+use crate::pool::{units_in, with_pools};
 use crate::record::{FlowRecord, ReturnedFrom};
 use crate::shard::{DecisionContext, Shard};
 
@@ -18,6 +19,16 @@ use crate::shard::{DecisionContext, Shard};
 pub(crate) enum Closing {
     Confirmed,
     Returned(ReturnReason),
+}
+
+/// The fields of a cancel that matter once its order is found.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cancel<'a> {
+    pub(crate) reason: ReturnReason,
+    pub(crate) refund: bool,
+    pub(crate) promotion_ids: &'a [PromotionId],
+    /// See [`CancelScope::Missing`](crate::command::CancelScope::Missing).
+    pub(crate) missing: Option<&'a [PromotionId]>,
 }
 
 impl Shard {
@@ -109,33 +120,58 @@ impl ShardSet<'_> {
 
     pub(crate) fn decide_cancel(
         &self,
-        sub_order: SubOrderRef,
-        reason: ReturnReason,
-        refund: bool,
-        promotion_ids: &[PromotionId],
+        first: SubOrderRef,
+        cancel: Cancel<'_>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let shard = self.shard(sub_order.shard_index);
-        let order = shard.orders.get(sub_order.slot);
+        let shard = self.shard(first.shard_index);
+        let order = shard.orders.get(first.slot);
         // A cancel returns the whole order, so it must not name only some of the promotions.
         let is_named =
-            |item: &Item| item.quantity == 0 || promotion_ids.contains(&item.promotion_id);
+            |item: &Item| item.quantity == 0 || cancel.promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
-            && !promotion_ids.is_empty()
-            && !shard.requested_items(sub_order.slot).iter().all(is_named)
+            && !cancel.promotion_ids.is_empty()
+            && !shard.requested_items(first.slot).iter().all(is_named)
         {
-            return Err(self.mismatch(sub_order));
+            return Err(self.mismatch(first));
         }
+        let withdraws = cancel.missing.is_some() && !order.tombstone();
         match order.state() {
-            OrderState::Confirmed { .. } if !refund => reject(Code::OrderConfirmed, None),
-            OrderState::Returned { .. } => Ok(self.answer(sub_order)),
-            _ => {
-                let returned = Closing::Returned(reason);
-                let records =
-                    self.close_sub_orders(&self.sub_orders_of(sub_order), returned, context.now);
-                Ok(self.with_bookings(sub_order, records, context))
+            OrderState::Confirmed { .. } if !cancel.refund => reject(Code::OrderConfirmed, None),
+            // This is no retry. The units are on sale again, and the caller must learn that.
+            OrderState::Returned { reason, .. } if withdraws && reason != cancel.reason => {
+                reject(Code::OrderReturned, None)
+            }
+            OrderState::Returned { .. } => Ok(self.answer(first)),
+            state => {
+                let returned = Closing::Returned(cancel.reason);
+                let mut records =
+                    self.close_sub_orders(&self.sub_orders_of(first), returned, context.now);
+                if let Some(missing) = cancel.missing {
+                    let lines = self.missing_lines(first, missing)?;
+                    let lines = lines.iter().filter(|_| state.holds_units());
+                    records.extend(lines.map(|line| self.withdrawal_record(line, context.now)));
+                }
+                Ok(self.with_bookings(first, records, context))
             }
         }
+    }
+
+    /// The units of the `missing` items, and the units that those take from their pools.
+    fn missing_lines(
+        &self,
+        first: SubOrderRef,
+        missing: &[PromotionId],
+    ) -> Result<Items, Rejection> {
+        let shard = self.shard(first.shard_index);
+        let mut items = shard.requested_items(first.slot);
+        if missing.iter().any(|id| units_in(&items, id) == 0) {
+            return Err(self.mismatch(first));
+        }
+        items.retain(|item| missing.is_empty() || missing.contains(&item.promotion_id));
+        let mut lines = with_pools(&items, shard.pool_links(first.slot));
+        lines.retain(|line| line.quantity > 0);
+        Ok(lines)
     }
 
     /// Cancels an order whose grab has not arrived. It stores a tombstone, which makes the late

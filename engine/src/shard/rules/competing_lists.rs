@@ -3,10 +3,11 @@
 //!
 //! Invariants:
 //! - Members that are sold out or stopped are not visited. Neither are the members of a queue whose
-//!   pools have no free units.
+//!   pools have no free units. If only some of those pools have none, only strict lists are.
 //! - An *ample* pool has enough units for all entries, so its stock limits none of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
 use super::shard_set::ShardSet;
 use super::waiting::{KeptUnits, ListRef, NextEntry};
@@ -19,7 +20,7 @@ use crate::waiting_list::Ticket;
 /// A position in a queue of candidates. Older candidates sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Candidate {
-    key: EntryKey,
+    pub(super) key: EntryKey,
     pub(crate) list: ListRef,
 }
 
@@ -33,7 +34,7 @@ impl Candidate {
 impl<'a> ShardSet<'a> {
     /// The lists of a pool's members, for each shard that has any. A command that calls this
     /// requires all those shards. See [`ShardSet::related_shards`].
-    fn member_lists(
+    pub(super) fn member_lists(
         &self,
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a PoolLists)> {
@@ -42,7 +43,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The queues of a pool, each with its shard and all its pools.
-    fn queues_of(
+    pub(super) fn queues_of(
         &self,
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a [PromotionId], &'a Queue)> {
@@ -52,21 +53,40 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The first candidate behind `after` that needs at most `free` units.
-    fn candidate_in(
+    /// The first candidate behind `after` that can use or keep free units of `pools`.
+    pub(super) fn candidate_in(
         &self,
-        shard_index: ShardIndex,
-        queue: &Queue,
+        (shard_index, pools, queue): (ShardIndex, &[PromotionId], &Queue),
         after: Option<EntryKey>,
-        free: u32,
+        kept: &KeptUnits,
+        now: Option<UnixMs>,
     ) -> Option<Candidate> {
+        let free = self.free_in_pools(pools, kept, now)?;
+        let has_units = |pool| self.free_in_pools(std::slice::from_ref(pool), kept, now) > Some(0);
+        if free == 0 && !pools.iter().any(has_units) {
+            return None;
+        }
         let (key, _) = queue.candidates.next_fit(after, free)?;
+        Some(self.candidate_at(shard_index, key))
+    }
+
+    fn candidate_at(&self, shard_index: ShardIndex, key: EntryKey) -> Candidate {
         let number = self.shard(shard_index).orders.get(key.slot).line.promotion;
         let list = ListRef {
             shard_index,
             number,
         };
-        Some(Candidate { key, list })
+        Candidate { key, list }
+    }
+
+    /// The members of a pool whose strict lists may keep units. Only their candidates need none.
+    pub(super) fn strict_members(&self, pool: &PromotionId) -> Vec<ListRef> {
+        let in_queue = |(shard_index, _, queue): (ShardIndex, &[PromotionId], &'a Queue)| {
+            let next = move |after| Some(queue.candidates.next_fit(after, 0)?.0);
+            let keys = successors(next(None), move |key| next(Some(*key)));
+            keys.map(move |key| self.candidate_at(shard_index, key).list)
+        };
+        self.queues_of(pool).flat_map(in_queue).collect()
     }
 
     /// The next candidate in the same queue for which the pools have enough free units.
@@ -79,8 +99,8 @@ impl<'a> ShardSet<'a> {
         let shard_index = after.list.shard_index;
         let pools = &queue_key(self.promotion_of(after.list)?);
         let lists = self.shard(shard_index).member_lists.of_pool(&pools[0])?;
-        let free = self.free_in_pools(pools, kept, now)?;
-        self.candidate_in(shard_index, lists.queues.get(pools)?, Some(after.key), free)
+        let queue = (shard_index, &pools[..], lists.queues.get(pools)?);
+        self.candidate_in(queue, Some(after.key), kept, Some(now))
     }
 
     /// An upper bound of [`ShardSet::claimed_by_members`] that visits no queue.
@@ -91,19 +111,27 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units of a pool that the entries of its members could use now. Together, members with
-    /// the same pools claim at most the units that are free in all of those pools.
+    /// the same pools claim at most the units that are free in all of those pools. But the heads of
+    /// strict lists keep this pool's units even if another pool has none.
     ///
     /// The claims ignore the members' own start and end times. So a member that has ended keeps its
     /// claim until it is closed, a moment later. A member also keeps it if the clock is set back.
-    pub(super) fn claimed_by_members(&self, pool: &PromotionId, now: UnixMs) -> u64 {
-        let mut claims: BTreeMap<&[PromotionId], u64> = BTreeMap::new();
+    pub(super) fn claimed_by_members(&self, pool: &PromotionId, now: Option<UnixMs>) -> u64 {
+        // By set of pools: the units that the lists could be served, and the units that they keep.
+        let mut claims: BTreeMap<&[PromotionId], (u64, u64)> = BTreeMap::new();
         for (_, pools, queue) in self.queues_of(pool) {
-            if let Some(free @ 1..) = self.free_in_pools(pools, &KeptUnits::new(), now) {
-                let claim = claims.entry(pools).or_default();
-                *claim = (*claim + queue.claim(free)).min(free.into());
+            if let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now) {
+                let total = if queue.has_strict_list() {
+                    self.total_in_pools(pools)
+                } else {
+                    0
+                };
+                let (served, kept) = claims.entry(pools).or_default();
+                *served = (*served + queue.claim(free, total)).min(free.into());
+                *kept += queue.kept(total);
             }
         }
-        claims.values().sum()
+        claims.values().map(|(served, kept)| served.max(kept)).sum()
     }
 
     /// The last ticket on the lists that compete for the units of a promotion or its pools.
@@ -221,20 +249,28 @@ impl<'a> ShardSet<'a> {
             let pools = pools.iter().filter_map(|id| self.list_of(id));
             pools.filter(may_block)
         };
+        let kept_before = self.included_shards().flat_map(|(shard_index, shard)| {
+            let strict = shard.dirty.iter().filter(|dirty| dirty.kept_max > 0);
+            strict.map(move |dirty| ListRef {
+                shard_index,
+                number: dirty.number,
+            })
+        });
+        let kept_before: BTreeSet<ListRef> = kept_before.collect();
         let mut to_visit = changed;
         while let Some(list) = to_visit.pop() {
             let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
                 continue;
             };
-            if !self.stays_sold_out(&promotion.terms.pools) {
+            // A list that has changed from strict to normal frees the units that it kept.
+            let may_keep = promotion.has_strict_list() || kept_before.contains(&list);
+            if may_keep || !self.stays_sold_out(&promotion.terms.pools) {
                 to_visit.extend(blocking_among(&promotion.terms.pools));
             }
-            let queues = self.queues_of(&promotion.id);
-            for (index, pools, queue) in queues.filter(|(_, pools, _)| !self.stays_sold_out(pools))
-            {
-                to_visit.extend(blocking_among(pools));
-                if let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now) {
-                    candidates.extend(self.candidate_in(index, queue, None, free));
+            for found @ (_, pools, queue) in self.queues_of(&promotion.id) {
+                if queue.has_strict_list() || !self.stays_sold_out(pools) {
+                    to_visit.extend(blocking_among(pools));
+                    candidates.extend(self.candidate_in(found, None, &KeptUnits::new(), Some(now)));
                 }
             }
         }
@@ -242,7 +278,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// Whether one of these pools has had no units during the whole batch. The lists that need it
-    /// then have no effect on their other pools.
+    /// then have no effect on their other pools, unless they are strict.
     fn stays_sold_out(&self, pools: &[PromotionId]) -> bool {
         pools.iter().filter_map(|id| self.list_of(id)).any(|pool| {
             let shard = self.shard(pool.shard_index);

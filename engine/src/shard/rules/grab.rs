@@ -12,7 +12,7 @@ use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, Grab, Rejection};
-use crate::ids::{ShardIndex, UnixMs};
+use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::{
@@ -36,7 +36,7 @@ struct Placement {
     keys: Vec<OrderKey>,
 }
 
-fn purchase_of<'a>(grab: &'a Grab, line: &Item, now: UnixMs) -> Purchase<'a> {
+pub(super) fn purchase_of<'a>(grab: &'a Grab, line: &Item, now: UnixMs) -> Purchase<'a> {
     Purchase {
         pin: &grab.pin,
         ip: grab.ip,
@@ -98,15 +98,22 @@ impl ShardSet<'_> {
         grab: &Grab,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
+        if grab.flags().is_cart_item
+            && let Some(first) = self.granted_order(&grab.order_id)
+        {
+            return self.decide_cart_item(first, grab, context);
+        }
         if let Some(SubOrderRef { shard_index, slot }) = self.check_order_id(grab)? {
             let answer = self.shard(shard_index).granted_answer(slot, true);
             return Ok(Decision::Answer(self.complete(answer)));
         }
+        grab.check_channel()?;
         let mut placement = Placement::default();
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
             let shard = self.shard(shard_index);
-            let number = shard.check_open(item, grab, context)?;
+            let number = (shard.check_open(item, grab, context))
+                .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
             let promotion = shard.promotion_at(number);
             if grab.waits() && promotion.terms.waiting_list.is_some() {
                 placement.list = Some(number);
@@ -138,6 +145,31 @@ impl ShardSet<'_> {
         let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, context);
         let record = (first_shard, FlowRecord::Granted(granted));
         Ok(Decision::Records(Records::from_buf([record])))
+    }
+
+    /// If the rejection is for a rate limit, adds whether the promotion is also sold out.
+    fn noting_sell_out(
+        &self,
+        mut rejection: Rejection,
+        grab: &Grab,
+        context: &DecisionContext,
+    ) -> Rejection {
+        if let (Code::RateLimited { .. }, Some(id)) = (rejection.code, &rejection.promotion_id)
+            && let Some(promotion) = self.shard_of(id).promotion(id)
+        {
+            let pools = self.pool_remaining(promotion).unwrap_or(u64::MAX);
+            let available = promotion.counters.remaining.min(pools);
+            rejection.note_sell_out(grab, &promotion.terms, available, context.protocol_version);
+        }
+        rejection
+    }
+
+    /// The order with this id, if it is the only one and its grab was granted at once.
+    fn granted_order(&self, order_id: &OrderId) -> Option<SubOrderRef> {
+        let mut orders = self.orders(order_id);
+        let first = orders.next().filter(|_| orders.next().is_none())?;
+        let order = self.shard(first.shard_index).orders.get(first.slot);
+        (!order.tombstone() && order.listing().is_none()).then_some(first)
     }
 
     /// Checks the purchase limits and the stock for an item or a pool.

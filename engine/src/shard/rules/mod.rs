@@ -3,6 +3,7 @@
 
 mod bookings;
 pub(super) mod caller_rate;
+mod cart_items;
 mod change_entry;
 pub(super) mod change_order;
 pub(super) mod checks;
@@ -13,6 +14,7 @@ mod erasure;
 mod exchange;
 pub(super) mod expiry;
 pub(super) mod grab;
+pub(super) mod kept_units;
 mod pools;
 pub(super) mod promotions;
 mod purchase_limits;

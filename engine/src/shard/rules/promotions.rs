@@ -238,7 +238,9 @@ impl Shard {
         let mut numbers: Vec<u32> = stages.iter().flat_map(first_of).collect();
         numbers.sort_by_key(|number| id_of(*number));
         let first = numbers.into_iter().take(limit);
-        let views: Vec<_> = first.map(|number| self.view_at(number, context)).collect();
+        let views: Vec<_> = first
+            .map(|number| self.view_with_kept(number, context))
+            .collect();
         match last.filter(|_| views.len() < limit).cloned() {
             Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
             None => Answer::Promotions(views),

@@ -10,7 +10,8 @@
 
 use super::pools::new_pools;
 use super::shard_set::ShardSet;
-use crate::command::Command;
+use crate::codec::Since;
+use crate::command::{CancelScope, Command};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::CartRole;
 use crate::shard::{Prefetcher, ShardMask};
@@ -43,6 +44,16 @@ impl<'a> ShardSet<'a> {
             // shards that they read depend on the order's lines.
             Command::ChangeOrder(change) if change.exchange.0.is_some() => all(),
             Command::ChangeOrder(change) if change.options().to_front => all(),
+            // It may add an empty line to the order, with the pools of that line.
+            Command::Cancel {
+                promotion_ids,
+                scope: Since(Some(CancelScope::CartItem)),
+                ..
+            } => {
+                let pools = |id| self.shards_of_pools(self.shard_index_of(id), id);
+                let pools = promotion_ids.iter().map(pools);
+                pools.fold(self.shards_of(promotion_ids), |all, pools| all | pools)
+            }
             Command::Cancel {
                 promotion_ids,
                 promotion_hint,

@@ -14,10 +14,11 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::checks::PromotionDecision;
+use super::close_order::Cancel;
 use super::pools::new_pools;
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
-use crate::command::{Answer, Basis, Code, Command, Rejection};
+use crate::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::listed_prices;
 use crate::order::{GrantedItem, GrantedItems};
@@ -98,9 +99,20 @@ impl<'a> ShardSet<'a> {
                 refund,
                 promotion_ids,
                 promotion_hint,
+                scope,
             } => match self.find(order_id, promotion_hint.as_ref()) {
-                Ok(sub_order) => {
-                    self.decide_cancel(sub_order, *reason, *refund, promotion_ids, context)
+                Ok(first) => {
+                    let cancel = Cancel {
+                        reason: *reason,
+                        refund: *refund,
+                        promotion_ids,
+                        missing: command.missing(),
+                    };
+                    if scope.0 == Some(CancelScope::CartItem) {
+                        self.decide_cart_rollback(first, cancel, context)
+                    } else {
+                        self.decide_cancel(first, cancel, context)
+                    }
                 }
                 Err(Rejection {
                     code: Code::OrderNotFound,

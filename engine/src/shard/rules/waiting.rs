@@ -2,7 +2,8 @@
 //!
 //! Entries are served at the end of a batch. If many units are released at once, serving takes
 //! several batches. Meanwhile the entries *claim* the free units, so that no grab can take them. A
-//! strict list claims the free units even if they are too few for its first entry.
+//! strict list claims the free units even if they are too few for its *head*. That is its first
+//! entry which does not exceed the total quantity of the promotion or of one of its pools.
 //!
 //! Invariants:
 //! - The lists claim at least as many units as they would get if they were served now.
@@ -19,9 +20,10 @@ use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
 use crate::promotion::{Promotion, PromotionState};
+use crate::protocol;
 use crate::record::{FlowRecord, OrderReplaced, PromotionChanged};
-use crate::shard::Shard;
 use crate::shard::state::waiting_lists::{Age, WaitingEntries};
+use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Ticket;
 
 const NOT_SERVED: Closing = Closing::Returned(ReturnReason::NotServed);
@@ -41,7 +43,10 @@ pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 pub(crate) struct NextEntry {
     pub(super) age: Age,
     pub(crate) list: ListRef,
-    slot: u32,
+    pub(super) slot: u32,
+    pub(super) units: u32,
+    /// Whether enough units are free. Only the head of a strict list may not fit.
+    pub(crate) fits: bool,
 }
 
 impl Promotion {
@@ -54,14 +59,23 @@ impl Promotion {
         self.terms.pools.iter().chain([&self.id])
     }
 
-    /// The remaining units that are not kept. `None` if the promotion grants no units now.
-    fn free_units(&self, kept: &KeptUnits, now: UnixMs) -> Option<u32> {
-        let is_selling = matches!(
-            self.state(now),
-            PromotionState::Active | PromotionState::SoldOut
-        ) && self.terms.pending_draw().is_none();
+    /// The remaining units that are not kept. `None` if the promotion grants no units now. Without
+    /// `now`, its start and end times are ignored.
+    pub(super) fn free_units(&self, kept: &KeptUnits, now: Option<UnixMs>) -> Option<u32> {
+        let is_open = now.map_or(self.closed.is_none() && !self.stopped, |now| {
+            matches!(
+                self.state(now),
+                PromotionState::Active | PromotionState::SoldOut
+            )
+        });
+        let is_selling = is_open && self.terms.pending_draw().is_none();
         let remaining = u32::try_from(self.counters.remaining).unwrap_or(u32::MAX);
         is_selling.then(|| remaining - kept.get(&self.id).unwrap_or(&0))
+    }
+
+    /// The largest entry that it could ever serve without more stock.
+    pub(crate) fn entry_units_max(&self) -> u32 {
+        u32::try_from(self.total_quantity()).unwrap_or(u32::MAX)
     }
 }
 
@@ -78,9 +92,10 @@ impl<'a> ShardSet<'a> {
         let promotion = shard.promotion_at(number);
         let mut remaining = promotion.counters.remaining;
         if remaining >= u64::from(units) && shard.waiting.depends_on(number) {
-            remaining -= self.claimed_by(shard, number, now);
+            remaining -= self.claimed_by(shard, number, Some(now));
             if remaining < u64::from(units) + self.claimed_by_members_max(&promotion.id) {
-                remaining = remaining.saturating_sub(self.claimed_by_members(&promotion.id, now));
+                remaining =
+                    remaining.saturating_sub(self.claimed_by_members(&promotion.id, Some(now)));
             }
         }
         if remaining < u64::from(units) {
@@ -90,7 +105,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units that the entries of a promotion's own list could use now.
-    fn claimed_by(&self, shard: &Shard, number: u32, now: UnixMs) -> u64 {
+    pub(super) fn claimed_by(&self, shard: &Shard, number: u32, now: Option<UnixMs>) -> u64 {
         shard.waiting.get(number).map_or(0, |entries| {
             let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
             entries.units.min(free.unwrap_or(0).into())
@@ -117,19 +132,40 @@ impl<'a> ShardSet<'a> {
         })
     }
 
-    /// The units that are available to a list now. `None` if the list is not on sale. Also `None`
-    /// if the list is not strict and every entry needs more units than are available.
-    fn free_for(
+    /// The units that are available to a list now. `None` if the list is not on sale, or has no
+    /// [next entry](ShardSet::next_entry).
+    pub(super) fn free_for(
         &self,
         promotion: &Promotion,
         entries: &WaitingEntries,
         kept: &KeptUnits,
-        now: UnixMs,
+        now: Option<UnixMs>,
     ) -> Option<u32> {
-        let list = promotion.terms.waiting_list?;
+        promotion.terms.waiting_list?;
         let own = promotion.free_units(kept, now)?;
         let free = own.min(self.free_in_pools(&promotion.terms.pools, kept, now)?);
-        (list.strict || entries.tree.has_fit(free)).then_some(free)
+        let units_max = self.next_units_max(promotion, free);
+        entries.tree.has_fit(units_max).then_some(free)
+    }
+
+    /// The most units that the next entry of a list may want, if `free` units are available.
+    pub(super) fn next_units_max(&self, promotion: &Promotion, free: u32) -> u32 {
+        if promotion.has_strict_list() {
+            let in_pools = self.total_in_pools(&promotion.terms.pools);
+            promotion.entry_units_max().min(in_pools)
+        } else {
+            free
+        }
+    }
+
+    /// The lowest total quantity among these pools.
+    pub(super) fn total_in_pools(&self, pools: &[PromotionId]) -> u32 {
+        let total = |id| {
+            self.shard_of(id)
+                .promotion(id)
+                .map_or(0, Promotion::entry_units_max)
+        };
+        pools.iter().map(total).min().unwrap_or(u32::MAX)
     }
 
     /// The lowest number of free units among these pools. `None` if one of them is not on sale.
@@ -137,7 +173,7 @@ impl<'a> ShardSet<'a> {
         &self,
         pools: &[PromotionId],
         kept: &KeptUnits,
-        now: UnixMs,
+        now: Option<UnixMs>,
     ) -> Option<u32> {
         pools.iter().try_fold(u32::MAX, |least, id| {
             Some(least.min(self.shard_of(id).promotion(id)?.free_units(kept, now)?))
@@ -145,9 +181,8 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The ticket for a grab that joins a waiting list. A *source* is the promotion or one of its
-    /// pools. The grab is rejected in three cases:
+    /// pools. The grab is rejected in two cases:
     ///
-    /// - The list is strict, and the grab exceeds the total stock of a source that is not sold out.
     /// - The pin already has an entry, and the limits of a source ignore waiting orders.
     /// - The list is full.
     pub(crate) fn next_ticket(
@@ -161,16 +196,6 @@ impl<'a> ShardSet<'a> {
         let pools = terms.pools.iter();
         let pools = pools.filter_map(|pool| self.shard_of(pool).promotion(pool));
         let mut sources = [promotion].into_iter().chain(pools);
-        let is_too_small = |Promotion { counters, .. }: &&Promotion| {
-            let offered = counters.original.saturating_add_signed(counters.added);
-            counters.remaining > 0 && offered < grab.items[0].quantity.into()
-        };
-        if promotion.has_strict_list()
-            && let Some(source) = sources.clone().find(is_too_small)
-        {
-            let remaining = source.counters.remaining;
-            return reject(Code::SoldOut { remaining }, Some(&source.id));
-        }
         if sources.any(|source| source.terms.limits.ignores_waiting)
             && let Some(usage) =
                 (shard.pins).entry(&shard.hasher, &shard.texts, number, grab.pin.as_bytes())
@@ -223,46 +248,58 @@ impl<'a> ShardSet<'a> {
         promotion.sources()
     }
 
-    /// A list's first entry for which enough units are free. For a strict list, this is the first
-    /// entry, even if too few units are free.
+    /// A list's first entry for which enough units are free. For a strict list, this is its head,
+    /// even if too few units are free.
     pub(crate) fn next_entry(
         &self,
         list: ListRef,
         kept: &KeptUnits,
         now: UnixMs,
     ) -> Option<NextEntry> {
-        let (entries, promotion) = (self.entries_on(list)?, self.promotion_of(list)?);
+        self.next_entry_at(list, kept, Some(now))
+    }
+
+    /// Like [`ShardSet::next_entry`]. Without `now`, start and end times are ignored.
+    pub(super) fn next_entry_at(
+        &self,
+        list: ListRef,
+        kept: &KeptUnits,
+        now: Option<UnixMs>,
+    ) -> Option<NextEntry> {
+        let entries = self.entries_on(list)?;
+        let promotion = self.promotion_of(list)?;
         let free = self.free_for(promotion, entries, kept, now)?;
-        let units_max = if promotion.has_strict_list() {
-            u32::MAX
-        } else {
-            free
-        };
-        let key = entries.tree.first_fit(units_max)?;
+        let units_max = self.next_units_max(promotion, free);
+        let (key, units) = entries.tree.next_fit(None, units_max)?;
         Some(NextEntry {
             age: Age::of(key, promotion),
             list,
             slot: key.slot,
+            units,
+            fits: units <= free,
         })
     }
 
-    /// If the first entry of a strict list needs more units than are free, returns the free units.
-    /// They are reserved for that entry.
-    pub(crate) fn units_to_keep(
-        &self,
-        entry: NextEntry,
-        kept: &KeptUnits,
-        now: UnixMs,
-    ) -> Option<u32> {
-        let (shard, number) = (self.shard(entry.list.shard_index), entry.list.number);
-        let promotion = Some(shard.promotion_at(number)).filter(|list| list.has_strict_list())?;
-        let free = self.free_for(promotion, shard.waiting.get(number)?, kept, now)?;
-        (free < shard.orders.get(entry.slot).line.quantity).then_some(free)
+    /// Keeps the free units of each source for an entry that does not fit, up to its quantity. An
+    /// entry that lacks the promotion's own units keeps fewer, because each order that returns such
+    /// a unit also returns a unit of every pool.
+    pub(crate) fn keep_units(&self, entry: NextEntry, kept: &mut KeptUnits) {
+        let free = |id: &PromotionId, kept: &KeptUnits| {
+            let source = self.shard_of(id).promotion(id);
+            source.and_then(|it| it.free_units(kept, None)).unwrap_or(0)
+        };
+        let promotion = (self.shard(entry.list.shard_index)).promotion_at(entry.list.number);
+        let wanted = entry.units.min(free(&promotion.id, kept));
+        for id in promotion.sources() {
+            let units = wanted.min(free(id, kept));
+            *kept.entry(id.clone()).or_default() += units;
+        }
     }
 
     /// The records that grant a waiting order its units, at current prices. If the grant would
     /// exceed a limit, the records close the order as `NotServed` instead.
-    pub(crate) fn serving_records(&self, entry: NextEntry, now: UnixMs) -> Records {
+    pub(crate) fn serving_records(&self, entry: NextEntry, context: &DecisionContext) -> Records {
+        let now = context.now;
         let (shard_index, slot) = (entry.list.shard_index, entry.slot);
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
         let is_over = |part: &SubOrderRef| {
@@ -278,7 +315,7 @@ impl<'a> ShardSet<'a> {
             .terms;
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
-        let units = self.shard(shard_index).orders.get(slot).line.quantity;
+        let units = entry.units;
         let is_shrunk = self.shard(shard_index).as_granted.get(slot).is_some();
         let grant = |item: &mut GrantedItem| {
             let promotion = self
@@ -315,6 +352,8 @@ impl<'a> ShardSet<'a> {
             {
                 (listing.served, listing.is_offer) = (true, offer_ms.is_some());
                 listing.is_shrunk = is_shrunk;
+                let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
+                listing.served_units = (is_shrunk && may_store).then_some(units);
             }
             let replaced = OrderReplaced {
                 before: Some(before),

@@ -56,6 +56,8 @@ pub(crate) struct PoolLists {
     pub(crate) last_tickets: BTreeSet<(Ticket, u32)>,
     /// The units that the lists would claim if their pools had unlimited stock.
     pub(crate) claim_max: u64,
+    /// The number of strict lists that have a candidate.
+    pub(crate) strict_count: u32,
     /// By [`queue_key`]. No queue is empty.
     pub(crate) queues: BTreeMap<Vec<PromotionId>, Queue>,
 }
@@ -65,14 +67,59 @@ pub(crate) struct PoolLists {
 pub(crate) struct Queue {
     /// Oldest first.
     pub(crate) candidates: EntryTree,
-    /// The units that the lists could use, by the fewest free units that a list needs.
-    claims: BTreeMap<u32, u64>,
+    /// The units that the normal lists could use, by the fewest free units that a list needs.
+    claims: Steps,
+    /// The units that the strict lists could use, by the total quantity that a list needs.
+    strict_claims: Steps,
+    /// The units that the heads of the strict lists keep, by the total quantity of the pools.
+    keeps: Steps,
 }
 
 impl Queue {
-    /// The units that the lists could use if the pools have `free` units. It may exceed `free`.
-    pub(crate) fn claim(&self, free: u32) -> u64 {
-        self.claims.range(..=free).map(|(_, units)| units).sum()
+    /// The units that the lists could use if the pools have `free` of `total` units. It may exceed
+    /// `free`.
+    pub(crate) fn claim(&self, free: u32, total: u32) -> u64 {
+        self.claims.at(free) + self.strict_claims.at(total)
+    }
+
+    /// The units that the strict lists keep in each pool, if the smallest pool has `total` units.
+    pub(crate) fn kept(&self, total: u32) -> u64 {
+        self.keeps.at(total)
+    }
+
+    pub(crate) fn has_strict_list(&self) -> bool {
+        !self.strict_claims.0.is_empty()
+    }
+
+    /// Adds the claims of a list, or subtracts them.
+    fn count(&mut self, list: &ListSummary, add: bool) {
+        let claims = if list.is_strict() {
+            &mut self.strict_claims
+        } else {
+            &mut self.claims
+        };
+        claims.count(list.units_min, list.claim_max, add);
+        for &(total, units) in &list.keeps {
+            self.keeps.count(total, units, add);
+        }
+    }
+}
+
+/// A step function: by how much the value grows at each threshold.
+#[derive(Debug, Clone, Default)]
+struct Steps(BTreeMap<u32, u64>);
+
+impl Steps {
+    fn at(&self, threshold: u32) -> u64 {
+        self.0.range(..=threshold).map(|(_, units)| units).sum()
+    }
+
+    fn count(&mut self, threshold: u32, units: u64, add: bool) {
+        let step = self.0.entry(threshold).or_default();
+        *step = if add { *step + units } else { *step - units };
+        if *step == 0 {
+            self.0.remove(&threshold);
+        }
     }
 }
 
@@ -89,8 +136,12 @@ struct ListSummary {
     first_entry: Option<(Age, EntryKey)>,
     last_ticket: (Ticket, u32),
     claim_max: u64,
-    /// Each candidate's key in its queue, and the free units that it needs. The last needs fewest.
+    /// The smallest quantity of any entry.
+    units_min: u32,
+    /// Each candidate's key in its queue, and the free units that it needs.
     candidates: Vec<(EntryKey, u32)>,
+    /// For a strict list with a candidate: its share of [`Queue::keeps`].
+    keeps: Vec<(u32, u64)>,
 }
 
 impl MemberLists {
@@ -110,12 +161,13 @@ impl PoolLists {
     fn add(&mut self, list: &ListSummary, pools: &[PromotionId]) {
         self.first_entries.extend(list.first_entry);
         self.last_tickets.insert(list.last_ticket);
-        let Some(&(_, needed)) = list.candidates.last() else {
+        if list.candidates.is_empty() {
             return;
-        };
+        }
         self.claim_max += list.claim_max;
         let queue = self.queues.entry(pools.to_vec()).or_default();
-        *queue.claims.entry(needed).or_default() += list.claim_max;
+        queue.count(list, true);
+        self.strict_count += u32::from(list.is_strict());
         for &(key, units) in &list.candidates {
             queue.candidates.insert(key, units);
         }
@@ -126,16 +178,13 @@ impl PoolLists {
             self.first_entries.remove(first);
         }
         self.last_tickets.remove(&list.last_ticket);
-        let Some(&(_, needed)) = list.candidates.last() else {
+        if list.candidates.is_empty() {
             return;
-        };
+        }
         self.claim_max -= list.claim_max;
         let queue = self.queues.get_mut(pools).expect("the list was added");
-        let claim = queue.claims.entry(needed).or_default();
-        *claim -= list.claim_max;
-        if *claim == 0 {
-            queue.claims.remove(&needed);
-        }
+        queue.count(list, false);
+        self.strict_count -= u32::from(list.is_strict());
         for (key, _) in &list.candidates {
             queue.candidates.remove(*key);
         }
@@ -156,35 +205,68 @@ impl ListSummary {
         } else {
             0
         };
+        let own = u32::try_from(stock).unwrap_or(u32::MAX);
+        let is_strict = member.has_strict_list();
+        let units_max = if is_strict && own > 0 {
+            member.entry_units_max()
+        } else {
+            own
+        };
+        let mut candidates = candidates(member, &entries.tree, units_max);
+        let mut keeps = Vec::new();
+        if is_strict {
+            keeps = keeps_of(&candidates, &entries.tree, own);
+            // The head keeps the units of one pool even if another pool has none.
+            candidates.truncate(1);
+            candidates.iter_mut().for_each(|(_, units)| *units = 0);
+        } else if let Some((_, units)) = candidates.last_mut() {
+            // The limit may have cut off smaller entries. The last candidate takes the smallest
+            // quantity, so that the list is still found.
+            *units = entries.tree.units_min();
+        }
         ListSummary {
             first_entry: entries.first_entry(member),
             last_ticket: (entries.last_ticket(), number),
             claim_max: entries.units.min(stock),
-            candidates: candidates(member, &entries.tree, stock.try_into().unwrap_or(u32::MAX)),
+            units_min: entries.tree.units_min(),
+            candidates,
+            keeps,
         }
+    }
+
+    fn is_strict(&self) -> bool {
+        !self.keeps.is_empty()
     }
 }
 
-/// The first entry that fits the member's own stock, then the first smaller entry, and so on.
-fn candidates(member: &Promotion, entries: &EntryTree, stock: u32) -> Vec<(EntryKey, u32)> {
-    let queued = |key: EntryKey, units| {
+/// The first entry of at most `units_max` units, then the first smaller entry, and so on.
+fn candidates(member: &Promotion, entries: &EntryTree, units_max: u32) -> Vec<(EntryKey, u32)> {
+    let queued = |(key, units): (EntryKey, u32)| {
         let rank = Age::of(key, member).queue_rank();
         (EntryKey { rank, ..key }, units)
     };
-    if member.has_strict_list() {
-        // The first entry keeps even a single free unit.
-        let first = entries.first_fit(u32::MAX).filter(|_| stock > 0);
-        return Vec::from_iter(first.map(|key| queued(key, 1)));
-    }
     let smaller = |(_, units): &(EntryKey, u32)| entries.next_fit(None, units.checked_sub(1)?);
-    let found = successors(entries.next_fit(None, stock), smaller).take(CANDIDATES_MAX);
-    let mut candidates: Vec<_> = found.map(|(key, units)| queued(key, units)).collect();
-    // The limit may have cut off smaller entries. The last candidate takes the smallest quantity,
-    // so that the list is still found.
-    if let Some((_, units)) = candidates.last_mut() {
-        *units = entries.units_min();
+    let found = successors(entries.next_fit(None, units_max), smaller);
+    found.take(CANDIDATES_MAX).map(queued).collect()
+}
+
+/// What a strict list with `own` remaining units keeps, as steps by the total quantity of its
+/// pools. Its head is the first of the `candidates` that does not exceed that quantity. The last
+/// candidate also stands for the smaller entries that the limit has cut off.
+fn keeps_of(candidates: &[(EntryKey, u32)], entries: &EntryTree, own: u32) -> Vec<(u32, u64)> {
+    let mut steps = Vec::new();
+    let mut below = 0;
+    for &(_, units) in candidates.iter().rev() {
+        let total = if steps.is_empty() {
+            entries.units_min()
+        } else {
+            units
+        };
+        let kept = units.min(own);
+        steps.push((total, u64::from(kept - below)));
+        below = kept;
     }
-    candidates
+    steps
 }
 
 impl Shard {

@@ -16,6 +16,7 @@ use super::chunk::ChunkedVec;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Promotion, PromotionState};
 use crate::shard::read::published::{PublishedPromotion, SharedCounters};
+use crate::waiting_list::Kept;
 
 #[cfg(test)]
 thread_local! {
@@ -92,6 +93,8 @@ pub(crate) struct Derived {
     pub(crate) shared: Arc<SharedCounters>,
     /// What readers will see once all updates from `take_dirty` are published.
     pub(crate) published: Option<Arc<PublishedPromotion>>,
+    /// The kept units that readers will see then.
+    pub(crate) kept: Option<Arc<Kept>>,
 }
 
 /// The promotions of one stage.

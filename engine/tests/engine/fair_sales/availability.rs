@@ -5,8 +5,8 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, GrabOptions};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::routing::shard_of;
-use qiang_engine::shard::{DecisionContext, ShardSet};
-use qiang_engine::{Command, PromotionId};
+use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
+use qiang_engine::{Answer, Command, PromotionId};
 
 use super::coverage::Coverage;
 use super::leader::Leader;
@@ -14,15 +14,38 @@ use super::steps::KEY_NAMES;
 use crate::support::grab;
 
 /// Compares the availability in the read view with the decisions on the grabs of a new buyer.
-pub fn check(leader: &Leader, id: &PromotionId, context: &DecisionContext, seen: &mut Coverage) {
+pub fn check(
+    [leader, restarted]: [&Leader; 2],
+    id: &PromotionId,
+    context: &DecisionContext,
+    seen: &mut Coverage,
+) {
     let published = &leader.published[id];
     let promotion = published.promotion();
-    let pool = |id| leader.published.get(id).map(|pool| pool.promotion());
+    let pool = |id| leader.published.get(id).map(|pool| pool.view(0));
     let pools: Vec<_> = promotion.terms.pools.iter().map(pool).collect();
     let waiting = published.waiting().unwrap_or(0);
-    let shown = Availability::of(&promotion, waiting, &pools, context.now);
+    let shown = Availability::of(&published.view(0), &pools, context.now);
+    let mut kept = pools
+        .iter()
+        .flatten()
+        .filter_map(|pool| pool.kept.0.as_ref());
+    seen.note_if(
+        kept.any(|kept| kept.promotion_id != *id),
+        "kept_by_another_list",
+    );
 
     let shards = ShardSet::new(leader.replica().shards());
+    let read = Command::GetPromotion {
+        promotion_id: id.clone(),
+    };
+    let read = shards.decide(shard_of(id).shard_index(), &read, context);
+    let Ok(Decision::Answer(Answer::Promotion { view, .. })) = read else {
+        panic!("{read:?}");
+    };
+    assert_eq!(view.kept.0, published.kept());
+    // A new leader computes the kept units from nothing.
+    assert_eq!(restarted.published[id].kept(), published.kept(), "{id}");
     let decide_on_each_channel = |wait| -> Vec<Option<Code>> {
         let decide = |channel| {
             let command = Command::Grab(Grab {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{Exchange, Grab, OrderChange, OrderFilter, OrderSearch};
+use qiang_engine::command::{CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{GrantedItem, Item, ReturnReason};
 use qiang_engine::{Command, OrderId, PromotionId, UnixMs};
@@ -42,13 +42,9 @@ impl Clients {
                 order_id: self.pick(*pick, model),
                 promotion_hint: None,
             },
-            Step::Cancel(pick, reason, refund) => Command::Cancel {
-                order_id: self.pick(*pick, model),
-                reason: *reason,
-                refund: *refund,
-                promotion_ids: Vec::new(),
-                promotion_hint: None,
-            },
+            Step::Cancel(pick, reason, refund) => {
+                cancel(self.pick(*pick, model), *reason, *refund, model)
+            }
             Step::Change(pick, change) => change_of(self.pick(*pick, model), change, model, now),
             Step::ChangeEntry(pick, keep, to_front) => {
                 entry_change(&self.pick(*pick, model), *keep, *to_front, model)
@@ -93,6 +89,21 @@ pub fn read(order_id: &OrderId) -> Command {
     Command::GetOrder {
         order_id: order_id.clone(),
         promotion_hint: None,
+    }
+}
+
+/// With the reason `stock`, the units are missing: all of them, or those of the order's first item.
+fn cancel(order_id: OrderId, reason: ReturnReason, refund: bool, model: &Model) -> Command {
+    let named =
+        items_of(&order_id, model).take(usize::from(order_id.as_bytes().last().unwrap() % 2));
+    let missing = CancelScope::Missing(named.map(|item| item.promotion_id.clone()).collect());
+    Command::Cancel {
+        order_id,
+        reason,
+        refund,
+        promotion_ids: Vec::new(),
+        promotion_hint: None,
+        scope: Since((reason == ReturnReason::Stock).then_some(missing)),
     }
 }
 

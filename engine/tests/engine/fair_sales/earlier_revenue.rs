@@ -145,6 +145,7 @@ fn cancel(order: &str) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

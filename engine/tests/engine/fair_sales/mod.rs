@@ -80,15 +80,31 @@ impl Scenario<'_> {
         let (committed, now) = (self.model.clone(), self.context.now);
         let mut expected = Vec::new();
         let mut commands = Vec::new();
+        let mut is_after_a_change = Vec::new();
         for step in steps {
             let command = self.clients.command(step, &self.model, now);
             self.check_early_refusal(&command, &committed);
             let must_wait = self.model.interrupts_dismissal(&command, &self.context);
             expected.push((!must_wait).then(|| self.expect(&command)));
             commands.push(command);
+            is_after_a_change.push(!self.model.updates.is_empty());
         }
         self.model.pass_time(now, 1 << DEADLINE_BUCKET_MS_LOG2);
         self.model.end_batch(now);
+        for ((expected, command), has_commit) in
+            (expected.iter_mut().zip(&commands)).zip(is_after_a_change)
+        {
+            // A change of an entry shows the order as its commit leaves it.
+            if let (Some(expected), Command::ChangeOrder(change)) = (expected, command)
+                && matches!(expected.last(), Some(Ok(Answer::Order(order))) if order.state.is_waiting())
+            {
+                expected.retain(|_| !has_commit);
+                expected.push(
+                    self.model
+                        .execute(&commands::read(&change.order_id), &self.context),
+                );
+            }
+        }
 
         let retention = Retention::of(retention_ms);
         let entry = self.parallel.propose(&commands, self.context, retention);
@@ -157,9 +173,14 @@ impl Scenario<'_> {
         let keys = (&self.parallel.known_keys, shard_of(id).shard_index());
         let published = self.parallel.published.get(id);
         let refuse = |published| early_refusal::refuse(published, grab, keys, &self.context);
-        let Some(refused) = published.map(|published| &**published).and_then(refuse) else {
+        let Some(mut refused) = published.map(|published| &**published).and_then(refuse) else {
             return;
         };
+        let view = committed.view(id, &self.context);
+        let (terms, protocol) = (&view.promotion.terms, self.context.protocol_version);
+        if !terms.pools.is_empty() {
+            (refused.rejection).note_sell_out(grab, terms, view.available(), protocol);
+        }
         self.coverage.note_refusal("early_", &refused.rejection);
         let mut model = committed.clone();
         let attempts = |model: &Model| model.view(id, &self.context).attempts;
@@ -190,6 +211,7 @@ impl Scenario<'_> {
         let (leader, context) = (&self.parallel, &self.context);
         let ids: Vec<_> = self.model.promotion_ids().cloned().collect();
         assert!(leader.published.keys().eq(&ids), "the read view");
+        let restarted = leader.restarted();
         let mut reads: Vec<Command> = self.model.orders.keys().map(commands::read).collect();
         for promotion_id in ids {
             let (view, published) = (
@@ -198,12 +220,7 @@ impl Scenario<'_> {
             );
             assert_eq!(published.promotion(), view.promotion, "the read view");
             assert_eq!(published.waiting(), view.waiting.0, "the read view");
-            // Availability does not see what is kept for the strict list of another promotion.
-            let lists = self.model.competitors(&promotion_id).into_iter();
-            let mut lists = lists.flat_map(|list| self.model.competitors(list));
-            if !lists.any(|list| *list != promotion_id && self.model.keeps_units(list)) {
-                availability::check(leader, &promotion_id, context, self.coverage);
-            }
+            availability::check([leader, &restarted], &promotion_id, context, self.coverage);
             reads.push(Command::GetPromotion { promotion_id });
         }
         let all = ShardSet::new(leader.replica().shards());
@@ -253,7 +270,7 @@ fn scenarios_cover_every_rule() {
         pool_Stopped exchange_SoldOut exchange_PinLimit exchange_KeyLimit \
         exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending \
         erased_with_extras unavailable_because_of_a_pool units_kept served_after_shrinking offered \
-        moved served_over_limit swapped_at_paid_price exchange_UnevenSwap";
+        moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
     for seed in 0..300 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();

@@ -46,6 +46,8 @@ fn comparable(mut outcome: Outcome) -> Outcome {
             basis: Basis::Order(order),
             ..
         }) => without_layout(order),
+        // `availability` compares the kept units with the decisions on grabs.
+        Ok(Answer::Promotion { view, .. }) => view.kept.0 = None,
         // The model has no log.
         Ok(Answer::Erased(ErasureStep::Complete { through })) => *through = 0,
         Ok(Answer::FoundOrders { orders, state, .. }) => {

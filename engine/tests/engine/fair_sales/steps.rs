@@ -298,7 +298,15 @@ fn swaps() -> impl Strategy<Value = Vec<Step>> {
 
 /// The strategies are boxed, because their nested value trees would overflow the stack.
 fn step() -> impl Strategy<Value = Step> {
-    let reason = select(&[ReturnReason::User, ReturnReason::User, ReturnReason::Stock][..]);
+    let reason = select(
+        &[
+            ReturnReason::User,
+            ReturnReason::User,
+            ReturnReason::User,
+            ReturnReason::Downstream,
+            ReturnReason::Stock,
+        ][..],
+    );
     prop_oneof![
         22 => grab_step(),
         3 => pick().prop_map(Step::Retry),

@@ -80,6 +80,7 @@ pub fn cancel(order: &str, reason: ReturnReason) -> Command {
         refund: true,
         promotion_ids: Vec::new(),
         promotion_hint: None,
+        scope: Since(None),
     }
 }
 

@@ -131,6 +131,7 @@ impl Model {
             let offer_ms = list.unwrap().payment_timeout_ms;
             (listing.served, listing.is_offer) = (true, offer_ms.is_some());
             listing.is_shrunk = order.as_granted.is_some();
+            listing.served_units = listing.is_shrunk.then_some(order.items[0].quantity);
             timeout_ms = offer_ms.unwrap_or(timeout_ms);
         }
         if let Some(requested) = &mut order.as_granted {
@@ -178,15 +179,9 @@ impl Model {
         if *pin != grab.pin || requested(&first) != requested(&new_order(grab, order.granted_at)) {
             return Err(self.mismatch(order));
         }
-        // An entry that shrank is never reported with more units than it has.
-        let held = u32::try_from(self.units_of(order, &first.items[0].promotion_id)).unwrap();
-        if order
-            .extras()
-            .listing
-            .is_some_and(|listing| listing.is_shrunk)
-            && held > 0
-        {
-            first.items[0].quantity = first.items[0].quantity.min(held);
+        // An entry that shrank is reported with the units that it was served.
+        if let Some(units) = order.extras().served_units() {
+            first.items[0].quantity = units;
         }
         match order.state {
             OrderState::Returned { .. } => refuse(Code::OrderReturned, None),

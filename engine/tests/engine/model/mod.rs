@@ -17,7 +17,8 @@ mod waiting_lists;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use qiang_engine::command::{Basis, Code, OrderFilter};
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Basis, CancelScope, Code, OrderFilter};
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::Total;
 use qiang_engine::order::{
@@ -83,6 +84,8 @@ pub struct OrderUpdate {
 
 #[derive(Debug, Clone, Default)]
 pub struct Model {
+    /// The protocol of the last command.
+    protocol: u16,
     sales: BTreeMap<PromotionId, Sale>,
     pub orders: BTreeMap<OrderId, SubOrder>,
     notes: BTreeMap<OrderId, Notes>,
@@ -125,6 +128,7 @@ impl Model {
     pub fn execute(&mut self, command: &Command, context: &DecisionContext) -> Outcome {
         let now = context.now;
         self.other_refusals.clear();
+        self.protocol = context.protocol_version;
         match command {
             Command::Grab(grab) => self.grab(grab, context),
             Command::Confirm { order_id, .. } => {
@@ -139,6 +143,13 @@ impl Model {
                 }
                 Ok(self.order_answer(order_id))
             }
+            Command::Cancel {
+                order_id,
+                reason,
+                refund,
+                scope: Since(Some(CancelScope::Missing(missing))),
+                ..
+            } => self.cancel_missing(order_id, *reason, *refund, missing, now),
             Command::Cancel {
                 order_id,
                 reason,
@@ -348,6 +359,30 @@ impl Model {
             }
         }
         self.orders.insert(order.order_id.clone(), order);
+    }
+
+    /// Cancels an order, and takes the units of the `missing` items off sale.
+    fn cancel_missing(
+        &mut self,
+        order_id: &OrderId,
+        reason: ReturnReason,
+        refund: bool,
+        missing: &[PromotionId],
+        now: UnixMs,
+    ) -> Outcome {
+        let order = self.known(order_id)?.clone();
+        if matches!(order.state, OrderState::Returned { reason: first, .. } if first != reason) {
+            return refuse(Code::OrderReturned, None);
+        }
+        let answer = self.cancel(order_id, reason, refund, &[], now)?;
+        let mut items = requested(&order);
+        items.retain(|id, _| holds_units(&order) && (missing.is_empty() || missing.contains(id)));
+        for (id, units) in self.with_pools(&items) {
+            let sale = self.sales.get_mut(&id).unwrap();
+            sale.added -= units.cast_signed();
+            sale.version += 1;
+        }
+        Ok(answer)
     }
 
     fn cancel(

@@ -1,9 +1,11 @@
 //! The model of money. It remembers the price of every paid unit. A unit that appears is paid, and
-//! one that disappears is refunded.
+//! one that disappears is refunded, except as far as the two offset each other.
 
-use qiang_engine::PromotionId;
-use qiang_engine::money::{Cents, RefundedAmount, Total};
+use std::collections::BTreeMap;
+
+use qiang_engine::money::{Cents, Currency, RefundedAmount, Total};
 use qiang_engine::order::{OrderState, SubOrder, UnitPrice};
+use qiang_engine::{PromotionId, protocol};
 
 use super::Model;
 
@@ -19,15 +21,33 @@ impl Model {
         let paid = self.paid_units(order);
         let notes = self.notes.get_mut(&order.order_id).unwrap();
         let mut released = std::mem::replace(&mut notes.paid, paid.clone());
+        let mut due = Sums::new();
         for unit in paid {
             match released.iter().position(|earlier| *earlier == unit) {
                 Some(kept) => drop(released.remove(kept)),
-                None => self.add_revenue(&unit, unit.1.cents, 0),
+                None => add_unit(&mut due, unit),
             }
         }
-        for unit in released {
-            self.add_revenue(&unit, 0, unit.1.cents);
-            add_refund(order, unit);
+        let mut owed = Sums::new();
+        released
+            .into_iter()
+            .for_each(|unit| add_unit(&mut owed, unit));
+        // What the new units cost in each currency, less the payments that have moved to them.
+        let mut open = BTreeMap::<Currency, u128>::new();
+        for ((id, currency), cents) in due {
+            self.add_revenue(&id, currency, cents, 0);
+            if self.protocol >= protocol::MOVED_REVENUE {
+                *open.entry(currency).or_default() += cents;
+            }
+        }
+        for ((id, currency), cents) in owed {
+            let open = open.entry(currency).or_default();
+            let moved = cents.min(*open);
+            *open -= moved;
+            self.add_revenue(&id, currency, moved.wrapping_neg(), cents - moved);
+            if cents > moved {
+                add_refund(order, id, currency, cents - moved);
+            }
         }
     }
 
@@ -48,24 +68,30 @@ impl Model {
         units
     }
 
-    fn add_revenue(&mut self, (id, price): &PaidUnit, paid: u64, refunded: u64) {
+    fn add_revenue(&mut self, id: &PromotionId, currency: Currency, paid: u128, refunded: u128) {
         self.sales.get_mut(id).unwrap().payments.push(Total {
-            currency: price.currency_code(),
-            paid: paid.into(),
-            refunded: refunded.into(),
+            currency,
+            paid: Cents(paid),
+            refunded: Cents(refunded),
         });
     }
 }
 
-fn add_refund(order: &mut SubOrder, (promotion_id, price): PaidUnit) {
-    let (refund, currency) = (order.refund.get_or_insert_default(), price.currency_code());
+type Sums = BTreeMap<(PromotionId, Currency), u128>;
+
+fn add_unit(sums: &mut Sums, (id, price): PaidUnit) {
+    *sums.entry((id, price.currency_code())).or_default() += u128::from(price.cents);
+}
+
+fn add_refund(order: &mut SubOrder, promotion_id: PromotionId, currency: Currency, cents: u128) {
+    let refund = order.refund.get_or_insert_default();
     let mut amounts = refund.amounts.iter_mut();
     match amounts.find(|known| known.promotion_id == promotion_id && known.currency == currency) {
-        Some(known) => known.cents.0 += u128::from(price.cents),
+        Some(known) => known.cents.0 += cents,
         None => refund.extend([RefundedAmount {
             promotion_id,
             currency,
-            cents: Cents::from(price.cents),
+            cents: Cents(cents),
         }]),
     }
 }

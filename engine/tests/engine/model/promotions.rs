@@ -279,6 +279,7 @@ impl Model {
             attempts: self.attempts(promotion_id, context),
             waiting: Since(sale.terms.waiting_list.map(|_| entries)),
             pool_remaining: Since(self.pool_remaining(promotion_id)),
+            kept: Since(None),
         }
     }
 

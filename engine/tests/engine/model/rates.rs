@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use qiang_engine::command::{Code, Grab};
+use qiang_engine::command::{Basis, Code, Grab};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Pin, PromotionId, Rejection, UnixMs};
 
+use super::Model;
 use super::limits::network_of;
-use super::{Model, refuse};
 
 /// The length of the shared window of a promotion without a rate limit.
 const WINDOW_MS_DEFAULT: u64 = 60_000;
@@ -75,7 +75,17 @@ impl Model {
                 (attempts >= *limit).then(|| start.0 + ms - context.now.0)
             });
             if let Some(retry_after_ms) = used_up.max() {
-                return refuse(Code::RateLimited { retry_after_ms }, Some(promotion_id));
+                let code = Code::RateLimited { retry_after_ms };
+                let joins = grab.waits() && sale.terms.waiting_list.is_some();
+                let is_sold_out = self.available(promotion_id) == 0 && !joins;
+                return Err(Rejection {
+                    basis: if is_sold_out {
+                        Basis::SoldOut
+                    } else {
+                        Basis::NoOrder
+                    },
+                    ..Rejection::new(code, Some(promotion_id.clone()))
+                });
             }
         }
         for (callers, ms, _) in of_caller.into_iter().chain(shared) {

@@ -32,13 +32,6 @@ impl Model {
     pub(super) fn join(&mut self, mut order: SubOrder, now: UnixMs) -> Result<(), Rejection> {
         let id = &order.items[0].promotion_id;
         let terms = &self.sales[id].terms;
-        for source in self.promotions_of(&order) {
-            let (sale, remaining) = (&self.sales[&source], self.remaining(&source));
-            let offered = sale.original.saturating_add_signed(sale.added);
-            if self.is_strict(id) && remaining > 0 && offered < size(&order) {
-                return refuse(Code::SoldOut { remaining }, Some(&source));
-            }
-        }
         let pin = |order: &SubOrder| order.buyer.as_ref().unwrap().pin.clone();
         let own = self
             .entries(id)
@@ -129,6 +122,27 @@ impl Model {
         })
     }
 
+    /// The first entry that fits `free` units. For a strict list, the first that could ever fit.
+    fn next_entry(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
+        let total = |id| {
+            self.sales[&id]
+                .original
+                .saturating_add_signed(self.sales[&id].added)
+        };
+        let totals = self
+            .then_pools(std::slice::from_ref(list))
+            .into_iter()
+            .map(total);
+        let most = if self.is_strict(list) {
+            totals.min()?
+        } else {
+            free
+        };
+        self.entries(list)
+            .into_iter()
+            .find(|entry| size(entry) <= most)
+    }
+
     /// Checks that these units remain, besides those that waiting entries are going to get at the
     /// end of the batch.
     pub(super) fn check_stock(
@@ -139,23 +153,27 @@ impl Model {
     ) -> Result<(), Rejection> {
         let mut remaining = self.remaining(id);
         let is_in_stock = remaining >= units;
-        let mut by_pools = BTreeMap::<_, u64>::new();
+        // By set of pools: the units that could be served, and those that strict lists keep.
+        let mut by_pools = BTreeMap::<_, (u64, u64)>::new();
         for list in self.sales.keys().filter(|_| is_in_stock) {
             if list == id && self.can_serve(list, now)
                 || self.pools_of(list).contains(id) && self.may_claim_pools(list, now)
             {
-                let (entries, available) = (self.entries(list), self.available(list));
-                if self.is_strict(list) || entries.iter().any(|entry| size(entry) <= available) {
-                    let wanted = entries.into_iter().map(size).sum();
-                    *by_pools
-                        .entry(self.pools_of(list).iter().cloned().collect::<BTreeSet<_>>())
-                        .or_default() += available.min(wanted);
+                let Some(next) = self.next_entry(list, self.available(list)) else {
+                    continue;
+                };
+                let pools = self.pools_of(list).iter().cloned();
+                let (served, kept) = by_pools.entry(pools.collect::<BTreeSet<_>>()).or_default();
+                let wanted = self.entries(list).into_iter().map(size).sum();
+                *served += self.available(list).min(wanted);
+                if self.is_strict(list) && list != id {
+                    *kept += size(next).min(self.remaining(list));
                 }
             }
         }
-        for (pools, claimed) in by_pools {
+        for (pools, (served, kept)) in by_pools {
             let stocks = pools.iter().map(|pool| self.remaining(pool));
-            remaining = remaining.saturating_sub(stocks.fold(claimed, u64::min));
+            remaining = remaining.saturating_sub(stocks.fold(served, u64::min).max(kept));
         }
         if remaining < units {
             return refuse(Code::SoldOut { remaining }, Some(id));
@@ -214,10 +232,7 @@ impl Model {
                 let free = sources.map(|id| self.remaining(&id) - kept.get(&id).unwrap_or(&0));
                 free.min().unwrap()
             };
-            let next = |list| {
-                let mut entries = self.entries(list).into_iter();
-                entries.find(|entry| self.is_strict(list) || size(entry) <= free(list))
-            };
+            let next = |list| self.next_entry(list, free(list));
             let lists = self.sales.keys();
             let lists = lists.filter(|list| self.can_serve(list, now) && !blocked.contains(*list));
             let oldest = lists.filter_map(next).min_by_key(|entry| self.age(entry));
@@ -227,8 +242,11 @@ impl Model {
             let list = entry.items[0].promotion_id.clone();
             let free = free(&list);
             if free < size(&entry) {
+                let wanted = size(&entry).min(self.remaining(&list));
                 for id in self.promotions_of(&entry) {
-                    *kept.entry(id).or_default() += free;
+                    let remaining = self.remaining(&id);
+                    let kept = kept.entry(id).or_default();
+                    *kept = remaining.min(*kept + wanted);
                 }
                 blocked.insert(list);
             } else if self.is_over_limit(&entry, now) {
@@ -259,11 +277,6 @@ impl Model {
         is_closed(list)
             || self.pools_of(list).iter().any(is_closed)
             || self.sales[list].terms.waiting_list.is_none()
-    }
-
-    /// Whether a strict list has entries.
-    pub fn keeps_units(&self, list: &PromotionId) -> bool {
-        self.is_strict(list) && !self.entries(list).is_empty()
     }
 
     /// Whether an entry exceeds a limit that has not counted it.

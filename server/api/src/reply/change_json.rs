@@ -2,7 +2,7 @@
 //!
 //! Invariant: all order events of one type have the same fields. A value that the log does not
 //! contain is written as `null`. The exceptions are the fields about money, waiting lists, pools,
-//! keys and exchanges, which are omitted if unused.
+//! keys, exchanges and missing stock, which are omitted if unused.
 
 use std::net::IpAddr;
 
@@ -65,6 +65,8 @@ enum ChangeBodyJson<'a> {
         #[serde(flatten)]
         facts: OrderFactsJson<'a>,
         items: EventItemsJson<'a>,
+        #[serde(skip_serializing_if = "<[PromotionId]>::is_empty")]
+        missing: &'a [PromotionId],
         #[serde(skip_serializing_if = "Vec::is_empty")]
         amounts: Vec<AmountJson<'a>>,
         #[serde(flatten)]
@@ -154,6 +156,7 @@ pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mu
             pin: order.pin.as_ref(),
             facts: facts_of(&order.kind),
             items: EventItemsJson(order),
+            missing: &order.missing,
             amounts: AmountJson::list(&order.amounts),
             extras: order
                 .extras

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::Text;
 use super::cursor::Cursor;
+use super::flow_kind::FlowKind;
 use super::money_json::FlowMoneyJson;
 use super::order_flows::{ExchangedJson, PlacedJson};
 use super::promotion_view::{CreatedTermsJson, TermsJson};
@@ -37,7 +38,7 @@ struct FlowLine<'a> {
     index: u64,
     at: Time,
     #[serde(rename = "type")]
-    kind: &'static str,
+    kind: FlowKind,
     #[serde(flatten)]
     body: FlowBody<'a>,
     #[serde(flatten)]
@@ -225,12 +226,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         shard: flow.shard.0,
         index: flow.index,
         at: Time(flow.record.at()),
-        // The API has no flow type for reopening a promotion. A reopening is shown as a promotion
-        // change that lists all terms.
-        kind: match &flow.record {
-            FlowRecord::PromotionReopened { .. } => "promotion_changed",
-            record => record.type_name(),
-        },
+        kind: FlowKind::of(&flow.record),
         body: body_of(&flow.record, served.as_ref()),
         money: FlowMoneyJson::of(&flow.record, flow.booking.0.as_deref()),
     };

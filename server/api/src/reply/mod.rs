@@ -12,6 +12,7 @@ pub mod change_json;
 pub mod checks_view;
 pub mod cluster_view;
 pub mod cursor;
+pub mod flow_kind;
 pub mod flow_lines;
 pub mod json_writer;
 pub mod money_json;

@@ -3,7 +3,7 @@
 //! Invariant: every amount is in minor units, names its currency, and fits a signed 64-bit integer.
 
 use qiang_engine::FlowRecord;
-use qiang_engine::money::{Amount, Booking, RefundedAmount, Revenue, Total};
+use qiang_engine::money::{Amount, Booking, Cents, RefundedAmount, Revenue, Total};
 use qiang_engine::promotion::Promotion;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,17 @@ pub struct AmountJson<'a> {
     pub promotion_id: Text<'a>,
     #[serde(flatten)]
     pub total: TotalJson<'a>,
+    /// The earlier payment that an exchange moves to this promotion, or away from it if negative.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub moved_cents: i64,
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_zero(cents: &i64) -> bool {
+    *cents == 0
 }
 
 /// The total refund of one order, for one promotion and currency.
@@ -51,7 +62,7 @@ pub(super) struct FlowMoneyJson<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refunds: Vec<RefundJson<'a>>,
     /// The promotion's total revenue as of this flow. To keep the total current, a consumer adds
-    /// the `amounts` of later flows.
+    /// the `amounts` of later flows. Their `moved_cents` count as `paid_cents`.
     #[serde(flatten)]
     revenue: Option<RevenueJson<'a>>,
 }
@@ -88,11 +99,16 @@ impl<'a> TotalJson<'a> {
 
 impl<'a> AmountJson<'a> {
     pub fn list(amounts: &'a [Amount]) -> Vec<Self> {
-        let json = |amount: &'a Amount| AmountJson {
+        amounts.iter().map(Self::of).collect()
+    }
+
+    pub fn of(amount: &'a Amount) -> Self {
+        let moved = Cents(amount.moved.unsigned_abs()).shown().cast_signed();
+        AmountJson {
             promotion_id: amount.promotion_id.as_str().into(),
             total: TotalJson::of(&amount.total),
-        };
-        amounts.iter().map(json).collect()
+            moved_cents: if amount.moved < 0 { -moved } else { moved },
+        }
     }
 }
 

@@ -40,6 +40,8 @@ struct ListEntryJson {
     joined_at: Time,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     shrunk: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    served_quantity: Option<u32>,
 }
 
 impl ListEntryJson {
@@ -52,6 +54,7 @@ impl ListEntryJson {
             ticket: ticket_json(ticket),
             joined_at: Time(joined_at),
             shrunk: extras.listing?.is_shrunk,
+            served_quantity: extras.served_units(),
         })
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use qiang_engine::availability::Availability;
 use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
-use qiang_engine::waiting_list::{Draw, WaitingList};
+use qiang_engine::waiting_list::{Draw, Kept, WaitingList};
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -236,6 +236,8 @@ pub struct PromotionJson<'a> {
     pub available: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept: Option<Cow<'a, Kept>>,
     pub held: u64,
     pub attempts: u64,
     pub granted: u64,
@@ -268,6 +270,7 @@ impl<'a> PromotionJson<'a> {
             remaining: counters.remaining,
             available: view.available(),
             waiting: view.waiting.0,
+            kept: view.kept.0.as_ref().map(Cow::Borrowed),
             held: counters.held,
             attempts: view.attempts,
             granted: counters.granted,
@@ -374,6 +377,7 @@ mod tests {
             attempts: 7,
             waiting: Since(None),
             pool_remaining: Since(None),
+            kept: Since(None),
         }
     }
 

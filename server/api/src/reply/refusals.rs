@@ -2,6 +2,7 @@
 
 use qiang_engine::command::{Basis, Code};
 use qiang_engine::limits::{ITEMS_MAX, ORDER_LINES_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use qiang_engine::promotion::Channel;
 use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::Problem;
@@ -33,6 +34,8 @@ impl From<Rejection> for Problem {
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
         let problem = match &basis {
             Basis::Key(key) => of_key(code, name, key),
+            Basis::UnknownChannel(channel) => return unknown_channel(channel),
+            Basis::SoldOut => sold_out_and_rate_limited(name),
             _ => of_code(code, name),
         };
         let problem = match code {
@@ -43,7 +46,8 @@ impl From<Rejection> for Problem {
             _ => problem,
         };
         let problem = match basis {
-            Basis::NoOrder => problem,
+            Basis::NoOrder | Basis::UnknownChannel(_) => problem,
+            Basis::SoldOut => problem.with_member("sold_out", &true),
             Basis::Order(order) => problem.with_order(order),
             Basis::Holders(order_ids) => problem.with_holders(order_ids),
             Basis::Key(key) => problem.with_key(key),
@@ -58,6 +62,21 @@ fn detail_about(promotion: &str, what: &str) -> String {
         "" => what.to_owned(),
         _ => ["promotion ", promotion, ": ", what].concat(),
     }
+}
+
+fn unknown_channel(channel: &Channel) -> Problem {
+    let what = format!(
+        "{:?} is not one of {} or a declared channel: declare further channels in `channels` of the cluster's configuration",
+        channel.as_str(),
+        Channel::ALL.each_ref().map(Channel::as_str).join(", ")
+    );
+    Problem::invalid("channel", &what)
+}
+
+fn sold_out_and_rate_limited(promotion: &str) -> Problem {
+    let what = "the rate limit is reached, and it is also sold out: do not retry";
+    let detail = detail_about(promotion, what);
+    Problem::new(429, "rate_limited", "Rate limit exceeded", detail)
 }
 
 /// Builds the problem for a key that is missing or has reached its limit.

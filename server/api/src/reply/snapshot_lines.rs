@@ -76,6 +76,8 @@ pub struct SnapshotOrderJson<'a> {
     pub served: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shrunk: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub served_quantity: Option<u32>,
     /// When the order joined its waiting list. Set only if the order was never served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joined_at: Option<Time>,
@@ -178,6 +180,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         draw_entry: extras.listing.map(|listing| listing.in_draw),
         served: extras.listing.map(|listing| listing.served),
         shrunk: (extras.listing).and_then(|listing| listing.is_shrunk.then_some(true)),
+        served_quantity: extras.served_units(),
         joined_at: (buyer.is_some() && !was_granted).then_some(Time(order.granted_at)),
         ticket: match order.state {
             OrderState::Waiting { ticket } => Some(ticket_json(ticket)),

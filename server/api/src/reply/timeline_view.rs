@@ -35,6 +35,8 @@ pub struct Counts<T> {
     pub cancelled: T,
     pub refunded: T,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub exchanged: Option<T>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<T>,
     pub refused: BTreeMap<String, T>,
 }

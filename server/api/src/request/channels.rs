@@ -1,7 +1,8 @@
 //! Parses the names of sales channels.
 //!
 //! Invariant: every channel that reaches the engine is either built in, or declared in this node's
-//! copy of the cluster configuration.
+//! copy of the cluster configuration. The exception is a grab that is flagged as having an unknown
+//! channel.
 
 use std::fmt;
 
@@ -17,6 +18,11 @@ use crate::Problem;
 /// a built-in channel.
 pub trait DeclaredChannels {
     fn declared_channels(&self) -> Vec<Channel>;
+
+    /// Whether a grab on any other channel goes to the engine, which accepts it only as a retry.
+    fn recognises_retries(&self) -> bool {
+        false
+    }
 }
 
 impl DeclaredChannels for Vec<Channel> {

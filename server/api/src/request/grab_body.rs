@@ -10,7 +10,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, GrabOptions, sum_items};
+use qiang_engine::command::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -103,7 +103,15 @@ pub fn parse_grab(body: &[u8], declared: &dyn DeclaredChannels) -> Result<Grab, 
 }
 
 fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Problem> {
-    check_channel("channel", &body.channel.0, declared)?;
+    // The channel may have been declared when the grab was first sent.
+    let flags = match check_channel("channel", &body.channel.0, declared) {
+        Ok(()) => None,
+        Err(_) if declared.recognises_retries() => Some(GrabFlags {
+            has_unknown_channel: true,
+            ..GrabFlags::default()
+        }),
+        Err(problem) => return Err(problem),
+    };
     check_in_path("order_id", body.order_id.as_str())?;
     let mut items = body.items.0;
     if items.len() > 1 {
@@ -134,6 +142,7 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         items,
         caller_limits: CallerLimits::default(),
         options: Since(options),
+        flags: Since(flags),
     })
 }
 

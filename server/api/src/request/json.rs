@@ -9,6 +9,7 @@ use std::marker::PhantomData;
 use qiang_engine::UnixMs;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
+use serde_json::Value;
 use serde_json::error::Category;
 
 use crate::Problem;
@@ -107,6 +108,30 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
         }
         deserializer.deserialize_map(ObjectVisitor(PhantomData))
     }
+}
+
+/// Rewrites numbers such as `5.0` as integers, for a type whose fields are plain integers. All
+/// other bytes stay the same, even if they are not valid JSON.
+pub fn with_plain_integers(json: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(json.len());
+    let mut rest = json;
+    while !rest.is_empty() {
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<Value>();
+        let is_scalar = matches!(rest[0], b'"' | b'-' | b'0'..=b'9');
+        let value = is_scalar.then(|| values.next()?.ok());
+        let length = match &value {
+            None => 1,
+            Some(Some(_)) => values.byte_offset(),
+            Some(None) => rest.len(),
+        };
+        let float = value.flatten().filter(Value::is_f64);
+        match float.and_then(|float| float_to_integer(float.as_f64()?)) {
+            Some(whole) => plain.extend(whole.to_string().bytes()),
+            None => plain.extend(&rest[..length]),
+        }
+        rest = &rest[length..];
+    }
+    plain
 }
 
 /// Converts a float that has no fractional part to an integer. As in JSON Schema, `5.0` counts as

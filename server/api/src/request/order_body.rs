@@ -21,6 +21,10 @@ struct CancelBody {
     refund: bool,
     #[serde(default, deserialize_with = "present")]
     promotion_ids: Option<List<PromotionId, 0, ITEMS_MAX>>,
+    #[serde(default, deserialize_with = "present")]
+    restock: Option<bool>,
+    #[serde(default, deserialize_with = "present")]
+    missing: Option<List<PromotionId, 1, ITEMS_MAX>>,
 }
 
 /// A [`CancelBody`] with its order id. The fields are repeated here, because serde cannot reject
@@ -36,6 +40,10 @@ struct BatchCancelBody {
     refund: bool,
     #[serde(default, deserialize_with = "present")]
     promotion_ids: Option<List<PromotionId, 0, ITEMS_MAX>>,
+    #[serde(default, deserialize_with = "present")]
+    restock: Option<bool>,
+    #[serde(default, deserialize_with = "present")]
+    missing: Option<List<PromotionId, 1, ITEMS_MAX>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -47,14 +55,28 @@ struct BatchConfirmBody {
 }
 
 impl CancelBody {
-    fn for_order(self, order_id: OrderId, promotion_id: Option<PromotionId>) -> CancelOrder {
-        CancelOrder {
+    fn for_order(
+        self,
+        order_id: OrderId,
+        promotion_id: Option<PromotionId>,
+    ) -> Result<CancelOrder, Problem> {
+        let missing = match (self.restock, self.missing) {
+            (Some(true), Some(_)) => {
+                let what = "must be false or absent, because missing units are not restocked";
+                return Err(Problem::invalid("restock", what));
+            }
+            (_, Some(missing)) => Some(missing.0),
+            (Some(false), None) => Some(Vec::new()),
+            (_, None) => None,
+        };
+        Ok(CancelOrder {
             order_id,
             reason: self.reason.0,
             refund: self.refund,
             promotion_ids: self.promotion_ids.map(|ids| ids.0).unwrap_or_default(),
             promotion_id,
-        }
+            missing,
+        })
     }
 }
 
@@ -97,7 +119,7 @@ pub fn parse_cancel(
     body: &[u8],
 ) -> Result<CancelOrder, Problem> {
     let Object(body) = parse::<Object<CancelBody>>(body)?;
-    Ok(body.for_order(order_id, promotion_id))
+    body.for_order(order_id, promotion_id)
 }
 
 pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<BatchRequest, Problem> {
@@ -106,8 +128,10 @@ pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<BatchRequest, Problem> {
         reason: body.reason,
         refund: body.refund,
         promotion_ids: body.promotion_ids,
+        restock: body.restock,
+        missing: body.missing,
     };
-    let cancel = cancel.for_order(body.order_id, body.promotion_id);
+    let cancel = cancel.for_order(body.order_id, body.promotion_id)?;
     Ok(BatchRequest::Cancel(cancel))
 }
 

@@ -100,7 +100,8 @@ pub fn parse_order_change(
         promotion_hint,
         items,
         reason: ReturnReason::User,
-        refund: body.refund,
+        // A swap releases paid units, but the engine ensures that it refunds nothing.
+        refund: body.refund || body.keep_price,
         restock: body.restock.unwrap_or(true),
         pay_by: body.pay_by.map(|time| time.0),
         pin: body.pin,

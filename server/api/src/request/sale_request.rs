@@ -1,6 +1,7 @@
 //! The requests of a sale, in the protocol-independent form that the node executes.
 
-use qiang_engine::command::Grab;
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CancelScope, Grab};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::{Command, OrderId, PromotionId};
 
@@ -64,6 +65,8 @@ pub struct CancelOrder {
     /// One of the order's promotions. It is needed only for data from older versions, in which
     /// several orders can have the same id.
     pub promotion_id: Option<PromotionId>,
+    /// The items whose units are taken off sale. An empty list means all items.
+    pub missing: Option<Vec<PromotionId>>,
 }
 
 impl CancelOrder {
@@ -75,6 +78,7 @@ impl CancelOrder {
             refund: self.refund,
             promotion_ids: self.promotion_ids,
             promotion_hint: self.promotion_id,
+            scope: Since(self.missing.map(CancelScope::Missing)),
         }
     }
 }

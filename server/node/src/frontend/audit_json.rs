@@ -27,7 +27,9 @@ use crate::service::audit::{AuditCursor, TrailChange};
 pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -> AuditEntryJson {
     let (subject, [old, new]) = match &entry.change {
         TrailChange::Sales(AuditedChange::Promotion(promotion)) => of_promotion(promotion),
-        TrailChange::Sales(AuditedChange::Order(order)) => of_order(order),
+        TrailChange::Sales(AuditedChange::Order(order) | AuditedChange::Exchange { order, .. }) => {
+            of_order(order)
+        }
         TrailChange::Sales(AuditedChange::Entry(entry)) => of_entry(entry),
         TrailChange::Sales(AuditedChange::CallOff(progress)) => of_call_off(progress),
         TrailChange::Sales(AuditedChange::Erasure {

@@ -22,7 +22,7 @@ use super::ServerContext;
 use super::authorization::authorize_refund;
 use super::grabs::redact;
 use crate::auth::ClientIdentity;
-use crate::service::audit_if_refund;
+use crate::service::audit_cancel;
 
 /// Whether an HTTP request is a sale request.
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
@@ -61,7 +61,7 @@ pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
 ///
 /// # Errors
 /// 400 for an invalid field or parameter, which the error names; 403 for a refund without the
-/// permission; 503 for a grab that the cluster does not support yet.
+/// permission; 503 for a request that the cluster does not support yet.
 pub(crate) fn parse(
     context: &ServerContext,
     identity: &ClientIdentity,
@@ -88,7 +88,9 @@ pub(crate) fn parse(
             let (order_id, promotion_id) = parse_order_target(id, query)?;
             let cancel = parse_cancel(order_id, promotion_id, body)?;
             authorize_refund(identity, cancel.refund)?;
-            audit_if_refund(cancel.into_command(), identity.name())
+            let cancel = cancel.into_command();
+            context.check_protocol(&cancel)?;
+            audit_cancel(cancel, identity.name())
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;

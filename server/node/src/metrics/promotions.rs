@@ -1,6 +1,6 @@
 //! Metrics of the busiest promotions.
 //!
-//! Invariant: a scrape includes at most fifty promotions, however many exist.
+//! Invariant: each metric includes at most fifty promotions, however many exist.
 
 use std::fmt;
 
@@ -9,6 +9,10 @@ use qiang_engine::promotion::{CloseReason, Counters};
 use super::page::Page;
 use crate::service::Service;
 use crate::timeline::Timeline;
+
+/// The most promotions whose kept units are shown. These need not be busy: a sale whose units are
+/// all kept may have no grabs.
+const KEEPING_MAX: usize = 50;
 
 pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>) -> fmt::Result {
     let busiest = timeline.busiest();
@@ -43,6 +47,10 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
     let waiting = labels().zip(&promotions);
     let waiting = waiting.filter_map(|(labels, view)| Some((labels, u64::from(view.waiting.0?))));
     page.gauges("promotion_waiting", "Orders on the waiting list", waiting)?;
+    let kept: Vec<_> = service.read_view().kept_units().take(KEEPING_MAX).collect();
+    let kept = (kept.iter()).map(|(id, units)| ([("promotion", id.as_str())], *units));
+    let help = "Remaining units that are kept for waiting orders, so that no grab can take them";
+    page.gauges("promotion_kept", help, kept)?;
     let refusals = busiest.iter().flat_map(|(id, refusals)| {
         refusals.iter().map(move |(reason, grabs)| {
             (

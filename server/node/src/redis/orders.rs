@@ -38,26 +38,45 @@ fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
     Ok((order_id, promotion_id.transpose()?))
 }
 
-/// `GRAB.CANCEL order reason [REFUND] [OF promotion …]`
+/// `GRAB.CANCEL order reason [REFUND] [NORESTOCK] [MISSING promotion]… [OF promotion …]`
 pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
     let reason = str::from_utf8(args[2]).ok().and_then(CancelReason::of);
     let what = "must be one of user, stock, downstream";
     let CancelReason(reason) = reason.ok_or_else(|| Problem::invalid("reason", what))?;
     let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
-    let rest = &args[3..];
-    let refund = rest.first().is_some_and(|arg| is(arg, "REFUND"));
-    let promotion_ids = match &rest[usize::from(refund)..] {
-        [] => Vec::new(),
-        [of, ids @ ..] if is(of, "OF") && (1..=ITEMS_MAX).contains(&ids.len()) => {
-            let ids = ids.iter().map(|id| parse_id_arg("promotion_ids", id));
-            ids.collect::<Result<_, _>>()?
-        }
-        _ => {
-            let what = format!(
-                "after the order and the reason, expected REFUND (for a paid order) or OF with 1 to {ITEMS_MAX} promotions, or both"
-            );
-            return Err(Problem::invalid("", &what));
-        }
+    let mut refund = false;
+    let mut missing: Option<Vec<PromotionId>> = None;
+    let mut rest = &args[3..];
+    let promotion_ids = loop {
+        rest = match rest {
+            [] => break Vec::new(),
+            [of, ids @ ..] if is(of, "OF") && (1..=ITEMS_MAX).contains(&ids.len()) => {
+                let ids = ids.iter().map(|id| parse_id_arg("promotion_ids", id));
+                break ids.collect::<Result<_, _>>()?;
+            }
+            [option, rest @ ..] if is(option, "REFUND") && !refund => {
+                refund = true;
+                rest
+            }
+            [option, rest @ ..] if is(option, "NORESTOCK") => {
+                missing.get_or_insert_default();
+                rest
+            }
+            [option, id, rest @ ..]
+                if is(option, "MISSING") && missing.as_ref().map_or(0, Vec::len) < ITEMS_MAX =>
+            {
+                missing
+                    .get_or_insert_default()
+                    .push(parse_id_arg("missing", id)?);
+                rest
+            }
+            _ => {
+                let what = format!(
+                    "after the order and the reason, expected REFUND (for a paid order), NORESTOCK, MISSING with a promotion, or at the end OF with 1 to {ITEMS_MAX} promotions"
+                );
+                return Err(Problem::invalid("", &what));
+            }
+        };
     };
     Ok(CancelOrder {
         order_id: parse_id_arg("order_id", args[1])?,
@@ -65,6 +84,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
         refund,
         promotion_ids,
         promotion_id: None,
+        missing,
     })
 }
 
@@ -121,7 +141,15 @@ mod tests {
         assert_eq!((cancel.reason, cancel.refund), (ReturnReason::Stock, false));
         let cancel = cancelled("GRAB.CANCEL o-1 user refund of A OF").unwrap();
         assert_eq!((cancel.refund, cancel.promotion_ids.len()), (true, 2));
+        assert_eq!(cancel.missing, None);
+        let missing = |line| cancelled(line).unwrap().missing.map(|ids| ids.len());
+        assert_eq!(missing("GRAB.CANCEL o-1 stock norestock"), Some(0));
+        assert_eq!(
+            missing("GRAB.CANCEL o-1 stock MISSING OF MISSING B OF A"),
+            Some(2)
+        );
         for wrong in [
+            "GRAB.CANCEL o-1 stock MISSING",
             "GRAB.CANCEL o-1 expired",
             "GRAB.CANCEL o-1 user now",
             "GRAB.CANCEL o-1 user OF",

@@ -1,12 +1,14 @@
-//! Implements `docs/redis/rollback.lua`: cancels an order, even before its grab arrives.
+//! Implements `docs/redis/rollback.lua`: releases one item of an order, even before its grab
+//! arrives. If it is the only item, the order is cancelled.
 //!
-//! Invariant: after a successful reply, a grab with this order id reserves nothing.
+//! Invariant: after a successful reply, a grab of this item and order id reserves nothing.
 
 use qiang_api::Problem;
 use qiang_api::request::grab_body::parse_id_arg;
-use qiang_engine::command::{Code, CommandResult};
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CancelScope, Code, CommandResult};
 use qiang_engine::limits::TIME_MS_MAX;
-use qiang_engine::order::{OrderState, ReturnReason};
+use qiang_engine::order::{Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, UnixMs};
 
@@ -27,11 +29,13 @@ const EARLY_ROLLBACKS: &str = "qiang-early-rollbacks";
 pub(super) struct Rollback {
     pub(super) order_id: OrderId,
     promotion_id: PromotionId,
+    /// Whether the cluster can release a single item of a cart.
+    has_carts: bool,
 }
 
 impl Rollback {
     /// Parses a call. Also returns whether it requests its result as a string.
-    pub(super) fn parse(args: &[&[u8]]) -> Result<(Self, bool), Problem> {
+    pub(super) fn parse(args: &[&[u8]], has_carts: bool) -> Result<(Self, bool), Problem> {
         let (promotion, arguments) = parse_call(args)?;
         let ([order_id] | [order_id, TEXT]) = arguments else {
             let what = "must be the order id, optionally followed by `text`";
@@ -40,6 +44,7 @@ impl Rollback {
         let rollback = Rollback {
             order_id: parse_id_arg("order_id", order_id)?,
             promotion_id: parse_id_arg("promotion_id", promotion.as_bytes())?,
+            has_carts,
         };
         Ok((rollback, args.last() == Some(&TEXT)))
     }
@@ -50,7 +55,17 @@ impl Rollback {
             order_id: self.order_id.clone(),
             promotion_hint: None,
         };
-        [read, cancel_command(&self.order_id, &self.promotion_id)]
+        [read, self.cancel()]
+    }
+
+    fn cancel(&self) -> Command {
+        let scope = self.has_carts.then_some(CancelScope::CartItem);
+        cancel_command(&self.order_id, &self.promotion_id, scope)
+    }
+
+    fn item_in<'a>(&self, order: &'a Order) -> Option<&'a OrderLine> {
+        let mut items = order.items.iter();
+        items.find(|item| item.promotion_id == self.promotion_id)
     }
 
     /// Cancels the order. Returns whether this call released any units.
@@ -84,11 +99,19 @@ impl Rollback {
             // The real promotion was created meanwhile, and has granted the order. Cancel the order
             // there.
             if has_code(&cancelled, Code::OrderMismatch) {
-                cancelled = cancel(service, &self.order_id, &self.promotion_id).await;
+                cancelled = service.execute_one(self.cancel()).await;
             }
         }
-        // An order that was cancelled in advance has no buyer.
-        Ok(matches!(cancelled?, Answer::Order(order) if order.buyer.is_some()))
+        let Answer::Order(after) = cancelled? else {
+            return Ok(false);
+        };
+        Ok(match before {
+            Ok(Answer::Order(before)) => self.item_in(before).is_some_and(|item| item.quantity > 0),
+            // The grab arrived after the read, or never. A tombstone has no granted units.
+            _ => self
+                .item_in(&after)
+                .is_some_and(|item| item.granted_quantity > 0),
+        })
     }
 }
 
@@ -125,17 +148,22 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
 }
 
 async fn cancel(service: &Service, order_id: &OrderId, promotion: &PromotionId) -> CommandResult {
-    let cancel = cancel_command(order_id, promotion);
+    let cancel = cancel_command(order_id, promotion, None);
     service.execute_one(cancel).await
 }
 
-fn cancel_command(order_id: &OrderId, promotion_id: &PromotionId) -> Command {
+fn cancel_command(
+    order_id: &OrderId,
+    promotion_id: &PromotionId,
+    scope: Option<CancelScope>,
+) -> Command {
     Command::Cancel {
         order_id: order_id.clone(),
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: vec![promotion_id.clone()],
         promotion_hint: None,
+        scope: Since(scope),
     }
 }
 

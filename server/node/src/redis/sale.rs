@@ -23,7 +23,7 @@ use crate::frontend::panics::catch;
 use crate::frontend::request_ids::RequestIds;
 use crate::frontend::request_trace::RequestTrace;
 use crate::frontend::sale::{success_label, success_status, write_answer};
-use crate::service::audit_if_refund;
+use crate::service::audit_cancel;
 
 /// The sale commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,7 +146,7 @@ fn parse_as(
         SaleName::Confirm => json(orders::parse_confirm(args)),
         SaleName::Cancel => json(orders::parse_cancel(args).and_then(|cancel| {
             authorize_refund(identity, cancel.refund)?;
-            Ok(audit_if_refund(cancel.into_command(), identity.name()))
+            Ok(audit_cancel(cancel.into_command(), identity.name()))
         })),
         SaleName::Take => json(orders::parse_take(args).and_then(|change| {
             authorize_order_change(identity, &change)?;
@@ -154,15 +154,22 @@ fn parse_as(
         })),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
-            let grab = script::parse_grab(args, &context.service).map(Command::Grab);
+            let grab = script::parse_grab(args, &context.service).map(|mut grab| {
+                if context.service.has_order_options() {
+                    grab.flags.0.get_or_insert_default().is_cart_item = true;
+                }
+                Command::Grab(grab)
+            });
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))
         }
-        SaleName::RollbackScript => match Rollback::parse(args) {
-            Ok((rollback, as_text)) => {
-                SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
+        SaleName::RollbackScript => {
+            match Rollback::parse(args, context.service.has_order_options()) {
+                Ok((rollback, as_text)) => {
+                    SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
+                }
+                Err(problem) => json(Err(problem)),
             }
-            Err(problem) => json(Err(problem)),
-        },
+        }
         SaleName::HGetAll => hash(Fields::All),
         SaleName::HGet => hash(Fields::one(args[2])),
         SaleName::HMGet => hash(Fields::list(&args[2..])),
@@ -222,7 +229,11 @@ impl RedisFormat {
             }),
             ReplyShape::Number { as_text } => outcome.map(|answer| {
                 script::write_number(1, *as_text, replies);
-                success_label(&answer)
+                match answer {
+                    // The item has joined a cart.
+                    Answer::Order(_) => "granted",
+                    answer => success_label(&answer),
+                }
             }),
             ReplyShape::Hash {
                 kind,

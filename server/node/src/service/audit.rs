@@ -55,7 +55,10 @@ impl TrailChange {
         match self {
             Self::Sales(AuditedChange::Promotion(promotion)) => promotion_action(promotion.action),
             Self::Sales(AuditedChange::CallOff(_)) => "promotion.called_off",
-            Self::Sales(AuditedChange::Order(order)) => order_action(order),
+            Self::Sales(AuditedChange::Order(order)) => order_action(order, order.is_refund()),
+            Self::Sales(AuditedChange::Exchange { order, is_refund }) => {
+                order_action(order, *is_refund)
+            }
             Self::Sales(AuditedChange::Entry(_)) => "order.changed",
             Self::Sales(AuditedChange::Erasure { .. }) => "buyer.erased",
             Self::Meta(MetaChange::Config { .. }) => "config.changed",
@@ -76,8 +79,8 @@ fn promotion_action(action: PromotionAction) -> &'static str {
     }
 }
 
-fn order_action(order: &AuditedOrder) -> &'static str {
-    if order.is_refund() {
+fn order_action(order: &AuditedOrder, is_refund: bool) -> &'static str {
+    if is_refund {
         "order.refunded"
     } else if order.is_handed_over {
         "order.handed_over"

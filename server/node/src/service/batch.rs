@@ -22,7 +22,7 @@ use qiang_engine::{Answer, Command, OrderId, Refusal};
 use qiang_raft::CommandResult;
 use tokio::time::{Instant, timeout_at};
 
-use super::{RequestError, Service, audit_if_refund};
+use super::{RequestError, Service, audit_cancel};
 
 /// Maximum number of confirms and cancels in flight, over all batches on this node. It bounds the
 /// memory of their results, each of which is a whole order.
@@ -69,7 +69,7 @@ impl Service {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
             let commands = commands.into_iter();
-            let commands = commands.map(|command| audit_if_refund(command, by));
+            let commands = commands.map(|command| audit_cancel(command, by));
             self.node
                 .execute_batch(commands.collect(), deadline)
                 .await

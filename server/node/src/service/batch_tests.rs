@@ -31,6 +31,7 @@ fn grab(id: &str) -> BatchRequest {
         items: Items::new(),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     })
 }
 
@@ -48,6 +49,7 @@ fn cancel(id: &str) -> BatchRequest {
         refund: false,
         promotion_ids: Vec::new(),
         promotion_id: None,
+        missing: None,
     })
 }
 

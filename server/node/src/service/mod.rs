@@ -43,7 +43,7 @@ use self::refusal_counter::RefusalCounter;
 pub use admission::{GrabPermit, NotAdmitted};
 pub use call_off::CalledOff;
 pub use erasure::Erasure;
-pub(crate) use orders::audit_if_refund;
+pub(crate) use orders::audit_cancel;
 pub use pipeline::{CompletedRequest, Pipeline};
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
@@ -134,6 +134,10 @@ pub struct DecodedConfig {
 impl DeclaredChannels for Service {
     fn declared_channels(&self) -> Vec<Channel> {
         self.config().document.declared_channels()
+    }
+
+    fn recognises_retries(&self) -> bool {
+        self.has_order_options()
     }
 }
 

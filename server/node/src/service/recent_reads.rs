@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use qiang_engine::availability::Availability;
-use qiang_engine::promotion::{Promotion, PromotionView};
+use qiang_engine::promotion::PromotionView;
 use qiang_engine::{PromotionId, Refusal, UnixMs};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -104,17 +104,15 @@ impl Service {
         };
         let pools = view.promotion.terms.pools.iter();
         let pools = try_join_all(pools.map(|pool| self.recent_promotion(pool))).await?;
-        let pools: Vec<_> = pools
-            .into_iter()
-            .map(|pool| Some(pool?.promotion))
-            .collect();
         // The pools were read after the promotion, and may have changed in between. Recompute
         // `pool_remaining` from them, so that it agrees with the availability.
-        let remaining =
-            |pool: &Option<Promotion>| pool.as_ref().map_or(0, |it| it.counters.remaining);
+        let remaining = |pool: &Option<PromotionView>| {
+            pool.as_ref()
+                .map_or(0, |it| it.promotion.counters.remaining)
+        };
         view.pool_remaining.0 = pools.iter().map(remaining).min();
-        let (waiting, now) = (view.waiting.0.unwrap_or(0), self.now());
-        let availability = Availability::of(&view.promotion, waiting, &pools, now);
+        let now = self.now();
+        let availability = Availability::of(&view, &pools, now);
         Ok(Some((view, availability, now)))
     }
 

@@ -30,6 +30,8 @@ pub(crate) enum CountKind {
     Refused(RefusalReason),
     /// Grabs that joined a waiting list.
     Waiting,
+    /// Paid units that were exchanged for others. Since protocol 16.
+    Exchanged,
 }
 
 impl CountKind {
@@ -48,7 +50,8 @@ impl CountKind {
             CountKind::Offered
             | CountKind::Expired
             | CountKind::Cancelled
-            | CountKind::Refunded => 1,
+            | CountKind::Refunded
+            | CountKind::Exchanged => 1,
             CountKind::Granted | CountKind::Withdrawn => -1,
             CountKind::Orders
             | CountKind::Confirmed

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use qiang_engine::PromotionId;
 use qiang_engine::promotion::CloseReason;
+use qiang_engine::protocol;
 use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
 
 use super::Timeline;
@@ -138,6 +139,7 @@ impl Recorder {
                 self.stuck_since = None;
                 let mut store = self.timeline.store_mut();
                 store.read_index = next - 1;
+                store.counts_exchanges = self.node.protocol_version() >= protocol::MOVED_REVENUE;
                 let mut change_sets = change_sets.iter();
                 let applied = change_sets.try_for_each(|change_set| store.read(change_set));
                 drop(store);

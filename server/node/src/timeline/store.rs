@@ -3,7 +3,7 @@
 //! Invariant: when a promotion is evicted, its counts stay in the overall total.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fxhash::FxHashMap;
 use qiang_engine::change::events_in;
@@ -11,7 +11,7 @@ use qiang_engine::change_set_scan::{ScannedRecord, scan_change_set};
 use qiang_engine::codec::DecodeError;
 use qiang_engine::order::{Item, OrderState, ReturnReason, SubOrderLink};
 use qiang_engine::record::{GrantRecord, OrderReplaced, ReturnedFrom};
-use qiang_engine::{FlowRecord, PromotionId, UnixMs};
+use qiang_engine::{FlowRecord, OrderId, PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{CountKind, RefusalReason};
@@ -48,6 +48,12 @@ pub(super) struct TimelineStore {
     /// The buyer activity counted in the current log entry. `end_entry` adds it to `all`.
     #[serde(skip)]
     entry_totals: Vec<Count>,
+    /// Whether all nodes can read [`CountKind::Exchanged`]. Until then it counts as refunded.
+    #[serde(skip)]
+    pub(super) counts_exchanges: bool,
+    /// The paid orders that take new units in the current log entry. `None` until it is needed.
+    #[serde(skip)]
+    entry_exchanges: Option<BTreeSet<OrderId>>,
 }
 
 fn is_on_first_shard(granted: &GrantRecord) -> bool {
@@ -57,8 +63,21 @@ fn is_on_first_shard(granted: &GrantRecord) -> bool {
 impl TimelineStore {
     /// Counts the flows of one log entry.
     pub(super) fn read(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
-        if scan_change_set(change_set, |flow| self.apply(flow))? {
-            self.entry_totals = totals::of_events(&events_in(change_set)?);
+        let has_pools = scan_change_set(change_set, |flow| {
+            // One shard's record does not show whether the order takes units on another shard.
+            if let ScannedRecord::Record(FlowRecord::OrderReplaced(replaced)) = flow
+                && matches!(replaced.after.state, OrderState::Confirmed { .. })
+                && self.counts_exchanges
+            {
+                self.entry_exchanges.get_or_insert_with(|| {
+                    totals::paid_exchanges(&events_in(change_set).unwrap_or_default())
+                });
+            }
+            self.apply(flow);
+        });
+        self.entry_exchanges = None;
+        if has_pools? {
+            self.entry_totals = totals::of_events(&events_in(change_set)?, self.counts_exchanges);
         }
         self.end_entry();
         Ok(())
@@ -198,6 +217,12 @@ impl TimelineStore {
     fn exchange(&mut self, replaced: &OrderReplaced, at: UnixMs) {
         let state = replaced.before.as_ref().unwrap_or(&replaced.after).state;
         let is_paid = matches!(state, OrderState::Confirmed { .. });
+        let exchanges = self.entry_exchanges.as_ref();
+        let release = if exchanges.is_some_and(|ids| ids.contains(&replaced.after.order_id)) {
+            CountKind::Exchanged
+        } else {
+            CountKind::of_release(is_paid, false)
+        };
         for (id, before, after) in replaced.units() {
             let taken = u64::from(after.saturating_sub(before));
             let released = u64::from(before.saturating_sub(after));
@@ -205,7 +230,7 @@ impl TimelineStore {
             if is_paid {
                 self.count(id, CountKind::Confirmed, taken, at);
             }
-            self.count(id, CountKind::of_release(is_paid, false), released, at);
+            self.count(id, release, released, at);
         }
     }
 

@@ -144,7 +144,7 @@ pub(super) fn as_flow(change: &str) -> Result<SinkFlow, Failure> {
         shard: u16::try_from(lane).expect("there are few lanes"),
         index: head.cursor.index(),
         at: head.at.to_string(),
-        kind: head.kind,
+        type_name: head.kind,
         line: change.to_owned(),
         read_at: Some(Instant::now()),
         ..SinkFlow::default()

@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use qiang_api::reply::cursor::Cursor;
+use qiang_api::reply::flow_kind::FlowKind;
 use qiang_api::reply::flow_lines::FlowItemJson;
 use qiang_api::reply::money_json::{AmountJson, RefundJson, TotalJson};
 use qiang_api::reply::order_extras::{KeyHashJson, LineJson};
@@ -24,8 +25,11 @@ pub(super) struct SinkFlow {
     /// index even on different shards.
     pub(super) index: u64,
     pub(super) at: String,
+    /// The type as the node has written it. It may be unknown, or the type of a change.
     #[serde(rename = "type")]
-    pub(super) kind: String,
+    pub(super) type_name: String,
+    #[serde(skip)]
+    pub(super) kind: FlowKind,
     pub(super) promotion_id: Option<String>,
     pub(super) order_id: Option<String>,
     pub(super) pin: Option<String>,
@@ -57,6 +61,7 @@ pub(super) struct SinkFlow {
     pub(super) draw_entry: Option<bool>,
     pub(super) ticket: Option<String>,
     pub(super) shrunk: Option<bool>,
+    pub(super) served_quantity: Option<i64>,
     pub(super) requested_quantity: Option<i64>,
     pub(super) counts_as_unpaid: Option<bool>,
     /// The units that an exchange took from stock.
@@ -99,6 +104,7 @@ impl SinkFlow {
     pub(super) fn read(line: &str) -> Result<Self, serde_json::Error> {
         let flow: SinkFlow = serde_json::from_str(line)?;
         Ok(SinkFlow {
+            kind: FlowKind::named(&flow.type_name),
             line: line.to_owned(),
             ..flow
         })

@@ -94,7 +94,7 @@ fn lines(flows: &[SinkFlow], options: &KafkaOptions) -> String {
     let types = &options.flows.types;
     let mut lines = String::new();
     for flow in flows {
-        if types.is_empty() || types.contains(&flow.kind) {
+        if types.is_empty() || types.contains(&flow.type_name) {
             if options.feed == Feed::Changes {
                 lines.extend([itoa::Buffer::new().format(flow.shard), " "]);
             }

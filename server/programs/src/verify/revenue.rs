@@ -19,6 +19,7 @@ pub(crate) fn shown_amount(amount: &Amount) -> AmountJson<'static> {
             currency: amount.total.currency.as_str().to_owned().into(),
             ..TotalJson::of(&amount.total)
         },
+        moved_cents: AmountJson::of(amount).moved_cents,
     }
 }
 
@@ -39,6 +40,16 @@ impl TalliedRevenue {
                 *sum = sum.saturating_add_unsigned(cents);
             }
         }
+    }
+
+    /// Adds the amount of a flow. A payment that an exchange moves counts as paid.
+    pub fn book(&mut self, amount: &AmountJson<'_>) {
+        self.add(&amount.total);
+        let name = format!("paid_cents {}", amount.total.currency);
+        match self.get(&name).saturating_add(amount.moved_cents) {
+            0 => self.0.remove(&name),
+            paid => self.0.insert(name, paid),
+        };
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {

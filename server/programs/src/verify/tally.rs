@@ -226,7 +226,7 @@ impl FlowTally {
 
     fn book(&mut self, amount: &AmountJson<'_>) -> Result<(), Contradiction> {
         if let Some(number) = self.number(&amount.promotion_id)? {
-            self.counters[number as usize].revenue.add(&amount.total);
+            self.counters[number as usize].revenue.book(amount);
         }
         Ok(())
     }

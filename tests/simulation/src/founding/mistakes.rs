@@ -159,6 +159,7 @@ fn grab(
         items: sum_items([(promotion.clone(), 1)]).expect("one unit"),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     };
     let response = process.life.clone().spawn(process.grab(grab));
     async { matches!(response.await, Ok(Ok(_))) }

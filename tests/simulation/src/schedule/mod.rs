@@ -189,6 +189,7 @@ async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result
         items: [item].into_iter().collect(),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     };
     let granting = process.life.spawn(process.clone().grab(grab));
     let granted = granting.await.map_err(|error| error.to_string())?;

@@ -404,6 +404,7 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
         items: observed.items.iter().map(item).collect::<Items>(),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     };
     let alone = alone(sim, &observed);
     let call = alone.map(|(offer, units)| sim.stock().begin(order, &offer.id, units));
@@ -566,6 +567,7 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
         refund,
         promotion_ids: observed.items.iter().map(|(id, _)| id.clone()).collect(),
         promotion_id: promotion_hint(&observed),
+        missing: None,
     };
     let response = call_any_process(sim, |process| process.order(request.into_command())).await;
     let what = if refund { "refund" } else { "cancel" };

@@ -216,6 +216,7 @@ impl DrawSale {
             items: [item].into_iter().collect(),
             caller_limits: CallerLimits::default(),
             options: Since(Some(Box::new(options))),
+            flags: Since(None),
         })
     }
 

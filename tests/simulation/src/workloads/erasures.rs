@@ -89,6 +89,7 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
         items: sum_items(promotions().map(|id| (id, 1))).expect("few units"),
         caller_limits: CallerLimits::default(),
         options: Since(None),
+        flags: Since(None),
     };
     let grab = |process: Process| {
         let grab = grab.clone();

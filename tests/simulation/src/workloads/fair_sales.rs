@@ -295,6 +295,7 @@ impl FairSale {
                 refund: true,
                 promotion_ids: Vec::new(),
                 promotion_hint,
+                scope: Since(None),
             },
             (1 | 2, false) => Command::GetOrder {
                 order_id,
@@ -356,6 +357,7 @@ fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
         items: [item(promotion)].into_iter().collect(),
         caller_limits: CallerLimits::default(),
         options: Since(Some(Box::new(options))),
+        flags: Since(None),
     }
 }
 

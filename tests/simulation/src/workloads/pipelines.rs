@@ -208,6 +208,7 @@ impl Client {
                 items: sum_items([(self.promotion.clone(), 1)]).expect("one unit"),
                 caller_limits: CallerLimits::default(),
                 options: Since(None),
+                flags: Since(None),
             }),
             Request::Confirm(order) => BatchRequest::Confirm {
                 order_id: self.order_id(order),
@@ -222,6 +223,7 @@ impl Client {
                     refund: true,
                     promotion_ids: in_advance.into_iter().cloned().collect(),
                     promotion_id: None,
+                    missing: None,
                 })
             }
             Request::ReadOrder(_) | Request::ReadStock => return None,

@@ -349,6 +349,7 @@ impl TicketSale {
             items: items.iter().cloned().collect(),
             caller_limits: CallerLimits::default(),
             options: Since(None),
+            flags: Since(None),
         };
         self.retry(grab, Process::grab).await
     }

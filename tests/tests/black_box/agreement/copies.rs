@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::readers::{availability, lists, snapshot};
 use super::report::Report;
 use super::sale::{Ids, Sale};
-use super::state::{ById, State, list, merge, number, remove, select, text};
+use super::state::{ById, State, merge, remove, select, text};
 use super::writes::{PINS, grab_body};
 
 /// The data directories of the copies.
@@ -95,20 +95,6 @@ fn keep_pending_commitments(original: &ById, rebuilt: &mut ById) {
     }
 }
 
-/// Whether another strict list has entries, and shares stock with this promotion or with one of its
-/// competitors. The availability does not show what such a list keeps.
-fn may_be_kept_for_another_list(id: &str, state: &State) -> bool {
-    let sources = |id: &str| [list(&state.promotions[id]["pools"]), &[json!(id)]].concat();
-    let competes =
-        |one: &str, other: &str| sources(one).iter().any(|id| sources(other).contains(id));
-    state.promotions.iter().any(|(strict, promotion)| {
-        let mut between = state.promotions.keys();
-        (strict != id && promotion["waiting_list"]["strict"] == true)
-            && number(&promotion["waiting"]) > 0
-            && between.any(|other| competes(id, other) && competes(other, strict))
-    })
-}
-
 /// For each promotion, a grab by a new buyer, and one with `wait` if it has a list. For each open
 /// one, also a grab by a buyer who may have reached a limit.
 fn probes(state: &State, first_number: usize) -> Vec<Value> {
@@ -122,15 +108,12 @@ fn probes(state: &State, first_number: usize) -> Vec<Value> {
             probes.push(probe);
         };
         // Only a probe that names `wait` is compared with the availability.
-        let plain = (!may_be_kept_for_another_list(id, state)).then_some(false);
-        for wait in [plain]
+        for wait in [false]
             .into_iter()
-            .chain(promotion.get("waiting_list").map(|_| Some(true)))
+            .chain(promotion.get("waiting_list").map(|_| true))
         {
-            let mut fields = json!({"pin": "new", "ip": "192.0.2.1", "keys": {"card": "new"}});
-            if let Some(wait) = wait {
-                fields["wait"] = json!(wait);
-            }
+            let fields =
+                json!({"pin": "new", "ip": "192.0.2.1", "keys": {"card": "new"}, "wait": wait});
             add(1, fields);
         }
         if matches!(text(&promotion["state"]), "active" | "sold_out") {

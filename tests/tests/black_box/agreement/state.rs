@@ -38,9 +38,10 @@ impl State {
     }
 }
 
-/// Removes the count of attempts, which only the running leader has.
+/// Removes the count of attempts, which only the running leader has. Also removes the kept units,
+/// which follow from the orders. The reader `availability` checks them.
 pub fn replicated(mut shown: Value) -> Value {
-    remove(&mut shown, &["attempts"]);
+    remove(&mut shown, &["attempts", "kept"]);
     shown
 }
 

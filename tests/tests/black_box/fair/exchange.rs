@@ -41,8 +41,8 @@ fn an_exchange_is_one_decision_and_safe_to_retry() {
     );
     wait_until(WITHIN, "the timeline has the exchange", || {
         let totals = &node.get("/v1/timeline").expect(200)["totals"];
-        let counts = fields(totals, "orders granted confirmed refunded");
-        (counts == json!([1, 2, 2, 1]))
+        let counts = fields(totals, "orders granted confirmed refunded exchanged");
+        (counts == json!([1, 2, 2, 0, 1]))
             .then_some(())
             .ok_or(counts.to_string())
     });
@@ -50,6 +50,43 @@ fn an_exchange_is_one_decision_and_safe_to_retry() {
         .cancel_with(&json!({"reason": "user", "refund": true}))
         .expect(200);
     assert_eq!(larger.remaining(), 1);
+    assert_flows_add_up(node);
+}
+
+#[test]
+fn an_exchange_refunds_only_what_the_buyer_gets_back() {
+    let node = Node::start();
+    let large = id_on_another_shard("L", &["M"]);
+    let medium = node.promotion("M").price(9_000, 3_000).create();
+    let larger = node.promotion(&large).price(9_000, 7_000).create();
+    node.grab("o-1", "alice").of("M", 1).granted();
+    let order = node.order("o-1");
+    order.confirm().expect(200);
+    // Returns the action in the audit trail, and the amounts of the new and the old promotion.
+    let exchange = |from: &str, to: &str, option: &str| {
+        let change = json!({"items": [item(from, 0)], "take": [item(to, 1)], option: true});
+        order.change(&change).expect(200);
+        let change = node.changes("&type=order.changed").pop().unwrap();
+        let amounts = [to, from].map(|id| {
+            let mut amounts = change["amounts"].as_array().unwrap().iter();
+            let amount = amounts.find(|amount| amount["promotion_id"] == id).unwrap();
+            fields(amount, "paid_cents refunded_cents moved_cents")
+        });
+        let audit = node.get("/v1/audit?order_id=o-1").expect(200);
+        json!([audit["entries"][0]["action"], amounts[0], amounts[1]])
+    };
+    let swapped = json!(["order.exchanged", [0, 0, 3_000], [0, 0, -3_000]]);
+    assert_eq!(exchange("M", &large, "keep_price"), swapped);
+    assert_eq!(exchange(&large, "M", "keep_price"), swapped);
+    let dearer = json!(["order.exchanged", [4_000, 0, 3_000], [0, 0, -3_000]]);
+    assert_eq!(exchange("M", &large, "refund"), dearer);
+    assert_eq!(order.view().get("refunds"), None);
+    let cheaper = json!(["order.refunded", [0, 0, 3_000], [0, 4_000, -3_000]]);
+    assert_eq!(exchange(&large, "M", "refund"), cheaper);
+    assert_eq!(order.view()["refunds"][0]["refunded_cents"], 4_000);
+    let revenue =
+        [&medium, &larger].map(|it| fields(&it.view()["revenue"][0], "paid_cents refunded_cents"));
+    assert_eq!(json!(revenue), json!([[3_000, 0], [4_000, 4_000]]));
     assert_flows_add_up(node);
 }
 
@@ -99,6 +136,7 @@ fn checkout_may_exchange_units_and_change_nothing_else() {
         (json!({"take": []}), 400),
         (json!({"items": take}), 403),
         (json!({"take": take, "refund": true}), 403),
+        (json!({"take": take, "keep_price": true}), 403),
         (json!({"take": take, "restock": false}), 403),
         (json!({"take": take, "pin": "bob"}), 403),
     ] {

@@ -101,3 +101,28 @@ fn one_caller_cannot_use_up_the_shared_rate_limit() {
     );
     assert_eq!(merged(json!({"per_ip": null})), json!(null));
 }
+
+#[test]
+fn a_rate_limited_grab_learns_that_the_promotion_or_its_pool_is_sold_out() {
+    let node = Node::start();
+    node.promotion("hall").quantity(2).create();
+    node.promotion("own")
+        .quantity(1)
+        .rate(3_600_000, 1)
+        .create();
+    node.promotion("seat")
+        .pools(&["hall"])
+        .rate(3_600_000, 1)
+        .create();
+    let is_sold_out = |id| {
+        let late = node.grab("late", "bob").of(id, 1);
+        late.refused(429, "rate_limited").get("sold_out").cloned()
+    };
+    for id in ["own", "seat"] {
+        node.grab(id, "ann").of(id, 1).granted();
+    }
+    assert_eq!(is_sold_out("own"), Some(json!(true)));
+    assert_eq!(is_sold_out("seat"), None);
+    node.grab("last", "cai").of("hall", 1).granted();
+    assert_eq!(is_sold_out("seat"), Some(json!(true)));
+}

@@ -4,7 +4,9 @@ mod draw;
 mod exchange;
 mod interfaces;
 mod limits;
+mod missing_stock;
 mod pools;
+mod strict_lists;
 mod waiting_list;
 
 use qiang_tests::{Client, Node, wait_until};

@@ -71,6 +71,79 @@ fn redis_and_a_node_give_the_same_replies_to_the_same_script_calls() {
 }
 
 #[test]
+fn redis_and_a_node_give_the_same_replies_to_the_unpaid_carts_of_one_buyer() {
+    const PROMOTIONS: [&str; 4] = ["A", "B", "C", "D"];
+    let Some(server) = RedisServer::start() else {
+        return skip_missing("redis-server");
+    };
+    let (node, address) = serving(Node::builder());
+    let mut both = [server.address(), &address].map(RedisClient::connect);
+    for id in PROMOTIONS {
+        node.promotion(id).quantity(40).create();
+        both[0].call(&format!("HSET C_{{{id}}}_S o 40 b 40"));
+    }
+    let [grab, rollback] = ["grab.lua", "rollback.lua"]
+        .map(|name| both.each_mut().map(|redis| load(redis, name))[0].clone());
+    let mut call = |call: String| {
+        let responses = both.each_mut().map(|redis| redis.call(&call));
+        assert_eq!(responses[0], responses[1], "{call}");
+        responses[0].clone()
+    };
+    let keys = |id: &str| KEYS.replace('A', id);
+    let mut random = Random::from_environment();
+    let mut reached = BTreeSet::new();
+    for order in 0..60 {
+        // Once a cart has no item left, its id is spent for all promotions. Redis differs there.
+        let mut held = BTreeSet::new();
+        for _ in 0..12 {
+            let id = PROMOTIONS[random.below(4) as usize];
+            if !held.is_empty() && random.below(3) == 0 {
+                reached.insert(call(format!("EVALSHA {rollback} {} o-{order}", keys(id))));
+                held.remove(id);
+                if held.is_empty() {
+                    break;
+                }
+            } else {
+                let (quantity, per_pin) = (1 + order % 3, random.pick(&[1, 99, 99]));
+                let arguments = format!("o-{order} ann 203.0.113.9 {quantity} 9999 {per_pin} 9999");
+                let result = call(format!("EVALSHA {grab} {} {arguments}", keys(id)));
+                held.extend((result == "1").then_some(id));
+                reached.insert(result);
+            }
+        }
+    }
+    for id in PROMOTIONS {
+        call(format!("HMGET C_{{{id}}}_S o b c"));
+    }
+    for number in ["1", "0", "-2", "-4", "-7"] {
+        assert!(reached.contains(number), "no call returned {number}");
+    }
+}
+
+#[test]
+fn a_cart_takes_no_item_of_another_buyer_or_after_its_payment() {
+    let (node, address) = serving(Node::builder());
+    for id in ["A", "B", "C"] {
+        node.promotion(id).create();
+    }
+    let mut redis = RedisClient::connect(&address);
+    let sha = load(&mut redis, "grab.lua");
+    let mut grab = |id: &str, pin: &str| {
+        let keys = KEYS.replace('A', id);
+        redis.call(&format!(
+            "EVALSHA {sha} {keys} o-1 {pin} 203.0.113.9 1 9 9 9"
+        ))
+    };
+    assert_eq!(
+        [grab("A", "ann"), grab("B", "bob"), grab("B", "ann")],
+        ["1", "-6", "1"]
+    );
+    node.order("o-1").confirm().expect(200);
+    assert_eq!([grab("B", "ann"), grab("C", "ann")], ["1", "-6"]);
+    assert_eq!(node.promotion_by_id("B").number("confirmed"), 1);
+}
+
+#[test]
 fn only_the_published_scripts_are_accepted() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(2).create();

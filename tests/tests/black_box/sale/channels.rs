@@ -92,3 +92,25 @@ fn a_promotion_without_stock_is_sold_out_until_units_are_added() {
     grab.granted();
     promotion.assert_balanced(1);
 }
+
+#[test]
+fn a_retry_returns_the_grant_after_its_channel_is_removed() {
+    let node = Node::start();
+    declare(&node, &json!(["kiosk"])).expect(200);
+    node.promotion("A").create();
+    let grab = |order| node.grab(order, "alice").of("A", 1).channel("kiosk");
+    grab("o-1").granted();
+    declare(&node, &json!([])).expect(200);
+    grab("o-1").replayed();
+    grab("o-2").response().invalid_field("channel");
+}
+
+#[test]
+fn the_configuration_reads_a_number_with_a_zero_fraction_as_an_integer() {
+    let node = Node::start();
+    let config = |ms: f64| json!({"version": 0.0, "channels": ["k-5"], "order_retention_ms": ms});
+    let fraction = node.put("/v1/config", &config(86_400_000.5));
+    fraction.invalid_field("order_retention_ms");
+    let stored = node.put("/v1/config", &config(86_400_000.0)).expect(200);
+    assert_eq!(stored["order_retention_ms"], 86_400_000);
+}

@@ -47,7 +47,8 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
     let has_fair_sales = context.has_fair_sales();
     let check = |valid: &BatchRequest| {
         authorize_element(request.identity, valid)?;
-        if !has_fair_sales {
+        let withdraws = matches!(valid, BatchRequest::Cancel(cancel) if cancel.missing.is_some());
+        if withdraws || !has_fair_sales {
             context.check_protocol(&valid.to_command())?;
         }
         Ok::<(), Problem>(())

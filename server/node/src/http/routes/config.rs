@@ -10,7 +10,7 @@ use qiang_api::Problem;
 use qiang_api::cluster_config::{ClusterConfig, InvalidConfig, UnknownFields};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
-use qiang_api::request::json::{BoundedUint, Object, parse};
+use qiang_api::request::json::{BoundedUint, Object, parse, with_plain_integers};
 use qiang_api::request::query::Query;
 use qiang_engine::protocol;
 use serde::Serialize;
@@ -178,7 +178,7 @@ fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u
 }
 
 fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
-    let ConfigWithVersion { version, document } = parse(body)?;
+    let ConfigWithVersion { version, document } = parse(&with_plain_integers(body))?;
     document
         .validate()
         .map_err(|invalid| invalid_field(&invalid))?;

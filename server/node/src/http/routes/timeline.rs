@@ -33,6 +33,10 @@ fn counts<T>(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Counts<T> {
         expired: row(CountKind::Expired),
         cancelled: row(CountKind::Cancelled),
         refunded: row(CountKind::Refunded),
+        exchanged: merged
+            .counts
+            .get(&CountKind::Exchanged)
+            .map(|row| show(row)),
         waiting: merged.counts.get(&CountKind::Waiting).map(|row| show(row)),
         refused: refused.collect(),
     }

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use qiang_api::reply::flow_kind::FlowKind;
+
 use super::changes::Changes;
 use super::columns::params;
 use super::database::{Database, RowParams};
@@ -61,7 +63,7 @@ impl<'a> BatchBuilder<'a> {
         let last_at = flows.last().map(|flow| flow.at.clone());
         for mut flow in flows {
             // With `--promotion`, the tables may have no cursor for this flow's shard.
-            if position.only_promotion_id.is_some() && flow.kind == "pin_erased" {
+            if position.only_promotion_id.is_some() && flow.kind == FlowKind::PinErased {
                 changes.apply_erasure(&mut flow);
                 continue;
             }
@@ -73,7 +75,7 @@ impl<'a> BatchBuilder<'a> {
             let moved = moved.or_insert_with(|| start(flow.shard, *cursor));
             (moved.flow_cursor, moved.at) = (flow.cursor, Some(time(&flow.at)));
             (*cursor, count) = (flow.cursor, count + 1);
-            let is_kept = self.types.is_empty() || self.types.contains(&flow.kind);
+            let is_kept = self.types.is_empty() || self.types.contains(&flow.type_name);
             changes.apply(flow, is_kept, &mut self.stocks);
         }
         // `unpaid` clears payments that were recorded in a history that the cluster has lost. Such

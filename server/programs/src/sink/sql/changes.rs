@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use qiang_api::reply::flow_kind::FlowKind;
 use qiang_engine::money::Revenue;
 
 use super::dialect::FORMER_AFTER_S;
 use super::erasure::BatchBuyers;
 use super::line_changes::{LineChanges, counts_as_unpaid};
-use super::money::{revenue_of, total_of};
+use super::money::{revenue_change, revenue_of};
 use super::rows::{created_terms, ticket, time};
 use super::stocks::{PromotionStock, Stocks};
 use super::tables::{ErasureRow, FlowRow, OrderRow, PromotionRow};
@@ -42,7 +43,7 @@ impl Changes {
         self.apply_amounts(&flow, stocks);
         self.apply_order(&flow, &at, stocks);
         self.apply_erasure(&mut flow);
-        if flow.kind == "forgotten" {
+        if flow.kind == FlowKind::Forgotten {
             for order_id in &flow.order_ids {
                 match self.orders.get_mut(order_id) {
                     Some(row) => row.order_purged_at = Some(at.clone()),
@@ -65,8 +66,8 @@ impl Changes {
             ..OrderRow::default()
         };
         let from = flow.from.as_deref();
-        let state = match flow.kind.as_str() {
-            "granted" | "waiting" => {
+        let state = match flow.kind {
+            FlowKind::Granted | FlowKind::Waiting => {
                 row.pin.clone_from(&flow.pin);
                 row.granted_pin.clone_from(&flow.pin);
                 row.ip.clone_from(&flow.ip);
@@ -74,7 +75,8 @@ impl Changes {
                 row.joined_at = flow.joined_at.as_deref().map(time);
                 row.list_ticket = ticket(flow.ticket.as_deref());
                 (row.draw_entry, row.shrunk) = (flow.draw_entry, flow.shrunk);
-                if flow.kind == "waiting" {
+                row.served_quantity = flow.served_quantity;
+                if flow.kind == FlowKind::Waiting {
                     "waiting"
                 } else {
                     row.pay_by = pay_by(flow);
@@ -82,7 +84,7 @@ impl Changes {
                     "held"
                 }
             }
-            "order_exchanged" => {
+            FlowKind::OrderExchanged => {
                 row.pin.clone_from(&flow.pin);
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 row.list_ticket = ticket(flow.ticket.as_deref());
@@ -94,22 +96,22 @@ impl Changes {
                     .exchange(order_id, flow);
                 flow.state.as_deref().unwrap_or("held")
             }
-            "sealed" => {
+            FlowKind::Sealed => {
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 "held"
             }
-            "order_changed" => {
+            FlowKind::OrderChanged => {
                 row.pin.clone_from(&flow.pin);
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 let lines = self.lines.entry(order_id.clone()).or_default();
                 lines.give_back(order_id, flow, at);
                 from.filter(|from| *from == "confirmed").unwrap_or("held")
             }
-            "confirmed" => {
+            FlowKind::Confirmed => {
                 row.confirmed_at = Some(at.to_owned());
                 "confirmed"
             }
-            "returned" => {
+            FlowKind::Returned => {
                 row.returned_at = Some(at.to_owned());
                 row.reason.clone_from(&flow.reason);
                 row.cancelled_in_advance_of.clone_from(&flow.promotion_id);
@@ -129,12 +131,24 @@ impl Changes {
                 "returned"
             }
             // An aborted multi-shard order, in data written before format 7.
-            "undone" => {
+            FlowKind::Undone => {
                 row.returned_at = Some(at.to_owned());
                 row.reason = Some("undone".to_owned());
                 "returned"
             }
-            _ => return,
+            FlowKind::PromotionCreated
+            | FlowKind::PromotionChanged
+            | FlowKind::PromotionClosed
+            | FlowKind::PromotionCalledOff
+            | FlowKind::PromotionForgotten
+            | FlowKind::RevenueCounted
+            | FlowKind::Booked
+            | FlowKind::Told
+            | FlowKind::Forgotten
+            | FlowKind::OrdersErased
+            | FlowKind::PinErased
+            | FlowKind::Checkpoint
+            | FlowKind::Unknown => return,
         };
         if !flow.refunds.is_empty() {
             let lines = self.lines.entry(order_id.clone()).or_default();
@@ -172,9 +186,9 @@ impl Changes {
         else {
             return self.apply_units(flow, stocks);
         };
-        let row = match flow.kind.as_str() {
-            "promotion_created" => return self.create(id, flow, at, stocks),
-            "promotion_changed" => {
+        let row = match flow.kind {
+            FlowKind::PromotionCreated => return self.create(id, flow, at, stocks),
+            FlowKind::PromotionChanged => {
                 let units = flow.add_quantity.unwrap_or_default();
                 PromotionRow {
                     added: units,
@@ -184,19 +198,34 @@ impl Changes {
                     ..PromotionRow::of_line(&flow.line)
                 }
             }
-            "promotion_closed" => PromotionRow {
+            FlowKind::PromotionClosed => PromotionRow {
                 closed: flow.reason.clone(),
                 closed_at: Some(at.to_owned()),
                 version: Some(1),
                 ..PromotionRow::default()
             },
-            "revenue_counted" => delta().with_revenue(revenue_in(flow).as_ref()),
+            FlowKind::RevenueCounted => delta().with_revenue(revenue_in(flow).as_ref()),
             // The row remains until a new promotion with the same id replaces it.
-            "promotion_forgotten" => PromotionRow {
+            FlowKind::PromotionForgotten => PromotionRow {
                 promotion_purged_at: Some(at.to_owned()),
                 ..delta()
             },
-            _ => return,
+            FlowKind::PromotionCalledOff
+            | FlowKind::Granted
+            | FlowKind::Waiting
+            | FlowKind::Sealed
+            | FlowKind::Confirmed
+            | FlowKind::Returned
+            | FlowKind::OrderChanged
+            | FlowKind::OrderExchanged
+            | FlowKind::Booked
+            | FlowKind::Undone
+            | FlowKind::Told
+            | FlowKind::Forgotten
+            | FlowKind::OrdersErased
+            | FlowKind::PinErased
+            | FlowKind::Checkpoint
+            | FlowKind::Unknown => return,
         };
         self.add(id, flow, row, stocks);
     }
@@ -241,21 +270,36 @@ impl Changes {
         for item in &flow.items {
             let units = i64::from(item.quantity);
             let mut row = delta();
-            match (flow.kind.as_str(), flow.from.as_deref()) {
-                ("granted", _) => {
-                    (row.remaining, row.held, row.granted) = (-units, units, units);
+            match flow.kind {
+                FlowKind::Granted => {
+                    (row.remaining, row.held, row.granted) = (-units, units, units)
                 }
-                ("confirmed", _) => (row.held, row.confirmed) = (-units, units),
-                ("returned" | "order_changed" | "order_exchanged", Some("confirmed")) => {
-                    (row.remaining, row.confirmed, row.returned) = (units, -units, units);
+                FlowKind::Confirmed => (row.held, row.confirmed) = (-units, units),
+                FlowKind::Returned | FlowKind::OrderChanged | FlowKind::OrderExchanged => {
+                    (row.remaining, row.returned) = (units, units);
+                    match flow.from.as_deref() {
+                        Some("confirmed") => row.confirmed = -units,
+                        _ => row.held = -units,
+                    }
                 }
-                ("returned" | "order_changed" | "order_exchanged", _) => {
-                    (row.remaining, row.held, row.returned) = (units, -units, units);
+                FlowKind::Undone => {
+                    (row.remaining, row.held, row.granted) = (units, -units, -units)
                 }
-                ("undone", _) => {
-                    (row.remaining, row.held, row.granted) = (units, -units, -units);
-                }
-                _ => return,
+                FlowKind::PromotionCreated
+                | FlowKind::PromotionChanged
+                | FlowKind::PromotionClosed
+                | FlowKind::PromotionCalledOff
+                | FlowKind::PromotionForgotten
+                | FlowKind::RevenueCounted
+                | FlowKind::Waiting
+                | FlowKind::Sealed
+                | FlowKind::Booked
+                | FlowKind::Told
+                | FlowKind::Forgotten
+                | FlowKind::OrdersErased
+                | FlowKind::PinErased
+                | FlowKind::Checkpoint
+                | FlowKind::Unknown => return,
             }
             self.add(&item.promotion_id, flow, row, stocks);
         }
@@ -266,7 +310,7 @@ impl Changes {
         for amount in &flow.amounts {
             let stock = stocks.get(&*amount.promotion_id);
             let revenue = stock.and_then(|stock| stock.revenue.clone());
-            if let Some((mut revenue, total)) = revenue.zip(total_of(&amount.total)) {
+            if let Some((mut revenue, total)) = revenue.zip(revenue_change(amount)) {
                 revenue.add(total, true);
                 let row = delta().with_revenue(Some(&revenue));
                 self.add(&amount.promotion_id, flow, row, stocks);

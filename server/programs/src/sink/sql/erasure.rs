@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use qiang_api::reply::flow_kind::FlowKind;
 use qiang_engine::erasure::PinHash;
 use serde_json::Value;
 
@@ -39,8 +40,8 @@ impl Changes {
     pub(super) fn apply_erasure(&mut self, flow: &mut SinkFlow) {
         let named = BuyerRow::of_flow(flow).map(|entry| (entry, flow.index));
         self.buyers.named.extend(named);
-        match (flow.kind.as_str(), &flow.order_id) {
-            ("orders_erased", _) => {
+        match flow.kind {
+            FlowKind::OrdersErased => {
                 for id in &flow.order_ids {
                     self.erase_order(ErasureRow {
                         id: id.clone(),
@@ -52,22 +53,40 @@ impl Changes {
                 }
             }
             // The order was handed over to an account that was erased later.
-            ("order_changed" | "order_exchanged", Some(id))
-                if flow.line.contains(r#""pin":null"#) =>
-            {
-                self.erase_order(ErasureRow {
-                    id: id.clone(),
-                    erases_pin: true,
-                    ..ErasureRow::default()
-                });
+            FlowKind::OrderChanged | FlowKind::OrderExchanged => {
+                if let Some(id) = &flow.order_id
+                    && flow.line.contains(r#""pin":null"#)
+                {
+                    self.erase_order(ErasureRow {
+                        id: id.clone(),
+                        erases_pin: true,
+                        ..ErasureRow::default()
+                    });
+                }
             }
-            ("pin_erased", _) => {
+            FlowKind::PinErased => {
                 if let Some(hash) = flow.pin_hash.take() {
                     self.buyers.erased.insert(hash, flow.index);
                 }
                 flow.line = redacted(&flow.line);
             }
-            _ => {}
+            FlowKind::PromotionCreated
+            | FlowKind::PromotionChanged
+            | FlowKind::PromotionClosed
+            | FlowKind::PromotionCalledOff
+            | FlowKind::PromotionForgotten
+            | FlowKind::RevenueCounted
+            | FlowKind::Granted
+            | FlowKind::Waiting
+            | FlowKind::Sealed
+            | FlowKind::Confirmed
+            | FlowKind::Returned
+            | FlowKind::Booked
+            | FlowKind::Undone
+            | FlowKind::Told
+            | FlowKind::Forgotten
+            | FlowKind::Checkpoint
+            | FlowKind::Unknown => {}
         }
     }
 

@@ -5,6 +5,7 @@
 //!
 //! Invariant: within a batch, a line is written either as a whole row or as a delta, never as both.
 
+use qiang_api::reply::flow_kind::FlowKind;
 use qiang_api::reply::flow_lines::FlowItemJson;
 
 use super::rows::{key_hashes, return_reason, time};
@@ -48,7 +49,7 @@ impl LineChanges {
                 .map(|units| vec![Some(units); whole.len()]);
             self.granted_quantities = requested.unwrap_or_default();
         }
-        let is_waiting = flow.kind == "waiting";
+        let is_waiting = flow.kind == FlowKind::Waiting;
         for item in &flow.items {
             let stock = stocks.get(&*item.promotion_id);
             let stock = stock.filter(|stock| stock.counted_from < flow.cursor && !is_waiting);

@@ -3,8 +3,8 @@
 //! Invariant: a promotion's `revenue` is null until the cluster reports a total. The sink never
 //! starts its own total, because it may not have seen all the promotion's flows.
 
-use qiang_api::reply::money_json::{RefundJson, TotalJson};
-use qiang_engine::money::{Coverage, Currency, RefundedAmount, Revenue, Total};
+use qiang_api::reply::money_json::{AmountJson, RefundJson, TotalJson};
+use qiang_engine::money::{Amount, Coverage, Currency, RefundedAmount, Revenue, Total};
 use serde::{Deserialize, Serialize};
 
 use super::tables::{LineRow, PromotionRow};
@@ -17,12 +17,22 @@ struct LineRefund {
 }
 
 /// `None` if the currency is invalid.
-pub(super) fn total_of(total: &TotalJson<'_>) -> Option<Total> {
+fn total_of(total: &TotalJson<'_>) -> Option<Total> {
     Some(Total {
         currency: Currency::new(&total.currency)?,
         paid: total.paid_cents.into(),
         refunded: total.refunded_cents.into(),
     })
+}
+
+/// What the amount of a flow adds to its promotion's revenue. `None` if the amount is invalid.
+pub(super) fn revenue_change(amount: &AmountJson<'_>) -> Option<Total> {
+    let amount = Amount {
+        promotion_id: amount.promotion_id.parse().ok()?,
+        total: total_of(&amount.total)?,
+        moved: amount.moved_cents.into(),
+    };
+    Some(amount.revenue())
 }
 
 /// The revenue in the fields `revenue` and `revenue_incomplete`. `None` if a currency is invalid.

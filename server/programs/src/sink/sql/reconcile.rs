@@ -111,13 +111,13 @@ impl SqlSession<'_> {
                     (
                         ours.cursor,
                         ours.at,
-                        ours.kind,
+                        ours.type_name,
                         ours.order_id,
                         ours.promotion_id,
                     ) == (
                         theirs.cursor,
                         theirs.at,
-                        theirs.kind,
+                        theirs.type_name,
                         theirs.order_id,
                         theirs.promotion_id,
                     )

@@ -58,7 +58,7 @@ impl From<SinkFlow> for FlowRow {
             shard: flow.shard,
             flow_cursor: flow.cursor,
             at: time(&flow.at),
-            kind: flow.kind,
+            kind: flow.type_name,
             order_id: flow.order_id,
             promotion_id: flow.promotion_id,
             flow: flow.line,

@@ -150,6 +150,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
         list_ticket: line.ticket.map(|ticket| u64::from_be_bytes(ticket.0)),
         draw_entry: line.draw_entry,
         shrunk: line.shrunk,
+        served_quantity: line.served_quantity.map(i64::from),
     };
     let stored = if line.lines.is_empty() {
         line.items

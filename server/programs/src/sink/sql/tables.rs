@@ -147,6 +147,8 @@ table! {
         draw_entry: Option<bool> = later(Flag),
         /// Set if the order was served fewer units than its grab requested.
         shrunk: Option<bool> = later(Flag),
+        /// The units that a shrunk order was served.
+        served_quantity: Option<i64> = later(Number),
     }
 }
 

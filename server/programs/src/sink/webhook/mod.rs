@@ -223,7 +223,7 @@ impl Webhook {
         loop {
             let mut page = source.next(0).await?;
             for next in 0..page.flows.len() {
-                if self.types.is_empty() || self.types.contains(&page.flows[next].kind) {
+                if self.types.is_empty() || self.types.contains(&page.flows[next].type_name) {
                     self.send(&mut page.flows[next..]).await?;
                 }
                 let flow = &page.flows[next];
@@ -311,7 +311,7 @@ impl Webhook {
             .header("ce-specversion", "1.0")
             .header("ce-id", &id)
             .header("ce-source", format!("urn:qiang:{}", self.history))
-            .header("ce-type", format!("qiang.{}", flow.kind))
+            .header("ce-type", format!("qiang.{}", flow.type_name))
             .header("ce-time", &flow.at)
             .body(Full::new(Bytes::from(flow.line.clone())));
         request.map_err(|error| Failure::Usage(format!("cannot post to {}: {error}", self.url)))

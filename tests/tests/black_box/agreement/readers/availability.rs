@@ -2,7 +2,7 @@
 //! `consistency=stale`. The probes of `copies` check the predictions.
 
 use qiang_tests::Client;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::agreement::report::Report;
 use crate::agreement::sale::Sale;
@@ -38,7 +38,14 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         report.compare("availability", id, &expected, &found);
 
         let path = format!("/v1/promotions/{id}?consistency=stale");
-        let mut stale = replicated(sale.node.get(&path).expect(200));
+        let stale = sale.node.get(&path).expect(200);
+        let kept = select(&sale.node.promotion_by_id(id).view(), &["kept"]);
+        report.compare("stale reads", id, &kept, &select(&stale, &["kept"]));
+        if let Some(order_id) = kept["kept"]["order_id"].as_str() {
+            let order = select(&state.orders[order_id], &["state"]);
+            report.compare("kept units", id, &json!({"state": "waiting"}), &order);
+        }
+        let mut stale = replicated(stale);
         remove(&mut stale, &["stale"]);
         report.compare("stale reads", id, promotion, &stale);
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::agreement::state::{add, list, number, purchases, select, text};
 
 /// What a change of an order pays and refunds, by promotion and currency: the difference between
-/// its paid units at each price.
+/// its paid units at each price. The released units pay for the new ones.
 pub fn amounts(before: &Value, after: &Value) -> Vec<Value> {
     let mut difference = BTreeMap::<(&str, String, i64), i64>::new();
     for (order, sign) in [(before, -1), (after, 1)] {
@@ -42,7 +42,42 @@ pub fn amounts(before: &Value, after: &Value) -> Vec<Value> {
             add(total, field, price * units.abs());
         }
     }
+    for (field, sign) in [("paid_cents", 1), ("refunded_cents", -1)] {
+        move_payments(&mut amounts, field, sign);
+    }
+    for amount in &mut amounts {
+        let fields = amount.as_object_mut().expect("an object");
+        fields.retain(|name, cents| name != "moved_cents" || *cents != 0);
+    }
     amounts
+}
+
+/// Lowers `field` in each currency by the value that is both gained and lost, and counts it as
+/// moved.
+fn move_payments(amounts: &mut [Value], field: &str, sign: i64) {
+    let mut left = BTreeMap::<String, i64>::new();
+    for amount in &*amounts {
+        let sum = |name: &str| -> i64 {
+            let same = amounts
+                .iter()
+                .filter(|it| it["currency"] == amount["currency"]);
+            same.map(|it| number(&it[name])).sum()
+        };
+        let moved = match sign {
+            1 => sum("paid_cents").min(sum("refunded_cents")),
+            _ => sum("moved_cents"),
+        };
+        left.insert(text(&amount["currency"]).to_owned(), moved);
+    }
+    for amount in amounts {
+        let left = left
+            .get_mut(text(&amount["currency"]))
+            .expect("a known currency");
+        let cents = number(&amount[field]).min(*left);
+        *left -= cents;
+        add(amount, field, -cents);
+        add(amount, "moved_cents", sign * cents);
+    }
 }
 
 /// Adds an amount to the `revenue` of its promotion.
@@ -52,6 +87,8 @@ pub fn add_revenue(promotion: &mut Value, amount: &Value) {
     for field in ["paid_cents", "refunded_cents"] {
         add(total, field, number(&amount[field]));
     }
+    add(total, "paid_cents", number(&amount["moved_cents"]));
+    revenue.retain(|total| total["paid_cents"] != 0 || total["refunded_cents"] != 0);
 }
 
 /// Adds the refunds among `amounts` to an order's `refunds`, and shows them on its priced items.

@@ -41,6 +41,8 @@ pub struct Replay {
     pub totals: BTreeMap<String, Value>,
     /// Where a change does not fit the changes before it.
     pub contradictions: Vec<String>,
+    /// By order and currency: the payments less the refunds, as the changes show them.
+    balances: BTreeMap<(String, String), i64>,
 }
 
 /// How a change moves units. A release names the counter that falls, and the timeline's total.
@@ -160,11 +162,30 @@ impl Replay {
             self.contradictions
                 .push(format!("the amounts are {}: {change}", json!(amounts)));
         }
+        self.check_balance(change, order);
         for amount in &amounts {
             let promotion = self.promotions.get_mut(text(&amount["promotion_id"]));
             money::add_revenue(promotion.expect("it was created"), amount);
         }
         money::add_refunds(order, &amounts);
+    }
+
+    /// An order's refunds never exceed its payments, and no change has both in one currency. So a
+    /// shop that pays out every refund has never paid more than the buyer had given.
+    fn check_balance(&mut self, change: &Value, order: &Value) {
+        let amounts = list(&change["amounts"]);
+        for amount in amounts {
+            let key = [&order["order_id"], &amount["currency"]].map(|it| text(it).to_owned());
+            let balance = self.balances.entry(key.into()).or_default();
+            let refunded = number(&amount["refunded_cents"]);
+            *balance += number(&amount["paid_cents"]) - refunded;
+            let pays =
+                |other: &Value| other["currency"] == amount["currency"] && other["paid_cents"] != 0;
+            if *balance < 0 || refunded > 0 && amounts.iter().any(pays) {
+                self.contradictions
+                    .push(format!("it refunds what is not owed: {change}"));
+            }
+        }
     }
 
     fn count_order(&mut self, kind: &str, change: &Value, before: &Value) {
@@ -174,6 +195,13 @@ impl Replay {
                 .push(format!("the order was {}: {change}", before["state"]));
         }
         let (from, total) = match change["reason"].as_str() {
+            _ if is_paid
+                && list(&change["items"])
+                    .iter()
+                    .any(|item| item["taken"].is_number()) =>
+            {
+                ("confirmed", "exchanged")
+            }
             _ if is_paid => ("confirmed", "refunded"),
             Some("expired") => ("held", "expired"),
             _ => ("held", "cancelled"),
@@ -254,7 +282,8 @@ fn lines(change: &Value) -> BTreeMap<&str, Value> {
 
 /// The items that an order lists after a change.
 fn items_after(kind: &str, change: &Value) -> Value {
-    let keeps_items = kind != "returned" || change["restocked"] != false;
+    let keeps_items =
+        kind != "returned" || change["restocked"] != false || change["missing"].is_array();
     let items = list(&change["items"]).iter();
     let kept = items.filter(|item| keeps_items && item["quantity"] != 0);
     let fields = [

@@ -22,6 +22,7 @@ const ORDER_EXTRAS: &[&str] = &[
     "lines",
     "ticket",
     "shrunk",
+    "served_quantity",
     "pool_items",
     "key_hashes",
 ];

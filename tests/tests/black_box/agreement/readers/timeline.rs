@@ -8,13 +8,14 @@ use crate::agreement::report::Report;
 use crate::agreement::sale::{Sale, WITHIN};
 use crate::agreement::state::{State, list, number};
 
-const TOTALS: [&str; 7] = [
+const TOTALS: [&str; 8] = [
     "orders",
     "granted",
     "confirmed",
     "expired",
     "cancelled",
     "refunded",
+    "exchanged",
     "waiting",
 ];
 

@@ -37,6 +37,8 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("grab over Redis", 3, orders::grab_over_redis),
     ("confirm", 14, orders::confirm),
     ("cancel or refund", 8, orders::cancel),
+    ("cancel missing stock", 3, orders::cancel_missing),
+    ("grab a cart by script", 4, orders::grab_cart_by_script),
     ("cancel in advance", 2, orders::cancel_in_advance),
     ("release some units", 9, orders::release),
     ("exchange", 14, orders::exchange),

@@ -160,6 +160,48 @@ pub fn cancel(step: &mut Step<'_>) -> Option<Response> {
     Some(order.cancel_with(&json!({"reason": reason, "refund": true})))
 }
 
+/// The stock of all items is missing, or that of one.
+pub fn cancel_missing(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_order(holds_units)?;
+    let mut cancel = json!({"reason": "stock", "refund": true, "restock": false});
+    if step.chance(60) {
+        cancel["missing"] = json!([step.pick(list(&order["items"]))?["promotion_id"]]);
+    }
+    let order = step.sale.node.order(text(&order["order_id"]));
+    Some(order.cancel_with(&cancel))
+}
+
+/// Grabs a cart with one call of the Redis script for each item, and may roll one item back.
+pub fn grab_cart_by_script(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.active_items(3)?;
+    let id = step.new_order_id();
+    let mut redis = RedisClient::connect(&step.sale.redis_address);
+    let mut call = |script: &str, item: &Value, arguments: &str| {
+        let keys =
+            ["S", "P", "I", "R"].map(|key| format!("C_{{{}}}_{key}", text(&item["promotion_id"])));
+        let keys = keys.iter().map(String::as_str);
+        let words = ["EVAL", script, "4"].into_iter().chain(keys);
+        redis.call_args(&words.chain(arguments.split(' ')).collect::<Vec<_>>())
+    };
+    let mut has_order = false;
+    for item in &items {
+        let arguments = format!("{id} ann {} {} 9999 9999 9999", IPS[0], item["quantity"]);
+        has_order |= call(
+            include_str!("../../../../../docs/redis/grab.lua"),
+            item,
+            &arguments,
+        ) == "1";
+    }
+    if has_order && step.chance(50) {
+        call(
+            include_str!("../../../../../docs/redis/rollback.lua"),
+            &step.pick(&items)?,
+            &id,
+        );
+    }
+    Some(step.sale.node.order(&id).response())
+}
+
 pub fn cancel_in_advance(step: &mut Step<'_>) -> Option<Response> {
     let (promotion_id, id) = (step.pick(&step.popular(|_| true))?, step.new_order_id());
     let cancel = json!({"reason": "downstream", "promotion_ids": [promotion_id]});
@@ -247,7 +289,7 @@ pub fn swap(step: &mut Step<'_>) -> Option<Response> {
     let released = units_of(&fewer["promotion_id"]) - number(&fewer["quantity"]);
     let change = json!({
         "items": [fewer], "take": [item(&id, units_of(&json!(id)) + released)],
-        "keys": {"card": "card-0"}, "refund": true, "keep_price": true,
+        "keys": {"card": "card-0"}, "keep_price": true,
     });
     Some(step.change(&order, &change))
 }

@@ -18,6 +18,7 @@ use qiang_engine::command::Code;
 use qiang_engine::ids::check_id;
 use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
+use qiang_sheets::warnings::Warning;
 use serde::Serialize;
 
 use crate::frontend::{ApiRequest, ServerContext};
@@ -43,6 +44,15 @@ const STATES: [PromotionState; 6] = [
     PromotionState::Ended,
     PromotionState::Deleted,
 ];
+
+/// The response to the creation of a promotion.
+#[derive(Debug, Serialize)]
+struct CreatedJson<'a> {
+    #[serde(flatten)]
+    promotion: PromotionJson<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
+}
 
 /// A promotion as read from a replica.
 #[derive(Debug, Serialize)]
@@ -79,7 +89,14 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
         .service
         .promotion(&offer.promotion_id, offer.create().audited(request.by()))
         .await?;
-    Ok(show(context, if created { 201 } else { 200 }, &view))
+    let terms = &view.promotion.terms;
+    let is_strict = terms.waiting_list.is_some_and(|list| list.strict);
+    let may_block = is_strict && terms.limits.per_order.is_none();
+    let shape = CreatedJson {
+        promotion: PromotionJson::new(&view, context.service.now()),
+        warnings: Vec::from_iter(may_block.then_some(Warning::StrictWithoutPerOrder)),
+    };
+    Ok(Reply::json(if created { 201 } else { 200 }, &shape))
 }
 
 /// Reads a promotion from a replica, with `consistency=stale`. A read without parameters is a
@@ -96,6 +113,7 @@ pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&
         attempts: 0,
         waiting: stale.waiting,
         pool_remaining: stale.pool_remaining,
+        kept: stale.kept,
     };
     let shape = StalePromotionJson {
         promotion: PromotionJson::new(&view, context.service.now()),

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use qiang_api::cluster_config::{ClusterConfig, RETENTION_MS_MIN};
 use qiang_api::reply::cursor::Cursor;
+use qiang_api::reply::flow_kind::FlowKind;
 use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
 
@@ -185,7 +186,7 @@ impl EarlierFacts {
 /// Whether a flow is an exchange, or has keys, a waiting list or pools.
 fn is_of_fair_sale(flow: &SinkFlow) -> bool {
     let fields = [r#""key_hashes":"#, r#""waiting_list":"#, r#""pools":"#];
-    matches!(flow.kind.as_str(), "waiting" | "order_exchanged")
+    matches!(flow.kind, FlowKind::Waiting | FlowKind::OrderExchanged)
         || fields.iter().any(|field| flow.line.contains(field))
 }
 

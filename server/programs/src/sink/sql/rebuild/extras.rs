@@ -28,6 +28,7 @@ pub(super) fn extras_of(
             in_draw,
             served: rows.order.granted_at.is_some(),
             is_shrunk: rows.order.shrunk == Some(true),
+            served_units: (rows.order.served_quantity).and_then(|units| units.try_into().ok()),
             is_offer: (rows.lines.iter()).any(|line| line.counts_as_unpaid == Some(false)),
         }),
         ..OrderExtras::default()

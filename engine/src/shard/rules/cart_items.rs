@@ -1,0 +1,172 @@
+//! Carts that arrive as one grab for each item, all with the same order id. Callers of the Redis
+//! scripts send them, because Redis keeps the orders of each promotion apart.
+//!
+//! The first item creates the order. Each further item is added like an exchange, and a rollback
+//! releases only its own item.
+//!
+//! Invariant: an item that was rolled back keeps an empty line, so it is never granted again.
+
+use smallvec::smallvec;
+
+use super::checks::reject;
+use super::close_order::Cancel;
+use super::exchange::TargetLines;
+use super::grab::purchase_of;
+use super::pools::links_of;
+use super::shard_set::{Decision, ShardSet};
+use super::sub_orders::SubOrderRef;
+use crate::codec::Since;
+use crate::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
+use crate::ids::PromotionId;
+use crate::limits::CART_ITEM_ITEMS_MAX;
+use crate::order::{GrantedItem, Item, Order, OrderLine, OrderState, Prices, line_of};
+use crate::pool::with_pools;
+use crate::shard::DecisionContext;
+
+impl ShardSet<'_> {
+    /// Decides a cart item whose order exists and was granted.
+    #[cold]
+    pub(super) fn decide_cart_item(
+        &self,
+        first: SubOrderRef,
+        grab: &Grab,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let order = self.whole_order(first);
+        let item = &grab.items[0];
+        let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
+        match (line_of(&order.items, &item.promotion_id), order.state) {
+            (Some(line), _) if is_retry(&order, line, grab) => self.replay(&order, line),
+            (None, OrderState::Held) if owner == Some(&grab.pin) => {
+                self.add_item(first, grab, context)
+            }
+            (None, OrderState::Returned { .. }) if owner == Some(&grab.pin) => {
+                reject(Code::OrderReturned, None)
+            }
+            _ => Err(self.mismatch(first)),
+        }
+    }
+
+    fn replay(&self, order: &Order, line: &OrderLine) -> Result<Decision, Rejection> {
+        if !order.state.live() || line.quantity == 0 {
+            return reject(Code::OrderReturned, None);
+        }
+        let granted = Granted {
+            order_id: order.order_id.clone(),
+            replayed: true,
+            pay_by: order.pay_by,
+            items: smallvec![GrantedItem {
+                promotion_id: line.promotion_id.clone(),
+                quantity: line.quantity,
+                remaining: line.remaining,
+            }],
+            prices: Prices::new(),
+        };
+        Ok(Decision::Answer(self.complete(Answer::Granted(granted))))
+    }
+
+    /// Checks the item like a grab, with the caller's limits, and adds it to the order.
+    fn add_item(
+        &self,
+        first: SubOrderRef,
+        grab: &Grab,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        grab.check_channel()?;
+        let item = &grab.items[0];
+        let shard = self.shard_of(&item.promotion_id);
+        let number = shard.check_open(item, grab, context)?;
+        let mut purchase = purchase_of(grab, item, context.now);
+        // All items of an order count towards the address of its first grab.
+        purchase.ip = self.shard(first.shard_index).ip_of(first.slot);
+        shard.check_limits(number, &purchase, &mut Vec::new())?;
+        let exchange = Exchange {
+            take: grab.items.clone(),
+            keys: Vec::new(),
+        };
+        let change = OrderChange {
+            exchange: Since(Some(exchange)),
+            ..OrderChange::of(&grab.order_id)
+        };
+        let decision = self.decide_change_of(first, &change, context)?;
+        if let Decision::Records(records) = &decision {
+            let items = records.iter().map(|(_, record)| record.item_count());
+            // The details of the log entry repeat the order's optional parts.
+            let details = self.whole_order(first).extras().item_count();
+            if items.sum::<usize>() + details > CART_ITEM_ITEMS_MAX {
+                return reject(Code::TooManyItems, None);
+            }
+        }
+        Ok(decision)
+    }
+
+    /// Releases the item that a cancel names. The order's other items stay.
+    pub(super) fn decide_cart_rollback(
+        &self,
+        first: SubOrderRef,
+        cancel: Cancel<'_>,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let order = self.whole_order(first);
+        let [id] = cancel.promotion_ids else {
+            return Err(self.mismatch(first));
+        };
+        let is_other = |item: &OrderLine| item.promotion_id != *id && item.quantity > 0;
+        if !order.items.iter().any(is_other) || order.state.is_waiting() {
+            return self.decide_cancel(first, cancel, context);
+        }
+        let change = OrderChange {
+            items: smallvec![empty_item(id)],
+            reason: cancel.reason,
+            refund: cancel.refund,
+            ..OrderChange::of(&order.order_id)
+        };
+        match (line_of(order.lines(), id), order.state) {
+            (Some(_), state) if state.live() => self.decide_change_of(first, &change, context),
+            (None, OrderState::Held) => self.spend_item(first, id, &change, context),
+            _ => Ok(self.answer(first)),
+        }
+    }
+
+    /// Adds an empty line for an item whose rollback arrived before its grab.
+    fn spend_item(
+        &self,
+        first: SubOrderRef,
+        id: &PromotionId,
+        change: &OrderChange,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let Some(promotion) = self.shard_of(id).promotion(id) else {
+            return Ok(self.answer(first));
+        };
+        let shard = self.shard(first.shard_index);
+        let mut items = shard.requested_items(first.slot);
+        items.push(empty_item(id));
+        let mut pools = shard.pool_links(first.slot).to_vec();
+        pools.extend(links_of(promotion));
+        let target = TargetLines {
+            lines: &with_pools(&items, &pools),
+            pools,
+            withdrawn: &[],
+            grown: &[],
+        };
+        let records = self.exchange_records(first, change, &target, context.now)?;
+        Ok(Decision::Records(records))
+    }
+}
+
+/// Whether a grab repeats the one that created this line. An added item that was rolled back no
+/// longer shows its quantity, so any quantity matches it.
+fn is_retry(order: &Order, line: &OrderLine, grab: &Grab) -> bool {
+    let owner = order.buyer.as_ref().map(|buyer| &buyer.pin);
+    let mut known = [line.granted_quantity, line.quantity].into_iter();
+    order.granted_pin.as_ref().or(owner) == Some(&grab.pin)
+        && (known.find(|units| *units > 0)).is_none_or(|units| units == grab.items[0].quantity)
+}
+
+fn empty_item(id: &PromotionId) -> Item {
+    Item {
+        promotion_id: id.clone(),
+        quantity: 0,
+    }
+}
