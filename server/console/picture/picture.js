@@ -107,7 +107,7 @@ function answers({ promotion_id, first_granted_at, sold_out_at, totals, missing_
   const withRefused = (grabs) => (missing_nodes.length > 0 ? "≥ " : "") + count(grabs);
   const refused = sum(Object.values(totals.refused));
   // More may be granted than there ever were, which must not look like overselling.
-  const back = totals.expired + totals.cancelled + totals.refunded;
+  const back = totals.expired + totals.cancelled + totals.refunded + (totals.exchanged ?? 0);
   const took = sold_out_at && first_granted_at && span(Date.parse(sold_out_at) - Date.parse(first_granted_at));
   const soldOut =
     sold_out_at && element("time", { datetime: sold_out_at }, clockOf(sold_out_at), " ", small(dateOf(sold_out_at)));
@@ -121,7 +121,7 @@ function answers({ promotion_id, first_granted_at, sold_out_at, totals, missing_
   ]);
 }
 
-const ENDINGS = /** @type {const} */ (["confirmed", "expired", "cancelled", "refunded"]);
+const ENDINGS = /** @type {const} */ (["confirmed", "expired", "cancelled", "refunded", "exchanged"]);
 
 /** @type {(steps: Timeline["steps"], axis: import("./chart.js").Axis) => Node} */
 function charts(steps, axis) {
@@ -131,7 +131,7 @@ function charts(steps, axis) {
     ([first = 0]) => first,
   );
   // A sale may be over within its first step: the curve begins with what there was before.
-  const before = left + taken - sum(back);
+  const before = left + taken - sum(back) - (steps.exchanged?.[0] ?? 0);
   const refusals = Object.entries(steps.refused).map(([reason, values]) => series(reason, values));
   return element(
     "div",
@@ -141,7 +141,7 @@ function charts(steps, axis) {
     bars(t("chart.refused"), refusals, axis),
     bars(
       t("chart.endings"),
-      ENDINGS.map((name) => series(name, steps[name])),
+      ENDINGS.flatMap((name) => (steps[name] ? [series(name, steps[name])] : [])),
       axis,
     ),
     steps.waiting && bars(t("chart.waiting"), [series("waiting", steps.waiting)], axis),

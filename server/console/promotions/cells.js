@@ -24,12 +24,13 @@ export function stock({ original, added, remaining }) {
 }
 
 /**
- * Notes for a table: the units that its pools still allow, and the waiting orders.
+ * Notes for a table: the units that its pools still allow, the waiting orders, and the units kept for them.
  * @type {(promotion: Promotion) => Child}
  */
-export const stockNotes = ({ remaining, available, waiting }) => [
+export const stockNotes = ({ remaining, available, waiting, kept }) => [
   available < remaining && small(t("counter.only_available", { available })),
   Boolean(waiting) && small(t("counter.are_waiting", { waiting })),
+  kept && small(t("counter.are_kept", kept)),
 ];
 
 /**

@@ -64,11 +64,12 @@ export function fairTermsOf(values) {
 }
 
 /** @type {(promotion: Promotion) => [name: string, value: string, note: string][]} */
-export function fairTiles({ pools, available, waiting = 0, waiting_list }) {
+export function fairTiles({ pools, available, waiting = 0, waiting_list, kept }) {
   /** @type {ReturnType<typeof fairTiles>} */
   const tiles = [];
   if (pools?.length) tiles.push([t("counter.available"), count(available), t("counter.available_means")]);
   if (waiting_list) tiles.push([t("counter.waiting"), count(waiting), t("counter.waiting_means", waiting_list)]);
+  if (kept) tiles.push([t("counter.kept"), count(kept.units), t("counter.kept_means", kept)]);
   return tiles;
 }
 

@@ -110,6 +110,9 @@ export const en = {
   "counter.only_available": "{available} available",
   "counter.waiting": "Waiting list",
   "counter.waiting_means": "Capacity: {max}",
+  "counter.kept": "Kept",
+  "counter.kept_means": "For order {order_id}, which waits for {promotion_id}",
+  "counter.are_kept": "{units} kept for a waiting order",
   "counter.are_waiting": "{waiting} waiting",
   "counter.confirmed": "Paid",
   "counter.confirmed_means": "Units sold",
@@ -210,6 +213,8 @@ export const en = {
   "question.raised": "The sale price will increase from {from} to {to}.",
   "question.list_removed": "Removing the waiting list cancels all orders on it (currently {waiting}).",
   "question.price_near_zero": "The sale price ({sale}) is zero, or less than 5% of the original price ({usual}).",
+  "question.strict_without_per_order":
+    "The waiting list is strict and there is no limit per order, so one large order could block the sale.",
   "question.limit_above_quantity": "A purchase limit is higher than the quantity, so it has no effect.",
   "question.unchecked": "The node could not check these values for common mistakes. Review them before you continue.",
   "doubt.starts_at_once": "Starts immediately",
@@ -231,6 +236,7 @@ export const en = {
   "doubt.space_in_number": "Digits with a space between them are read as one number",
   "doubt.unread_note": "A title or note will not be imported",
   "doubt.unread_comment": "A cell comment will not be imported",
+  "doubt.strict_without_per_order": "Strict waiting list without a limit per order",
   "doubt.unread_sheet": "Another sheet will not be imported",
 
   // What is done with a promotion
@@ -429,6 +435,7 @@ export const en = {
   "series.confirmed": "Paid",
   "series.expired": "Expired",
   "series.cancelled": "Cancelled",
+  "series.exchanged": "Exchanged",
   "series.refunded": "Refunded",
   "series.not_started": "Not started",
   "series.sold_out": "Sold out",

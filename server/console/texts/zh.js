@@ -111,6 +111,9 @@ export const zh = {
   "counter.only_available": "可售 {available}",
   "counter.waiting": "候补中",
   "counter.waiting_means": "候补订单，上限 {max}",
+  "counter.kept": "已预留",
+  "counter.kept_means": "留给候补订单 {order_id}（{promotion_id}）",
+  "counter.are_kept": "为候补预留 {units}",
   "counter.are_waiting": "候补 {waiting}",
   "counter.confirmed": "已支付",
   "counter.confirmed_means": "已确认付款的件数",
@@ -210,6 +213,7 @@ export const zh = {
   "question.raised": "活动价将从 {from} 涨到 {to}。",
   "question.list_removed": "候补名单将被移除，所有候补订单都会被关闭（当前 {waiting} 单）。",
   "question.price_near_zero": "活动价 {sale} 为零，或不到原价 {usual} 的 5%。",
+  "question.strict_without_per_order": "候补为严格顺序且未设每单限购，一个大订单就可能卡住整场活动。",
   "question.limit_above_quantity": "限购数大于活动数量，限购不起作用。",
   "question.unchecked": "节点未能检查这些内容是否有常见错误，请自行核对后再继续。",
   "doubt.starts_at_once": "立即开抢",
@@ -231,6 +235,7 @@ export const zh = {
   "doubt.space_in_number": "带空格的数字按一个数导入",
   "doubt.unread_note": "标题或说明不会导入",
   "doubt.unread_comment": "批注不会导入",
+  "doubt.strict_without_per_order": "严格候补未设每单限购",
   "doubt.unread_sheet": "另一张工作表不会导入",
 
   // What is done with a promotion
@@ -422,6 +427,7 @@ export const zh = {
   "series.confirmed": "已支付",
   "series.expired": "超时未付",
   "series.cancelled": "已取消",
+  "series.exchanged": "已换货",
   "series.refunded": "已退款",
   "series.not_started": "未开始",
   "series.sold_out": "已抢光",
