@@ -125,16 +125,37 @@ async def test_limits_and_rates_that_were_read_can_be_sent_again(t: Fixture) -> 
 
 
 async def test_the_options_of_a_list_are_read_and_can_be_sent_again(t: Fixture) -> None:
-    c = await t.client(details=True)
+    c, plain = await t.client(details=True), await t.client()
     terms: Json = {
         "waiting_list": {"max": 5, "strict": True, "payment_timeout_ms": 7_200_000},
         "limits": {"per_pin": 1, "count_waiting": False},
     }
     p = await t.promotion(c, **terms)
-    read = await c("get_promotion", p)
-    expect(read, **terms)
-    await c("change_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
-    expect(await t.cluster.read(f"/v1/promotions/{p}"), **terms)
+    expect(await c("get_promotion", p), **terms)
+    # Java's records lack the options, and must not remove them.
+    for client in (c, plain):
+        read = await client("get_promotion", p)
+        await client("change_promotion", p, limits=read["limits"], waiting_list=read["waiting_list"])
+        expect(await t.cluster.read(f"/v1/promotions/{p}"), **terms)
+
+
+async def test_kept_units_are_read(t: Fixture) -> None:
+    c, order = await t.client(details=True), unique("o")
+    p = await t.promotion(c, 2, waiting_list={"max": 5, "strict": True})
+    await c.grab(unique("o"), p)
+    expect(await c.grab_or_wait(order, p, quantity=2), waiting=True)
+    expect(await c("get_promotion", p), remaining=1, kept={"units": 1, "order_id": order, "promotion_id": p})
+
+
+async def test_a_cancel_takes_missing_units_off_sale(t: Fixture) -> None:
+    c = await t.client()
+    p = await t.promotion(c, 5)
+    options: list[Json] = [{"restock": False}, {"missing": [p]}, {"restock": True}]
+    for cancel in options:
+        order = unique("o")
+        await c.grab(order, p)
+        expect(await c("cancel", order, reason="stock", **cancel), ok=True, order={"state": "returned"})
+    expect(await c("get_promotion", p), remaining=3, added=-2)
 
 
 async def test_an_entry_is_moved_to_the_front_and_shrunk(t: Fixture) -> None:
@@ -156,6 +177,6 @@ async def test_a_paid_unit_is_swapped_at_the_price_paid(t: Fixture) -> None:
     small, large = [await t.promotion(c, price=PRICE | {"promotion_cents": cents}) for cents in (3000, 7000)]
     await c.grab(order, small)
     await c("confirm", order)
-    swap: Json = {"items": [units(small, 0)], "take": [units(large, 1)], "refund": True}
+    swap: Json = {"items": [units(small, 0)], "take": [units(large, 1)]}
     changed = await c("change_order", order, keep_price=True, **swap)
     expect(changed, ok=True, order={"items": [units(large, 1) | {"added": [{"price_cents": 3000}]}]})

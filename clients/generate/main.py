@@ -233,6 +233,9 @@ def java() -> Lines:
             yield from ("", *javadoc(field.doc, " " * 8))
             yield f"        public {java_type} {title[0].lower()}{title[1:]}() {{"
             yield f"            return {read};\n        }}"
+            # Jackson, and other tools that follow JavaBeans, find only getters with such a name.
+            yield f"\n        public {java_type} get{title}() {{"
+            yield f"            return {title[0].lower()}{title[1:]}();\n        }}"
             if name in SETTINGS:
                 yield f"\n        public {name} with{title}({JAVA_PRIMITIVES.get(java_type, [java_type])[0]} value) {{"
                 yield f'            return new {name}(json.with("{field.name}", value));\n        }}'

@@ -49,6 +49,12 @@ type Cancel struct {
 
 	// The order's promotions. They allow cancelling an order whose grab has not arrived yet.
 	PromotionIDs []string `json:"promotion_ids,omitempty"`
+
+	// Whether the order's units go back on sale. Defaults to true. Set it to false if the real stock is missing.
+	Restock *bool `json:"restock,omitempty"`
+
+	// The items of a cart whose units do not go back on sale. All other items are restocked.
+	Missing []string `json:"missing,omitempty"`
 }
 
 // The desired state of the order. Omitted fields are unchanged. Optional fields are not sent while they have
@@ -80,7 +86,7 @@ type OrderChange struct {
 	Keys map[string]string `json:"keys,omitempty"`
 
 	// Swaps the units of a paid order one for one: the units in `take` get the prices of the released units. Their
-	// promotion may have reached its end time. Defaults to false.
+	// promotion may have reached its end time. Nothing is refunded, so `refund` is not needed. Defaults to false.
 	KeepPrice *bool `json:"keep_price,omitempty"`
 
 	// Moves a waiting order to the front of its list. It has no effect on an order that holds its units.
@@ -342,6 +348,9 @@ type Problem struct {
 	// How long to wait before a retry. Unlike `Retry-After`, it is also in the results of a batch.
 	RetryAfterMs *int64 `json:"retry_after_ms"`
 
+	// With `rate_limited`: present and true if the promotion is also sold out. Do not retry then.
+	SoldOut *bool `json:"sold_out"`
+
 	// Names the request in the logs.
 	RequestID string `json:"request_id"`
 }
@@ -378,7 +387,8 @@ type Revenue struct {
 	// ISO 4217 code.
 	Currency string `json:"currency"`
 
-	// All payments, including those that were refunded later.
+	// All payments, including those that were refunded later. An exchange moves a payment to the promotion of the
+	// new units.
 	PaidCents int64 `json:"paid_cents"`
 
 	RefundedCents int64 `json:"refunded_cents"`
@@ -442,6 +452,12 @@ type Promotion struct {
 
 	// The quantity of the last import that corrected it. Absent otherwise.
 	ImportedQuantity *int64 `json:"imported_quantity"`
+
+	// Only in reads, and only while units are kept.
+	Kept *Kept `json:"kept"`
+
+	// Only in the response to a creation: likely mistakes in the terms.
+	Warnings []string `json:"warnings"`
 }
 
 type Availability struct {
@@ -486,6 +502,19 @@ type Availability struct {
 	DrawAt *time.Time `json:"draw_at"`
 }
 
+// Remaining units that no grab can take, because they are kept for waiting orders.
+type Kept struct {
+	_ extensible
+
+	Units int64 `json:"units"`
+
+	// The oldest order for which they are kept.
+	OrderID string `json:"order_id"`
+
+	// The promotion on whose list that order waits.
+	PromotionID string `json:"promotion_id"`
+}
+
 // What one decision pays and refunds for a promotion, in minor units.
 type Amount struct {
 	_ extensible
@@ -497,7 +526,12 @@ type Amount struct {
 
 	PaidCents int64 `json:"paid_cents"`
 
+	// What the buyer gets back.
 	RefundedCents int64 `json:"refunded_cents"`
+
+	// Only for an exchange: the earlier payment that moves to this promotion, or away from it if negative. The
+	// buyer neither pays nor gets it.
+	MovedCents *int64 `json:"moved_cents"`
 }
 
 type CallOff struct {
@@ -568,7 +602,7 @@ type Change struct {
 	// Why units were released, or why the promotion was closed.
 	Reason string `json:"reason"`
 
-	// Whether the order had been paid. If so, its released units are to be refunded.
+	// Whether the order had been paid. `amounts` shows what the buyer gets back.
 	Paid bool `json:"paid"`
 
 	// The payment deadline. In `order.changed`, null unless it changed.
@@ -608,8 +642,11 @@ type Change struct {
 	// In `order.changed`: the previous buyer account, if the order was handed over.
 	PreviousPin string `json:"previous_pin"`
 
-	// Whether the released units are on sale again.
+	// Whether all released units are on sale again.
 	Restocked *bool `json:"restocked"`
+
+	// Only for a cancel without restocking: the items whose units were taken off sale.
+	Missing []string `json:"missing"`
 
 	// In `order.returned`: the cancel arrived before the grab, so no units were released.
 	BeforeGrab *bool `json:"before_grab"`

@@ -117,6 +117,10 @@ export interface Cancel {
   refund?: boolean;
   /** The order's promotions. They allow cancelling an order whose grab has not arrived yet. */
   promotion_ids?: readonly string[];
+  /** Whether the order's units go back on sale. Defaults to true. Set it to false if the real stock is missing. */
+  restock?: boolean;
+  /** The items of a cart whose units do not go back on sale. All other items are restocked. */
+  missing?: readonly string[];
 }
 
 /** The desired state of the order. Omitted fields are unchanged. */
@@ -143,7 +147,8 @@ export interface OrderChange {
   pin?: string;
   /**
    * Swaps the units of a paid order one for one: the units in `take` get the prices of the released units.
-   * Their promotion may have reached its end time. Defaults to false.
+   * Their promotion may have reached its end time. Nothing is refunded, so `refund` is not needed. Defaults to
+   * false.
    */
   keep_price?: boolean;
   /** Moves a waiting order to the front of its list. It has no effect on an order that holds its units. */
@@ -338,6 +343,8 @@ export interface Problem {
   key?: string;
   /** How long to wait before a retry. Unlike `Retry-After`, it is also in the results of a batch. */
   retry_after_ms?: number;
+  /** With `rate_limited`: present and true if the promotion is also sold out. Do not retry then. */
+  sold_out?: boolean;
   /** Names the request in the logs. */
   request_id?: string;
 }
@@ -363,7 +370,10 @@ export interface Price {
 export interface Revenue {
   /** ISO 4217 code. */
   currency: string;
-  /** All payments, including those that were refunded later. */
+  /**
+   * All payments, including those that were refunded later. An exchange moves a payment to the promotion of the
+   * new units.
+   */
   paid_cents: number;
   refunded_cents: number;
 }
@@ -423,6 +433,10 @@ export interface Promotion {
   shard?: number;
   /** The quantity of the last import that corrected it. Absent otherwise. */
   imported_quantity?: number;
+  /** Only in reads, and only while units are kept. */
+  kept?: Kept;
+  /** Only in the response to a creation: likely mistakes in the terms. */
+  warnings?: string[];
 }
 
 export interface Availability {
@@ -454,13 +468,28 @@ export interface Availability {
   draw_at?: string | null;
 }
 
+/** Remaining units that no grab can take, because they are kept for waiting orders. */
+export interface Kept {
+  units: number;
+  /** The oldest order for which they are kept. */
+  order_id: string;
+  /** The promotion on whose list that order waits. */
+  promotion_id: string;
+}
+
 /** What one decision pays and refunds for a promotion, in minor units. */
 export interface Amount {
   promotion_id: string;
   /** ISO 4217 code. */
   currency: string;
   paid_cents: number;
+  /** What the buyer gets back. */
   refunded_cents: number;
+  /**
+   * Only for an exchange: the earlier payment that moves to this promotion, or away from it if negative. The
+   * buyer neither pays nor gets it.
+   */
+  moved_cents?: number;
 }
 
 export interface CallOff {
@@ -513,7 +542,7 @@ export interface Change {
   pin?: string | null;
   /** Why units were released, or why the promotion was closed. */
   reason?: string | null;
-  /** Whether the order had been paid. If so, its released units are to be refunded. */
+  /** Whether the order had been paid. `amounts` shows what the buyer gets back. */
   paid?: boolean;
   /** The payment deadline. In `order.changed`, null unless it changed. */
   pay_by?: string | null;
@@ -537,8 +566,10 @@ export interface Change {
   channel?: string | null;
   /** In `order.changed`: the previous buyer account, if the order was handed over. */
   previous_pin?: string | null;
-  /** Whether the released units are on sale again. */
+  /** Whether all released units are on sale again. */
   restocked?: boolean | null;
+  /** Only for a cancel without restocking: the items whose units were taken off sale. */
+  missing?: string[];
   /** In `order.returned`: the cancel arrived before the grab, so no units were released. */
   before_grab?: boolean;
   quantity?: number;

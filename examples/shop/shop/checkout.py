@@ -25,7 +25,8 @@ async def buy(qiang: AsyncClient, db: Database, promotion_id: str, order_id: str
     if not grab.granted:
         return grab.code
     if not db.deduct_stock_and_create_order(buyer, grab):
-        await qiang.cancel(order_id, reason="stock")
+        # The unit does not exist, so it must not go to the next buyer.
+        await qiang.cancel(order_id, reason="stock", restock=False)
         return "sold_out"
     return None
 

@@ -169,13 +169,23 @@ class AsyncClient:
         reason: str,
         refund: bool = False,
         promotion_ids: Sequence[str] | None = None,
+        restock: bool | None = None,
+        missing: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> OrderUpdated | Refusal:
         """Releases all units of an order. `reason` is "user", "stock" or "downstream".
 
         A confirmed order needs `refund`. With `promotion_ids`, the cancel takes effect even before the grab arrives.
+        With `restock=False`, the units are taken off sale. For a cart, `missing` limits that to these promotions.
         """
-        cancel = without_none(order_id=order_id, reason=reason, refund=refund, promotion_ids=promotion_ids)
+        cancel = without_none(
+            order_id=order_id,
+            reason=reason,
+            refund=refund,
+            promotion_ids=promotion_ids,
+            restock=restock,
+            missing=missing,
+        )
         json = encode({"cancel": cancel})
         return _result(await self._on_order(order_id, timeout, lambda call: self._batched("cancel", json, call)))
 

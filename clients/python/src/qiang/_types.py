@@ -158,6 +158,8 @@ class Problem(ProblemBase):
     _: dataclasses.KW_ONLY
     #: How long to wait before a retry. Unlike `Retry-After`, it is also in the results of a batch.
     retry_after_ms: int | None = dataclasses.field(default=None, compare=False)
+    #: With `rate_limited`: present and true if the promotion is also sold out. Do not retry then.
+    sold_out: bool | None = dataclasses.field(default=None, compare=False)
     #: Names the request in the logs.
     request_id: str | None = dataclasses.field(default=None, compare=False)
 
@@ -187,7 +189,8 @@ class Revenue(Model):
     _: dataclasses.KW_ONLY
     #: ISO 4217 code.
     currency: str
-    #: All payments, including those that were refunded later.
+    #: All payments, including those that were refunded later. An exchange moves a payment to the promotion of
+    #: the new units.
     paid_cents: int
     refunded_cents: int
 
@@ -247,6 +250,10 @@ class Promotion(Model):
     shard: int | None = dataclasses.field(default=None, compare=False)
     #: The quantity of the last import that corrected it. Absent otherwise.
     imported_quantity: int | None = dataclasses.field(default=None, compare=False)
+    #: Only in reads, and only while units are kept.
+    kept: Kept | None = dataclasses.field(default=None, compare=False)
+    #: Only in the response to a creation: likely mistakes in the terms.
+    warnings: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -278,6 +285,17 @@ class Availability(Model):
     draw_at: datetime | None = dataclasses.field(default=None, compare=False)
 
 
+# Remaining units that no grab can take, because they are kept for waiting orders.
+@dataclasses.dataclass(frozen=True, slots=True)
+class Kept(Model):
+    _: dataclasses.KW_ONLY
+    units: int
+    #: The oldest order for which they are kept.
+    order_id: str
+    #: The promotion on whose list that order waits.
+    promotion_id: str
+
+
 # What one decision pays and refunds for a promotion, in minor units.
 @dataclasses.dataclass(frozen=True, slots=True)
 class Amount(Model):
@@ -286,7 +304,11 @@ class Amount(Model):
     #: ISO 4217 code.
     currency: str
     paid_cents: int
+    #: What the buyer gets back.
     refunded_cents: int
+    #: Only for an exchange: the earlier payment that moves to this promotion, or away from it if negative. The
+    #: buyer neither pays nor gets it.
+    moved_cents: int | None = None
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -347,7 +369,7 @@ class Change(ChangeBase):
     pin: str | None
     #: Why units were released, or why the promotion was closed.
     reason: str | None
-    #: Whether the order had been paid. If so, its released units are to be refunded.
+    #: Whether the order had been paid. `amounts` shows what the buyer gets back.
     paid: bool | None
     #: The payment deadline. In `order.changed`, null unless it changed.
     pay_by: datetime | None
@@ -373,8 +395,10 @@ class Change(ChangeBase):
     channel: str | None = dataclasses.field(default=None, compare=False)
     #: In `order.changed`: the previous buyer account, if the order was handed over.
     previous_pin: str | None = dataclasses.field(default=None, compare=False)
-    #: Whether the released units are on sale again.
+    #: Whether all released units are on sale again.
     restocked: bool | None = dataclasses.field(default=None, compare=False)
+    #: Only for a cancel without restocking: the items whose units were taken off sale.
+    missing: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: In `order.returned`: the cancel arrived before the grab, so no units were released.
     before_grab: bool | None = dataclasses.field(default=None, compare=False)
     quantity: int | None = dataclasses.field(default=None, compare=False)

@@ -316,6 +316,8 @@ final class Adapter {
         private Cancel cancel() {
             Cancel cancel = Cancel.because(Cancel.Reason.valueOf(args.string("reason").toUpperCase(Locale.ROOT)));
             ifSet("promotion_ids", name -> cancel.promotionIds(args.strings(name)));
+            ifSet("restock", name -> cancel.restock(args.flag(name)));
+            ifSet("missing", name -> cancel.missing(args.strings(name)));
             return cancel.refund(args.flag("refund"));
         }
 

@@ -1,5 +1,7 @@
 package qiang.client;
 
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
 import java.lang.reflect.RecordComponent;
 import java.util.List;
 import java.util.stream.Stream;
@@ -39,6 +41,21 @@ final class Released {
         check(Refusal.class, "problem");
         check(Waiting.class, "orderId position replayed");
         check(WaitingList.class, "max");
+        Stream.of(Details.class.getClasses()).forEach(Released::checkGetters);
+    }
+
+    /** Jackson writes the JavaBeans getters of a class, and fails if there are none. */
+    private static void checkGetters(Class<?> type) {
+        List<String> names = Stream.of(type.getDeclaredMethods())
+                .filter(method -> method.getParameterCount() == 0 && Modifier.isPublic(method.getModifiers()))
+                .map(Method::getName)
+                .toList();
+        for (String name : names) {
+            String getter = "get" + Character.toUpperCase(name.charAt(0)) + name.substring(1);
+            if (!name.startsWith("get") && !names.contains(getter)) {
+                throw new AssertionError(type + " lacks " + getter);
+            }
+        }
     }
 
     private static void check(Class<? extends Record> type, String released) {

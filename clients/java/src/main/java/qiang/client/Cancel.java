@@ -31,6 +31,18 @@ public final class Cancel {
         return this;
     }
 
+    /** With false, the units are taken off sale. Use it if the real stock is missing. */
+    public Cancel restock(boolean restock) {
+        fields.put("restock", restock);
+        return this;
+    }
+
+    /** The items of a cart whose units are taken off sale. All other items are restocked. */
+    public Cancel missing(Collection<String> promotionIds) {
+        fields.put("missing", List.copyOf(promotionIds));
+        return this;
+    }
+
     /** The promotions of the order. With them, the cancel takes effect even if the grab has not arrived yet. */
     public Cancel promotionIds(Collection<String> promotionIds) {
         fields.put("promotion_ids", List.copyOf(promotionIds));

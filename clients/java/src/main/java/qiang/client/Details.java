@@ -28,6 +28,10 @@ public final class Details {
             return json.longOrNull("per_order");
         }
 
+        public Long getPerOrder() {
+            return perOrder();
+        }
+
         public Limits withPerOrder(long value) {
             return new Limits(json.with("per_order", value));
         }
@@ -35,6 +39,10 @@ public final class Details {
         /** Maximum units across all held and confirmed orders of one pin (buyer account). */
         public Long perPin() {
             return json.longOrNull("per_pin");
+        }
+
+        public Long getPerPin() {
+            return perPin();
         }
 
         public Limits withPerPin(long value) {
@@ -46,6 +54,10 @@ public final class Details {
             return json.longOrNull("per_ip");
         }
 
+        public Long getPerIp() {
+            return perIp();
+        }
+
         public Limits withPerIp(long value) {
             return new Limits(json.with("per_ip", value));
         }
@@ -53,6 +65,10 @@ public final class Details {
         /** A pin with this many orders that expired unpaid gets no further orders. */
         public Long unpaidPerPin() {
             return json.longOrNull("unpaid_per_pin");
+        }
+
+        public Long getUnpaidPerPin() {
+            return unpaidPerPin();
         }
 
         public Limits withUnpaidPerPin(long value) {
@@ -67,6 +83,10 @@ public final class Details {
             return json.longOrNull("ipv6_prefix");
         }
 
+        public Long getIpv6Prefix() {
+            return ipv6Prefix();
+        }
+
         public Limits withIpv6Prefix(long value) {
             return new Limits(json.with("ipv6_prefix", value));
         }
@@ -74,6 +94,10 @@ public final class Details {
         /** Maximum units for each value of a key, for up to four keys. A grab must carry every limited key. */
         public Map<String, Long> perKey() {
             return json.object("per_key", JsonObject::numbers);
+        }
+
+        public Map<String, Long> getPerKey() {
+            return perKey();
         }
 
         public Limits withPerKey(Map<String, Long> value) {
@@ -85,6 +109,10 @@ public final class Details {
             return json.longOrNull("period_ms");
         }
 
+        public Long getPeriodMs() {
+            return periodMs();
+        }
+
         public Limits withPeriodMs(long value) {
             return new Limits(json.with("period_ms", value));
         }
@@ -92,6 +120,10 @@ public final class Details {
         /** Whether a buyer's own cancel of an unpaid order counts towards <code>unpaid_per_pin</code>. */
         public Boolean unpaidCountsCancels() {
             return json.flagOrNull("unpaid_counts_cancels");
+        }
+
+        public Boolean getUnpaidCountsCancels() {
+            return unpaidCountsCancels();
         }
 
         public Limits withUnpaidCountsCancels(boolean value) {
@@ -105,6 +137,10 @@ public final class Details {
          */
         public Boolean countWaiting() {
             return json.flagOrNull("count_waiting");
+        }
+
+        public Boolean getCountWaiting() {
+            return countWaiting();
         }
 
         public Limits withCountWaiting(boolean value) {
@@ -132,12 +168,20 @@ public final class Details {
             return json.number("window_ms");
         }
 
+        public long getWindowMs() {
+            return windowMs();
+        }
+
         public Rate withWindowMs(long value) {
             return new Rate(json.with("window_ms", value));
         }
 
         public Long attempts() {
             return json.longOrNull("attempts");
+        }
+
+        public Long getAttempts() {
+            return attempts();
         }
 
         public Rate withAttempts(long value) {
@@ -149,6 +193,10 @@ public final class Details {
             return json.longOrNull("per_pin");
         }
 
+        public Long getPerPin() {
+            return perPin();
+        }
+
         public Rate withPerPin(long value) {
             return new Rate(json.with("per_pin", value));
         }
@@ -156,6 +204,10 @@ public final class Details {
         /** Attempts from one IP address. Its refusals do not count in <code>attempts</code>. */
         public Long perIp() {
             return json.longOrNull("per_ip");
+        }
+
+        public Long getPerIp() {
+            return perIp();
         }
 
         public Rate withPerIp(long value) {
@@ -180,6 +232,10 @@ public final class Details {
             return json.number("max");
         }
 
+        public long getMax() {
+            return max();
+        }
+
         public WaitingList withMax(long value) {
             return new WaitingList(json.with("max", value));
         }
@@ -192,6 +248,10 @@ public final class Details {
             return json.flagOrNull("strict");
         }
 
+        public Boolean getStrict() {
+            return strict();
+        }
+
         public WaitingList withStrict(boolean value) {
             return new WaitingList(json.with("strict", value));
         }
@@ -202,6 +262,10 @@ public final class Details {
          */
         public Long paymentTimeoutMs() {
             return json.longOrNull("payment_timeout_ms");
+        }
+
+        public Long getPaymentTimeoutMs() {
+            return paymentTimeoutMs();
         }
 
         public WaitingList withPaymentTimeoutMs(long value) {
@@ -224,16 +288,32 @@ public final class Details {
             return json.number("quantity");
         }
 
+        public long getQuantity() {
+            return quantity();
+        }
+
         public Long priceCents() {
             return json.longOrNull("price_cents");
+        }
+
+        public Long getPriceCents() {
+            return priceCents();
         }
 
         public String currency() {
             return json.string("currency");
         }
 
+        public String getCurrency() {
+            return currency();
+        }
+
         public Instant at() {
             return json.time("at");
+        }
+
+        public Instant getAt() {
+            return at();
         }
     }
 
@@ -251,8 +331,16 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         public long quantity() {
             return json.number("quantity");
+        }
+
+        public long getQuantity() {
+            return quantity();
         }
 
         /** What one unit cost when it was granted, in minor units. Absent if the promotion had no price. */
@@ -260,9 +348,17 @@ public final class Details {
             return json.longOrNull("price_cents");
         }
 
+        public Long getPriceCents() {
+            return priceCents();
+        }
+
         /** ISO 4217 code. */
         public String currency() {
             return json.string("currency");
+        }
+
+        public String getCurrency() {
+            return currency();
         }
 
         /** What was refunded for this item, in its currency. Only the priced items of an order have it. */
@@ -270,14 +366,26 @@ public final class Details {
             return json.longOrNull("refunded_cents");
         }
 
+        public Long getRefundedCents() {
+            return refundedCents();
+        }
+
         /** The units that exchanges added, which <code>quantity</code> includes. */
         public List<AddedUnits> added() {
             return json.objects("added", AddedUnits::new);
         }
 
+        public List<AddedUnits> getAdded() {
+            return added();
+        }
+
         /** The pools that the item takes its units from. Absent if there are none. */
         public List<String> pools() {
             return json.strings("pools");
+        }
+
+        public List<String> getPools() {
+            return pools();
         }
     }
 
@@ -296,13 +404,25 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         /** ISO 4217 code. */
         public String currency() {
             return json.string("currency");
         }
 
+        public String getCurrency() {
+            return currency();
+        }
+
         public long refundedCents() {
             return json.number("refunded_cents");
+        }
+
+        public long getRefundedCents() {
+            return refundedCents();
         }
     }
 
@@ -324,40 +444,80 @@ public final class Details {
             return json.string("order_id");
         }
 
+        public String getOrderId() {
+            return orderId();
+        }
+
         public String state() {
             return json.string("state");
+        }
+
+        public String getState() {
+            return state();
         }
 
         public String pin() {
             return json.string("pin");
         }
 
+        public String getPin() {
+            return pin();
+        }
+
         public String ip() {
             return json.string("ip");
+        }
+
+        public String getIp() {
+            return ip();
         }
 
         public String channel() {
             return json.string("channel");
         }
 
+        public String getChannel() {
+            return channel();
+        }
+
         public List<Item> items() {
             return json.objects("items", Item::new);
+        }
+
+        public List<Item> getItems() {
+            return items();
         }
 
         public Instant grantedAt() {
             return json.time("granted_at");
         }
 
+        public Instant getGrantedAt() {
+            return grantedAt();
+        }
+
         public Instant payBy() {
             return json.time("pay_by");
+        }
+
+        public Instant getPayBy() {
+            return payBy();
         }
 
         public Instant closedAt() {
             return json.time("closed_at");
         }
 
+        public Instant getClosedAt() {
+            return closedAt();
+        }
+
         public String reason() {
             return json.string("reason");
+        }
+
+        public String getReason() {
+            return reason();
         }
 
         /** The time of payment. It stays after a refund. */
@@ -365,9 +525,17 @@ public final class Details {
             return json.time("confirmed_at");
         }
 
+        public Instant getConfirmedAt() {
+            return confirmedAt();
+        }
+
         /** All refunds, including those of items that are no longer listed. Absent if there are none. */
         public List<Refund> refunds() {
             return json.objects("refunds", Refund::new);
+        }
+
+        public List<Refund> getRefunds() {
+            return refunds();
         }
 
         /** The place on the waiting list, from 1. Null before a draw, and once the order has left the list. */
@@ -375,9 +543,17 @@ public final class Details {
             return json.longOrNull("position");
         }
 
+        public Long getPosition() {
+            return position();
+        }
+
         /** Only if the order joined a waiting list: when it did. Null once it is served. */
         public Instant joinedAt() {
             return json.time("joined_at");
+        }
+
+        public Instant getJoinedAt() {
+            return joinedAt();
         }
 
         /** Only if the order joined a waiting list: whether it entered the draw. */
@@ -385,9 +561,17 @@ public final class Details {
             return json.flagOrNull("draw_entry");
         }
 
+        public Boolean getDrawEntry() {
+            return drawEntry();
+        }
+
         /** Only if the order joined a waiting list: whether it was granted its units. */
         public Boolean served() {
             return json.flagOrNull("served");
+        }
+
+        public Boolean getServed() {
+            return served();
         }
     }
 
@@ -406,9 +590,17 @@ public final class Details {
             return json.number("status");
         }
 
+        public long getStatus() {
+            return status();
+        }
+
         /** A stable, machine-readable error code. */
         public String code() {
             return json.string("code");
+        }
+
+        public String getCode() {
+            return code();
         }
 
         /** A human-readable explanation. */
@@ -416,9 +608,17 @@ public final class Details {
             return json.string("detail");
         }
 
+        public String getDetail() {
+            return detail();
+        }
+
         /** The path of the invalid field or parameter, such as <code>items[0].quantity</code>. */
         public String field() {
             return json.string("field");
+        }
+
+        public String getField() {
+            return field();
         }
 
         /** The promotion that caused the refusal. */
@@ -426,9 +626,17 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         /** The promotion's remaining stock. */
         public Long remaining() {
             return json.longOrNull("remaining");
+        }
+
+        public Long getRemaining() {
+            return remaining();
         }
 
         /**
@@ -439,9 +647,29 @@ public final class Details {
             return json.longOrNull("retry_after_ms");
         }
 
+        public Long getRetryAfterMs() {
+            return retryAfterMs();
+        }
+
+        /**
+         * With <code>rate_limited</code>: present and true if the promotion is also sold out. Do not retry
+         * then.
+         */
+        public Boolean soldOut() {
+            return json.flagOrNull("sold_out");
+        }
+
+        public Boolean getSoldOut() {
+            return soldOut();
+        }
+
         /** The existing order. */
         public Order order() {
             return json.object("order", Order::new);
+        }
+
+        public Order getOrder() {
+            return order();
         }
 
         /**
@@ -452,9 +680,17 @@ public final class Details {
             return json.strings("orders");
         }
 
+        public List<String> getOrders() {
+            return orders();
+        }
+
         /** The current version. */
         public Long version() {
             return json.longOrNull("version");
+        }
+
+        public Long getVersion() {
+            return version();
         }
 
         /** The cursor after which the retained flows start. */
@@ -462,9 +698,17 @@ public final class Details {
             return json.string("oldest");
         }
 
+        public String getOldest() {
+            return oldest();
+        }
+
         /** The id of the current change feed. */
         public String history() {
             return json.string("history");
+        }
+
+        public String getHistory() {
+            return history();
         }
 
         /** The name of the key that is missing or has reached its limit. */
@@ -472,9 +716,17 @@ public final class Details {
             return json.string("key");
         }
 
+        public String getKey() {
+            return key();
+        }
+
         /** Names the request in the logs. */
         public String requestId() {
             return json.string("request_id");
+        }
+
+        public String getRequestId() {
+            return requestId();
         }
     }
 
@@ -493,14 +745,26 @@ public final class Details {
             return json.time("at");
         }
 
+        public Instant getAt() {
+            return at();
+        }
+
         /** The SHA-256 of the seed's bytes, in hexadecimal. */
         public String commitment() {
             return json.string("commitment");
         }
 
+        public String getCommitment() {
+            return commitment();
+        }
+
         /** 32 bytes in hexadecimal. Null until the draw has taken place. */
         public String seed() {
             return json.string("seed");
+        }
+
+        public String getSeed() {
+            return seed();
         }
     }
 
@@ -519,13 +783,25 @@ public final class Details {
             return json.number("original_cents");
         }
 
+        public long getOriginalCents() {
+            return originalCents();
+        }
+
         public long promotionCents() {
             return json.number("promotion_cents");
+        }
+
+        public long getPromotionCents() {
+            return promotionCents();
         }
 
         /** ISO 4217. */
         public String currency() {
             return json.string("currency");
+        }
+
+        public String getCurrency() {
+            return currency();
         }
     }
 
@@ -545,13 +821,28 @@ public final class Details {
             return json.string("currency");
         }
 
-        /** All payments, including those that were refunded later. */
+        public String getCurrency() {
+            return currency();
+        }
+
+        /**
+         * All payments, including those that were refunded later. An exchange moves a payment to the promotion
+         * of the new units.
+         */
         public long paidCents() {
             return json.number("paid_cents");
         }
 
+        public long getPaidCents() {
+            return paidCents();
+        }
+
         public long refundedCents() {
             return json.number("refunded_cents");
+        }
+
+        public long getRefundedCents() {
+            return refundedCents();
         }
     }
 
@@ -570,44 +861,88 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         public long kind() {
             return json.number("kind");
+        }
+
+        public long getKind() {
+            return kind();
         }
 
         public String title() {
             return json.string("title");
         }
 
+        public String getTitle() {
+            return title();
+        }
+
         public List<String> skuIds() {
             return json.strings("sku_ids");
+        }
+
+        public List<String> getSkuIds() {
+            return skuIds();
         }
 
         public Instant startsAt() {
             return json.time("starts_at");
         }
 
+        public Instant getStartsAt() {
+            return startsAt();
+        }
+
         public Instant endsAt() {
             return json.time("ends_at");
+        }
+
+        public Instant getEndsAt() {
+            return endsAt();
         }
 
         public Limits limits() {
             return json.object("limits", Limits::new);
         }
 
+        public Limits getLimits() {
+            return limits();
+        }
+
         public Rate rate() {
             return json.object("rate", Rate::new);
+        }
+
+        public Rate getRate() {
+            return rate();
         }
 
         public long paymentTimeoutMs() {
             return json.number("payment_timeout_ms");
         }
 
+        public long getPaymentTimeoutMs() {
+            return paymentTimeoutMs();
+        }
+
         public List<String> channels() {
             return json.strings("channels");
         }
 
+        public List<String> getChannels() {
+            return channels();
+        }
+
         public Price price() {
             return json.object("price", Price::new);
+        }
+
+        public Price getPrice() {
+            return price();
         }
 
         /** The same as <code>original</code>. */
@@ -615,9 +950,17 @@ public final class Details {
             return json.number("quantity");
         }
 
+        public long getQuantity() {
+            return quantity();
+        }
+
         /** Units offered at creation. */
         public Long original() {
             return json.longOrNull("original");
+        }
+
+        public Long getOriginal() {
+            return original();
         }
 
         /** Units added since creation. Negative if more were removed than added. */
@@ -625,9 +968,17 @@ public final class Details {
             return json.number("added");
         }
 
+        public long getAdded() {
+            return added();
+        }
+
         /** Units still available. */
         public long remaining() {
             return json.number("remaining");
+        }
+
+        public long getRemaining() {
+            return remaining();
         }
 
         /** Units reserved by unpaid orders. */
@@ -635,9 +986,17 @@ public final class Details {
             return json.number("held");
         }
 
+        public long getHeld() {
+            return held();
+        }
+
         /** Attempts in the current rate-limit window. */
         public Long attempts() {
             return json.longOrNull("attempts");
+        }
+
+        public Long getAttempts() {
+            return attempts();
         }
 
         /** Total units granted. */
@@ -645,14 +1004,26 @@ public final class Details {
             return json.number("granted");
         }
 
+        public long getGranted() {
+            return granted();
+        }
+
         /** Total units returned. */
         public long returned() {
             return json.number("returned");
         }
 
+        public long getReturned() {
+            return returned();
+        }
+
         /** Units in paid orders. */
         public long confirmed() {
             return json.number("confirmed");
+        }
+
+        public long getConfirmed() {
+            return confirmed();
         }
 
         /**
@@ -663,25 +1034,49 @@ public final class Details {
             return json.has("revenue") ? json.objects("revenue", Revenue::new) : null;
         }
 
+        public List<Revenue> getRevenue() {
+            return revenue();
+        }
+
         /** Whether <code>revenue</code> may lack payments from before an upgrade. */
         public Boolean revenueIncomplete() {
             return json.flagOrNull("revenue_incomplete");
+        }
+
+        public Boolean getRevenueIncomplete() {
+            return revenueIncomplete();
         }
 
         public String state() {
             return json.string("state");
         }
 
+        public String getState() {
+            return state();
+        }
+
         public String priceState() {
             return json.string("price_state");
+        }
+
+        public String getPriceState() {
+            return priceState();
         }
 
         public Long currentPriceCents() {
             return json.longOrNull("current_price_cents");
         }
 
+        public Long getCurrentPriceCents() {
+            return currentPriceCents();
+        }
+
         public Long shard() {
             return json.longOrNull("shard");
+        }
+
+        public Long getShard() {
+            return shard();
         }
 
         /** Increases with every change to the terms, the quantity or the lifecycle. */
@@ -689,16 +1084,32 @@ public final class Details {
             return json.number("version");
         }
 
+        public long getVersion() {
+            return version();
+        }
+
         public Instant createdAt() {
             return json.time("created_at");
+        }
+
+        public Instant getCreatedAt() {
+            return createdAt();
         }
 
         public WaitingList waitingList() {
             return json.object("waiting_list", WaitingList::new);
         }
 
+        public WaitingList getWaitingList() {
+            return waitingList();
+        }
+
         public Draw draw() {
             return json.object("draw", Draw::new);
+        }
+
+        public Draw getDraw() {
+            return draw();
         }
 
         /** The quantity of the last import that corrected it. Absent otherwise. */
@@ -706,9 +1117,17 @@ public final class Details {
             return json.longOrNull("imported_quantity");
         }
 
+        public Long getImportedQuantity() {
+            return importedQuantity();
+        }
+
         /** The promotions whose stock and limits this one shares. */
         public List<String> pools() {
             return json.strings("pools");
+        }
+
+        public List<String> getPools() {
+            return pools();
         }
 
         /** The smallest remainder of the promotion and its pools. */
@@ -716,9 +1135,35 @@ public final class Details {
             return json.longOrNull("available");
         }
 
+        public Long getAvailable() {
+            return available();
+        }
+
         /** Orders on the waiting list. Absent without a list. */
         public Long waiting() {
             return json.longOrNull("waiting");
+        }
+
+        public Long getWaiting() {
+            return waiting();
+        }
+
+        /** Only in reads, and only while units are kept. */
+        public Kept kept() {
+            return json.object("kept", Kept::new);
+        }
+
+        public Kept getKept() {
+            return kept();
+        }
+
+        /** Only in the response to a creation: likely mistakes in the terms. */
+        public List<String> warnings() {
+            return json.strings("warnings");
+        }
+
+        public List<String> getWarnings() {
+            return warnings();
         }
     }
 
@@ -736,8 +1181,16 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         public String state() {
             return json.string("state");
+        }
+
+        public String getState() {
+            return state();
         }
 
         /** Units still available. */
@@ -745,12 +1198,24 @@ public final class Details {
             return json.number("remaining");
         }
 
+        public long getRemaining() {
+            return remaining();
+        }
+
         public String priceState() {
             return json.string("price_state");
         }
 
+        public String getPriceState() {
+            return priceState();
+        }
+
         public Long currentPriceCents() {
             return json.longOrNull("current_price_cents");
+        }
+
+        public Long getCurrentPriceCents() {
+            return currentPriceCents();
         }
 
         /** ISO 4217. */
@@ -758,12 +1223,24 @@ public final class Details {
             return json.string("currency");
         }
 
+        public String getCurrency() {
+            return currency();
+        }
+
         public Instant startsAt() {
             return json.time("starts_at");
         }
 
+        public Instant getStartsAt() {
+            return startsAt();
+        }
+
         public Instant endsAt() {
             return json.time("ends_at");
+        }
+
+        public Instant getEndsAt() {
+            return endsAt();
         }
 
         /** When this body was created. */
@@ -771,14 +1248,26 @@ public final class Details {
             return json.time("server_time");
         }
 
+        public Instant getServerTime() {
+            return serverTime();
+        }
+
         /** The smallest remainder of the promotion and its pools. */
         public Long available() {
             return json.longOrNull("available");
         }
 
+        public Long getAvailable() {
+            return available();
+        }
+
         /** Whether a grab of one unit would be granted, unless a purchase limit or a rate limit refuses it. */
         public Boolean buyable() {
             return json.flagOrNull("buyable");
+        }
+
+        public Boolean getBuyable() {
+            return buyable();
         }
 
         /**
@@ -791,14 +1280,64 @@ public final class Details {
             return json.string("reason");
         }
 
+        public String getReason() {
+            return reason();
+        }
+
         /** Whether a grab with <code>wait</code> can join the waiting list or enter the draw. */
         public Boolean waitingListOpen() {
             return json.flagOrNull("waiting_list_open");
         }
 
+        public Boolean getWaitingListOpen() {
+            return waitingListOpen();
+        }
+
         /** The time of the draw, if the promotion has one. */
         public Instant drawAt() {
             return json.time("draw_at");
+        }
+
+        public Instant getDrawAt() {
+            return drawAt();
+        }
+    }
+
+    /** Remaining units that no grab can take, because they are kept for waiting orders. */
+    public static final class Kept extends JsonView {
+        Kept(JsonObject json) {
+            super(json);
+        }
+
+        /** Takes the fields as the HTTP API has them, for example in a test. */
+        public static Kept of(Map<String, ?> fields) {
+            return new Kept(JsonObject.copyOf(fields));
+        }
+
+        public long units() {
+            return json.number("units");
+        }
+
+        public long getUnits() {
+            return units();
+        }
+
+        /** The oldest order for which they are kept. */
+        public String orderId() {
+            return json.string("order_id");
+        }
+
+        public String getOrderId() {
+            return orderId();
+        }
+
+        /** The promotion on whose list that order waits. */
+        public String promotionId() {
+            return json.string("promotion_id");
+        }
+
+        public String getPromotionId() {
+            return promotionId();
         }
     }
 
@@ -817,17 +1356,46 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         /** ISO 4217 code. */
         public String currency() {
             return json.string("currency");
+        }
+
+        public String getCurrency() {
+            return currency();
         }
 
         public long paidCents() {
             return json.number("paid_cents");
         }
 
+        public long getPaidCents() {
+            return paidCents();
+        }
+
+        /** What the buyer gets back. */
         public long refundedCents() {
             return json.number("refunded_cents");
+        }
+
+        public long getRefundedCents() {
+            return refundedCents();
+        }
+
+        /**
+         * Only for an exchange: the earlier payment that moves to this promotion, or away from it if negative.
+         * The buyer neither pays nor gets it.
+         */
+        public Long movedCents() {
+            return json.longOrNull("moved_cents");
+        }
+
+        public Long getMovedCents() {
+            return movedCents();
         }
     }
 
@@ -845,6 +1413,10 @@ public final class Details {
         public Boolean refund() {
             return json.flagOrNull("refund");
         }
+
+        public Boolean getRefund() {
+            return refund();
+        }
     }
 
     public static final class ChangeItem extends JsonView {
@@ -861,9 +1433,17 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         /** The order's units. In <code>order.changed</code>, the units that it keeps. */
         public Long quantity() {
             return json.longOrNull("quantity");
+        }
+
+        public Long getQuantity() {
+            return quantity();
         }
 
         /** In <code>order.returned</code> and <code>order.changed</code>: the units that this change released. */
@@ -871,13 +1451,25 @@ public final class Details {
             return json.longOrNull("released");
         }
 
+        public Long getReleased() {
+            return released();
+        }
+
         /** The unit price at the time of the grant. */
         public Long priceCents() {
             return json.longOrNull("price_cents");
         }
 
+        public Long getPriceCents() {
+            return priceCents();
+        }
+
         public String currency() {
             return json.string("currency");
+        }
+
+        public String getCurrency() {
+            return currency();
         }
 
         /** In <code>order.changed</code>: the units that this exchange added. */
@@ -885,9 +1477,17 @@ public final class Details {
             return json.longOrNull("taken");
         }
 
+        public Long getTaken() {
+            return taken();
+        }
+
         /** The units that exchanges added, which <code>quantity</code> includes. */
         public List<AddedUnits> added() {
             return json.objects("added", AddedUnits::new);
+        }
+
+        public List<AddedUnits> getAdded() {
+            return added();
         }
     }
 
@@ -905,13 +1505,25 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         public String name() {
             return json.string("name");
+        }
+
+        public String getName() {
+            return name();
         }
 
         /** A salted hash of the value, in hexadecimal. */
         public String hash() {
             return json.string("hash");
+        }
+
+        public String getHash() {
+            return hash();
         }
     }
 
@@ -930,21 +1542,41 @@ public final class Details {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         /** The items that take units from it. */
         public List<String> members() {
             return json.strings("members");
+        }
+
+        public List<String> getMembers() {
+            return members();
         }
 
         public Long quantity() {
             return json.longOrNull("quantity");
         }
 
+        public Long getQuantity() {
+            return quantity();
+        }
+
         public Long released() {
             return json.longOrNull("released");
         }
 
+        public Long getReleased() {
+            return released();
+        }
+
         public Long taken() {
             return json.longOrNull("taken");
+        }
+
+        public Long getTaken() {
+            return taken();
         }
     }
 
@@ -964,13 +1596,25 @@ public final class Details {
             return json.string("cursor");
         }
 
+        public String getCursor() {
+            return cursor();
+        }
+
         /** Later versions may add types. */
         public String type() {
             return json.string("type");
         }
 
+        public String getType() {
+            return type();
+        }
+
         public Instant at() {
             return json.time("at");
+        }
+
+        public Instant getAt() {
+            return at();
         }
 
         /** The name of the token that made the change, if the audit trail records it. */
@@ -978,8 +1622,16 @@ public final class Details {
             return json.string("by");
         }
 
+        public String getBy() {
+            return by();
+        }
+
         public String orderId() {
             return json.string("order_id");
+        }
+
+        public String getOrderId() {
+            return orderId();
         }
 
         /** The buyer account after the change. Null if it was erased. */
@@ -987,9 +1639,17 @@ public final class Details {
             return json.string("pin");
         }
 
+        public String getPin() {
+            return pin();
+        }
+
         /** The items of the whole order. */
         public List<ChangeItem> items() {
             return json.objects("items", ChangeItem::new);
+        }
+
+        public List<ChangeItem> getItems() {
+            return items();
         }
 
         /** What the change adds to the revenue of promotions. Absent if it moves no money. */
@@ -997,12 +1657,24 @@ public final class Details {
             return json.objects("amounts", Amount::new);
         }
 
+        public List<Amount> getAmounts() {
+            return amounts();
+        }
+
         public String ip() {
             return json.string("ip");
         }
 
+        public String getIp() {
+            return ip();
+        }
+
         public String channel() {
             return json.string("channel");
+        }
+
+        public String getChannel() {
+            return channel();
         }
 
         /** The payment deadline. In <code>order.changed</code>, null unless it changed. */
@@ -1010,9 +1682,17 @@ public final class Details {
             return json.time("pay_by");
         }
 
+        public Instant getPayBy() {
+            return payBy();
+        }
+
         /** In <code>order.changed</code>: the previous buyer account, if the order was handed over. */
         public String previousPin() {
             return json.string("previous_pin");
+        }
+
+        public String getPreviousPin() {
+            return previousPin();
         }
 
         /** Why units were released, or why the promotion was closed. */
@@ -1020,14 +1700,35 @@ public final class Details {
             return json.string("reason");
         }
 
-        /** Whether the order had been paid. If so, its released units are to be refunded. */
+        public String getReason() {
+            return reason();
+        }
+
+        /** Whether the order had been paid. <code>amounts</code> shows what the buyer gets back. */
         public Boolean paid() {
             return json.flagOrNull("paid");
         }
 
-        /** Whether the released units are on sale again. */
+        public Boolean getPaid() {
+            return paid();
+        }
+
+        /** Whether all released units are on sale again. */
         public Boolean restocked() {
             return json.flagOrNull("restocked");
+        }
+
+        public Boolean getRestocked() {
+            return restocked();
+        }
+
+        /** Only for a cancel without restocking: the items whose units were taken off sale. */
+        public List<String> missing() {
+            return json.strings("missing");
+        }
+
+        public List<String> getMissing() {
+            return missing();
         }
 
         /** In <code>buyer.erased</code>: up to 256 orders from which an account was removed. */
@@ -1035,9 +1736,17 @@ public final class Details {
             return json.strings("order_ids");
         }
 
+        public List<String> getOrderIds() {
+            return orderIds();
+        }
+
         /** The erased orders that the account had handed over. They keep their current <code>pin</code>. */
         public List<String> handedOverIds() {
             return json.strings("handed_over_ids");
+        }
+
+        public List<String> getHandedOverIds() {
+            return handedOverIds();
         }
 
         /** The erased orders that another account had grabbed. They keep their <code>granted_pin</code>. */
@@ -1045,57 +1754,113 @@ public final class Details {
             return json.strings("received_ids");
         }
 
+        public List<String> getReceivedIds() {
+            return receivedIds();
+        }
+
         /** In <code>order.returned</code>: the cancel arrived before the grab, so no units were released. */
         public Boolean beforeGrab() {
             return json.flagOrNull("before_grab");
+        }
+
+        public Boolean getBeforeGrab() {
+            return beforeGrab();
         }
 
         public String promotionId() {
             return json.string("promotion_id");
         }
 
+        public String getPromotionId() {
+            return promotionId();
+        }
+
         public Long quantity() {
             return json.longOrNull("quantity");
+        }
+
+        public Long getQuantity() {
+            return quantity();
         }
 
         public Long addQuantity() {
             return json.longOrNull("add_quantity");
         }
 
+        public Long getAddQuantity() {
+            return addQuantity();
+        }
+
         public Boolean stopped() {
             return json.flagOrNull("stopped");
+        }
+
+        public Boolean getStopped() {
+            return stopped();
         }
 
         public Long kind() {
             return json.longOrNull("kind");
         }
 
+        public Long getKind() {
+            return kind();
+        }
+
         public String title() {
             return json.string("title");
+        }
+
+        public String getTitle() {
+            return title();
         }
 
         public List<String> skuIds() {
             return json.strings("sku_ids");
         }
 
+        public List<String> getSkuIds() {
+            return skuIds();
+        }
+
         public Instant startsAt() {
             return json.time("starts_at");
+        }
+
+        public Instant getStartsAt() {
+            return startsAt();
         }
 
         public Instant endsAt() {
             return json.time("ends_at");
         }
 
+        public Instant getEndsAt() {
+            return endsAt();
+        }
+
         public Limits limits() {
             return json.object("limits", Limits::new);
+        }
+
+        public Limits getLimits() {
+            return limits();
         }
 
         public Rate rate() {
             return json.object("rate", Rate::new);
         }
 
+        public Rate getRate() {
+            return rate();
+        }
+
         public Long paymentTimeoutMs() {
             return json.longOrNull("payment_timeout_ms");
+        }
+
+        public Long getPaymentTimeoutMs() {
+            return paymentTimeoutMs();
         }
 
         /**
@@ -1106,25 +1871,49 @@ public final class Details {
             return json.object("call_off", CallOff::new);
         }
 
+        public CallOff getCallOff() {
+            return callOff();
+        }
+
         /** Present and true if a new promotion has declared channels only because its request named no channels. */
         public Boolean defaultChannels() {
             return json.flagOrNull("default_channels");
+        }
+
+        public Boolean getDefaultChannels() {
+            return defaultChannels();
         }
 
         public List<String> channels() {
             return json.strings("channels");
         }
 
+        public List<String> getChannels() {
+            return channels();
+        }
+
         public Price price() {
             return json.object("price", Price::new);
+        }
+
+        public Price getPrice() {
+            return price();
         }
 
         public WaitingList waitingList() {
             return json.object("waiting_list", WaitingList::new);
         }
 
+        public WaitingList getWaitingList() {
+            return waitingList();
+        }
+
         public Draw draw() {
             return json.object("draw", Draw::new);
+        }
+
+        public Draw getDraw() {
+            return draw();
         }
 
         /** The quantity of the last import that corrected it. Absent otherwise. */
@@ -1132,9 +1921,17 @@ public final class Details {
             return json.longOrNull("imported_quantity");
         }
 
+        public Long getImportedQuantity() {
+            return importedQuantity();
+        }
+
         /** The promotions whose stock and limits this one shares. */
         public List<String> pools() {
             return json.strings("pools");
+        }
+
+        public List<String> getPools() {
+            return pools();
         }
 
         /** Only if the order joined a waiting list: whether it entered the draw. */
@@ -1142,9 +1939,17 @@ public final class Details {
             return json.flagOrNull("draw_entry");
         }
 
+        public Boolean getDrawEntry() {
+            return drawEntry();
+        }
+
         /** Only if the order joined a waiting list: whether it was granted its units. */
         public Boolean served() {
             return json.flagOrNull("served");
+        }
+
+        public Boolean getServed() {
+            return served();
         }
 
         /**
@@ -1155,6 +1960,10 @@ public final class Details {
             return json.string("ticket");
         }
 
+        public String getTicket() {
+            return ticket();
+        }
+
         /**
          * In <code>order.changed</code>: 1 if the change moved a waiting order to the front of its list.
          * Otherwise absent.
@@ -1163,14 +1972,26 @@ public final class Details {
             return json.longOrNull("position");
         }
 
+        public Long getPosition() {
+            return position();
+        }
+
         /** The units that the items take from pools. */
         public List<PoolItem> poolItems() {
             return json.objects("pool_items", PoolItem::new);
         }
 
+        public List<PoolItem> getPoolItems() {
+            return poolItems();
+        }
+
         /** The order's limited keys. Only when it is granted, joins a list, or is exchanged. */
         public List<KeyHash> keyHashes() {
             return json.objects("key_hashes", KeyHash::new);
+        }
+
+        public List<KeyHash> getKeyHashes() {
+            return keyHashes();
         }
     }
 }

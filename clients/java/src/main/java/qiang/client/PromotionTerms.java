@@ -31,9 +31,9 @@ public abstract sealed class PromotionTerms<T extends PromotionTerms<T>> permits
         return set("ends_at", time);
     }
 
-    /** Replaces all limits. To change one of them, use a {@link PromotionPatch}. */
+    /** Replaces the limits that the record has, and keeps all others. To change one, use a {@link PromotionPatch}. */
     public T limits(Limits limits) {
-        return set("limits", limits.toJson());
+        return set("limits", new PartialTerm(limits.toJson()));
     }
 
     /** Null means the cluster's default. */
@@ -55,9 +55,9 @@ public abstract sealed class PromotionTerms<T extends PromotionTerms<T>> permits
         return set("price", price == null ? null : price.toJson());
     }
 
-    /** Null means no list. Removing a list returns its orders. */
+    /** Null means no list. Removing a list returns its orders. A change keeps the list's options. */
     public T waitingList(WaitingList list) {
-        return set("waiting_list", list == null ? null : Map.of("max", list.max()));
+        return set("waiting_list", list == null ? null : new PartialTerm(Map.of("max", list.max())));
     }
 
     /** Needs a waiting list. A change can only move a draw that has not taken place. */
