@@ -273,6 +273,7 @@ check_seeds() {
         count=$((end - from < SEEDS_PER_CHECK ? end - from : SEEDS_PER_CHECK))
         check "seeds-$from+$count" simulate_seeds --from "$from" --seeds "$count"
         check "founding-$from+$count" simulate_seeds --from "$from" --seeds "$count" --founding
+        check "generations-$from+$count" simulate_seeds --from "$from" --seeds "$count" --generations
     done
 }
 

@@ -17,10 +17,12 @@ groups:
           summary: "{{ $labels.job }} is not selling: no reachable node is a leader with a quorum"
 
       - alert: QiangSecondLife
-        expr: max by (job) (qiang_second_life) == 1
+        expr: >
+          max by (job, peer_address) (qiang_second_life_peer) == 1
+          or on (job) max by (job) (qiang_second_life) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has a split brain: both sides were recovered and are selling the same stock"
+          summary: "{{ $labels.job }} has a split brain{{ with $labels.peer_address }} with the node at {{ . }}{{ end }}: two clusters have the same stock"
 
       - alert: QiangNodeDiverged
         expr: qiang_diverged == 1

@@ -62,6 +62,8 @@ tests:
     interval: 5s
     input_series:
       - {series: 'qiang_second_life{job="qiang", instance="n1"}', values: 0 1}
+      - {series: 'qiang_second_life_peer{job="qiang", instance="n1", peer_address="n5:7500"}', values: _ 1}
+      - {series: 'qiang_second_life{job="qiang-older", instance="n7"}', values: 0 1}
       - {series: 'qiang_storage_faulted{job="qiang", instance="n1"}', values: 0 1}
     alert_rule_test:
       - {eval_time: 0s, alertname: QiangSecondLife}
@@ -69,8 +71,10 @@ tests:
       - eval_time: 5s
         alertname: QiangSecondLife
         exp_alerts:
-          - exp_labels: {severity: critical, job: qiang}
-            exp_annotations: {summary: "qiang has a split brain: both sides were recovered and are selling the same stock"}
+          - exp_labels: {severity: critical, job: qiang, peer_address: "n5:7500"}
+            exp_annotations: {summary: "qiang has a split brain with the node at n5:7500: two clusters have the same stock"}
+          - exp_labels: {severity: critical, job: qiang-older}
+            exp_annotations: {summary: "qiang-older has a split brain: two clusters have the same stock"}
       - eval_time: 5s
         alertname: QiangStorageFaulted
         exp_alerts:

@@ -87,3 +87,6 @@ pub const ORDER_OPTIONS: u16 = 16;
 /// Responses report kept units, the sell-out behind a rate limit, and the units that a shrunk entry
 /// was served.
 pub const STOCK_DETAILS: u16 = 16;
+
+/// The meta group records generations and verdicts.
+pub const GENERATIONS: u16 = 16;

@@ -19,12 +19,17 @@ use serde::de::DeserializeOwned;
 use crate::clock::uptime::UptimeRecord;
 use crate::cluster::audit::{AuditedMetaCommand, Requester};
 use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::generation::tests::{child, verdict};
+use crate::cluster::generation::{Generation, LineageRecord};
 use crate::cluster::history::HistoryChange;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::discovery::{AcceptorState, Ballot, Founding};
 use crate::lease::liveness::{NodeHeartbeat, SourceMember};
+use crate::lineage::card::Card;
+use crate::lineage::knowledge::Knowledge;
+use crate::lineage::knowledge::tests::card;
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
 use crate::node::messages::NodeReport;
 use crate::testing::log_id;
@@ -304,4 +309,31 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
         uptime: codec::Since(None),
     };
     golden_value("heartbeat_source_member", &heartbeat);
+}
+
+#[test]
+fn generations_and_verdicts_keep_their_encoding() {
+    let old = Generation::implicit("93f7", 1);
+    let new = child("93f8", 1_000).begun(UnixMs(2_000));
+    let change = LineageRecord {
+        generation: Some(new.clone()),
+        verdicts: vec![verdict(1, &new, &old)],
+    };
+    let command = MetaCommand::Lineage(change.clone());
+    golden_value("lineage_command", &command);
+    let mut state = MetaState::default();
+    state.execute(command);
+    golden("state_with_lineage", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+    let card = Card {
+        superseded_by: vec![new.id.clone()],
+        verdicts: change.verdicts,
+        ..card(&old, &[(10, 900)])
+    };
+    golden_value("card", &card);
+    let mut knowledge = Knowledge::default();
+    knowledge.adopt(&new);
+    knowledge.meet(&card);
+    knowledge.learn(&card.verdicts);
+    golden("lineage_file", &codec::encode(&knowledge));
 }

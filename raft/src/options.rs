@@ -270,7 +270,7 @@ pub enum StartError {
         /// The file that keeps the node from starting.
         marker: PathBuf,
     },
-    /// The node was restored or rebuilt. It has found a running cluster that may have its stock.
+    /// An older binary has halted this restored node beside a running cluster with its stock.
     #[error(
         "this node was restored, and could sell the same stock as a cluster that is still running: {evidence}. To keep that cluster, which may have newer orders, move {} away and start this node with --join or --peers. To keep the restored data, stop all nodes of that cluster for good, and delete {}. A staging copy needs its own peer address and --peers",
         .dir.display(), .marker.display()

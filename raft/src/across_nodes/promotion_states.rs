@@ -86,7 +86,8 @@ impl Node {
     }
 
     async fn read_states(&self, after: Option<PromotionId>, open_max: usize) -> Option<Page> {
-        if !self.groups().shards.is_alive() {
+        let shards = &self.groups().shards;
+        if !shards.is_alive() || shards.permit.is_refused() {
             return None;
         }
         let (read_view, now) = (self.read_view().clone(), self.now());

@@ -104,6 +104,7 @@ impl Node {
 
     fn has_usable_replica(&self) -> bool {
         let groups = self.groups();
-        groups.shards.is_alive() && !groups.divergence(SALES_GROUP).is_diverged()
+        let is_current = groups.shards.is_alive() && !groups.shards.permit.is_refused();
+        is_current && !groups.divergence(SALES_GROUP).is_diverged()
     }
 }

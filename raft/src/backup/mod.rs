@@ -11,7 +11,8 @@
 //!
 //! Invariants:
 //! - A damaged or truncated file is rejected before anything is created.
-//! - A restored cluster has a new id, so it never mixes with the original cluster.
+//! - A restored cluster has a new id, so it never mixes with the original cluster. The id
+//!   names the same [lineage](crate::lineage), so only one of the two may sell.
 
 mod format;
 mod read_segment;
@@ -27,7 +28,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use qiang_engine::codec::DecodeError;
+use qiang_engine::codec::{DecodeError, Since};
 use qiang_engine::executor::SingleThread;
 use qiang_engine::replica::Head;
 use qiang_engine::routing::SHARDS;
@@ -39,7 +40,7 @@ use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
-pub use restore::{RestoreError, RestoreOptions, Restored, fill, restore};
+pub use restore::{RestoreError, RestoreOptions, Restored, fill, new_cluster_id, restore};
 pub use roll_forward::{
     BaseSummary, RestoreTarget, RestoredPoint, RollForward, oldest_promotion_at,
 };
@@ -110,12 +111,14 @@ pub struct GroupContents {
 
 /// Writes a backup that contains only the given shard state and configuration. This allows a new
 /// cluster to start from the salvaged data of a lost cluster. The new log continues after `index`.
+/// `history` is the lost cluster's history id, which names its lineage.
 ///
 /// # Errors
 /// If writing to `out` fails.
 pub fn write_state(
     state: &mut Replica,
     config: Option<ConfigVersion>,
+    history: &str,
     index: u64,
     at: UnixMs,
     version: &str,
@@ -140,6 +143,7 @@ pub fn write_state(
     writer.end_group()?;
     let mut meta = MetaState::default();
     Arc::make_mut(&mut meta.versions).extend(config);
+    Arc::make_mut(&mut meta.cluster).restored_from = Since(Some(history.to_owned()));
     writer.write_all(&meta.encode())?;
     writer.end_group()?;
     writer.finish().map(drop)

@@ -22,6 +22,7 @@ use super::format::{BackupError, Cut, Header, Reader};
 use super::staging::{StagingDir, check_empty};
 use super::{Contents, READ_BYTES, inspect};
 use crate::cluster::desired_state::Cluster;
+use crate::cluster::generation::{LineageRecord, id_in_lineage};
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Placement, plan};
 use crate::cluster::state::MetaState;
@@ -42,6 +43,8 @@ pub struct RestoreOptions {
     pub info: NodeInfo,
     /// How its store is opened.
     pub storage: Options,
+    /// Whether the cluster starts a lineage of its own, and so may sell beside its source.
+    pub is_copy: bool,
 }
 
 /// The result of a restore.
@@ -125,7 +128,10 @@ impl RestoreError {
 pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, RestoreError> {
     options.check()?;
     let contents = inspect(path)?;
-    let cluster_id = create(options, |store| fill_store(store, path, &contents, options))?;
+    let cluster_id = new_cluster_id(&contents.header.cluster_id, &contents.meta, options);
+    create(&cluster_id, options, |store| {
+        fill_store(store, path, &contents, options)
+    })?;
     Ok(Restored {
         cluster_id,
         contents,
@@ -142,11 +148,24 @@ pub(super) fn restore_state(
     options: &RestoreOptions,
 ) -> Result<String, RestoreError> {
     options.check()?;
-    create(options, |store| {
+    let cluster_id = new_cluster_id(source_id, meta, options);
+    create(&cluster_id, options, |store| {
         raise_format(store)?;
         write_shards(store, replica, &sales_cut, options)?;
         write_meta(store, source_id, meta, &meta_cut, options)
-    })
+    })?;
+    Ok(cluster_id)
+}
+
+/// A new id for a cluster that is restored from the cluster `source_id`, whose state is `meta`.
+pub fn new_cluster_id(source_id: &str, meta: &MetaState, options: &RestoreOptions) -> String {
+    // If an older binary has restored the source, the source's own id does not name the lineage.
+    let ancestor = meta.cluster.restored_from.0.as_deref();
+    let mut relatives = ancestor.into_iter().chain([source_id]);
+    match relatives.find(|id| !id.is_empty() && !options.is_copy) {
+        Some(relative) => id_in_lineage(relative, random_u64()),
+        None => format!("{:016x}", random_u64()),
+    }
 }
 
 impl RestoreOptions {
@@ -178,23 +197,23 @@ pub fn fill(
     Ok(contents)
 }
 
-/// Creates the data directory of a new cluster, and calls `fill` to write its store. Returns the
-/// cluster's id.
+/// Creates the data directory of a new cluster, and calls `fill` to write its store.
 fn create(
+    cluster_id: &str,
     options: &RestoreOptions,
     fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
-) -> Result<String, RestoreError> {
-    create_staged(options, fill).map_err(|error| error.or_no_space(&options.data_dir))
+) -> Result<(), RestoreError> {
+    create_staged(cluster_id, options, fill).map_err(|error| error.or_no_space(&options.data_dir))
 }
 
 fn create_staged(
+    cluster_id: &str,
     options: &RestoreOptions,
     fill: impl FnOnce(&Store) -> Result<(), RestoreError>,
-) -> Result<String, RestoreError> {
-    let cluster_id = format!("{:016x}", random_u64());
+) -> Result<(), RestoreError> {
     let staging = StagingDir::make(&options.data_dir)?;
     let dir = staging.unfinished();
-    let identity = Identity::new(&cluster_id, options.node_id, 1);
+    let identity = Identity::new(cluster_id, options.node_id, 1);
     let store = Store::open(&dir, &identity, &options.storage)?;
     let finished = fill(&store).and_then(|()| {
         let begun = store.set_has_history();
@@ -207,7 +226,7 @@ fn create_staged(
     store.close();
     finished?;
     staging.finish()?;
-    Ok(cluster_id)
+    Ok(())
 }
 
 fn fill_store(
@@ -305,7 +324,7 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
     let mut cluster = Cluster {
         revision: before.revision + 1,
         history: codec::Since(None),
-        restored_from: codec::Since(Some(source_id.to_owned())),
+        restored_from: codec::Since((!options.is_copy).then(|| source_id.to_owned())),
         nodes: BTreeMap::from([(node_id, member)]),
         removed,
         preferred_dc: info.dc.clone(),
@@ -320,6 +339,11 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
         // restore would be recorded without its buyer.
         protocol: protocol::NEWEST,
         audit: state.audit.clone(),
+        lineage: if options.is_copy {
+            LineageRecord::default()
+        } else {
+            state.lineage.restored()
+        },
     }
 }
 
@@ -427,13 +451,16 @@ mod tests {
                 wal_warm_bytes: 0,
                 ..Options::default()
             },
+            is_copy: false,
         };
         let reason = "IO error: No space left on device".into();
         let full = RestoreError::Write {
             group: "sales".to_owned(),
             source: io::Error::other(WriteError::Faulted { reason }),
         };
-        let message = create(&options, |_| Err(full)).unwrap_err().to_string();
+        let message = create("93f7", &options, |_| Err(full))
+            .unwrap_err()
+            .to_string();
         assert!(message.ends_with("run the restore again"), "{message}");
         assert!(!message.contains("restart") && !options.data_dir.exists());
     }

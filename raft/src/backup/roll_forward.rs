@@ -170,7 +170,12 @@ impl RollForward {
         let applied = self.replica.apply_entries(&change_sets, &SingleThread);
         applied.map_err(|error| damaged(format!("log {error}")))?;
         self.replica.clear_dirty();
-        self.at = last_event_at(&change_sets)?.unwrap_or(self.at);
+        if let Some(at) = last_event_at(&change_sets)? {
+            self.at = at;
+            // The base backup may be older than its generation's first change.
+            let generation = &mut self.meta.lineage.generation;
+            *generation = generation.as_ref().map(|it| it.begun(at));
+        }
 
         let known = self.meta.config_version();
         let configs = segment.configs.iter();

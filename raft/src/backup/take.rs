@@ -121,6 +121,10 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
+        // An archiver must not follow a generation that has lost.
+        if self.groups().shards.permit.is_refused() {
+            return Err(TakeError::NoLeader(group_label(SALES_GROUP)));
+        }
         self.check_holds_all()?;
         let copy = timeout(MEMORY_WAIT, self.groups().shards.memory.wait_for_copy()).await;
         let copy = copy.map_err(|_| TakeError::NoMemory)?;

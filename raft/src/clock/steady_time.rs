@@ -94,8 +94,7 @@ impl SteadyTimeUpdater {
     /// Continues from the steady time stored in this data directory, or from the wall clock if none
     /// is stored.
     pub fn new(dir: &Path, wall: UnixMs) -> Self {
-        let known = fs::read_to_string(dir.join(FILE)).ok();
-        let known = known.and_then(|text| text.trim().parse().ok()).map(UnixMs);
+        let known = stored_steady_time(dir);
         let mut updater = SteadyTimeUpdater {
             time: SteadyTime::from(known.unwrap_or(wall)),
             dir: dir.to_owned(),
@@ -128,7 +127,7 @@ impl SteadyTimeUpdater {
         }
         self.saved_at = Some(Instant::now());
         let (dir, now) = (self.dir.clone(), self.time.now());
-        let save = move || replace_file(&dir, FILE, &format!("{}\n", now.0));
+        let save = move || replace_file(&dir, FILE, format!("{}\n", now.0));
         let saved = blocking(save).await.flatten();
         if let Err(error) = saved {
             tracing::debug!(%error, "cannot save steady time");
@@ -147,11 +146,17 @@ impl SteadyTimeUpdater {
     }
 }
 
+/// The steady time that a node last wrote to this data directory.
+pub fn stored_steady_time(dir: &Path) -> Option<UnixMs> {
+    let text = fs::read_to_string(dir.join(FILE)).ok()?;
+    text.trim().parse().ok().map(UnixMs)
+}
+
 /// Replaces a small file atomically: a crash leaves either the old or the new content.
-pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+pub fn replace_file(dir: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
     let next = dir.join(format!("{name}.next"));
     let mut file = File::create(&next)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(next, dir.join(name))
 }

@@ -34,7 +34,7 @@ pub struct Cluster {
     /// committed entries.
     pub history: Since<14, HistoryChange>,
     /// If this cluster was restored: the id of the source cluster. The id is empty after a rebuild
-    /// from SQL tables, because they do not record it.
+    /// from SQL tables. A copy with its own lineage has none.
     pub restored_from: Since<15, String>,
 }
 

@@ -4,6 +4,7 @@
 pub mod audit;
 mod decide;
 pub mod desired_state;
+pub mod generation;
 pub mod history;
 pub mod member;
 pub mod number_reservations;

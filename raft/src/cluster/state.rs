@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::audit::{AuditedMetaCommand, MetaChange};
 use crate::cluster::desired_state::Cluster;
+use crate::cluster::generation::LineageRecord;
 
 /// Versions of the configuration that are kept for `history` and `rollback`.
 const HISTORY_MAX: usize = 100;
@@ -58,6 +59,8 @@ pub enum MetaCommand {
     SetProtocol { protocol: u16 },
     /// Wraps another command, and records its change in the audit trail. Since protocol 14.
     Audited(Box<AuditedMetaCommand>),
+    /// Records a generation, its beginning, or verdicts. Since protocol 16.
+    Lineage(LineageRecord),
 }
 
 impl MetaCommand {
@@ -99,6 +102,8 @@ pub struct MetaState {
     pub protocol: u16,
     /// The newest changes that clients requested. Empty before protocol 14.
     pub audit: EntryList<MetaChange>,
+    /// Empty before protocol 16, and in a cluster that was never restored or recovered.
+    pub lineage: LineageRecord,
 }
 
 impl Default for MetaState {
@@ -113,21 +118,26 @@ impl Default for MetaState {
             cluster: Arc::default(),
             protocol: 0,
             audit: EntryList::default(),
+            lineage: LineageRecord::default(),
         }
     }
 }
 
 impl MetaState {
-    /// Encodes the state. Older binaries cannot decode the fields `protocol` and `audit`. So these
+    /// Encodes the state. Older binaries cannot decode the fields from `protocol` on. So these
     /// fields come last, and are written only once all nodes support them.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&(&self.versions, &self.cluster));
-        let has_audit = self.audit.last_seq() > 0;
+        let has_lineage = self.lineage != LineageRecord::default();
+        let has_audit = self.audit.last_seq() > 0 || has_lineage;
         if self.protocol > 0 || has_audit {
             codec::put(&self.protocol, &mut bytes);
         }
         if has_audit {
             codec::put(&self.audit, &mut bytes);
+        }
+        if has_lineage {
+            codec::put(&self.lineage, &mut bytes);
         }
         bytes
     }
@@ -145,11 +155,17 @@ impl MetaState {
         } else {
             codec::take(&mut rest)?
         };
+        let lineage = if rest.is_empty() {
+            LineageRecord::default()
+        } else {
+            codec::take(&mut rest)?
+        };
         let state = MetaState {
             versions,
             cluster,
             protocol,
             audit,
+            lineage,
         };
         match rest.len() {
             0 => Ok(state),
@@ -189,6 +205,10 @@ impl MetaState {
                 }
                 self.cluster = Arc::new(next);
                 EntryOutcome::Done(current + 1)
+            }
+            MetaCommand::Lineage(change) => {
+                self.lineage.apply(change);
+                EntryOutcome::Done(self.cluster.revision)
             }
             MetaCommand::SetProtocol { protocol } => {
                 self.protocol = self.protocol.max(protocol);

@@ -444,13 +444,12 @@ impl Router {
         others.get(attempt % others.len().max(1)).copied()
     }
 
-    /// Whether to stop retrying, because no leader will accept the commands. There are three cases.
-    /// This node was excluded from the cluster. Sales are suspended. Or this node is the only
-    /// voter, and its shards or its store have stopped.
+    /// Whether to stop retrying, because no leader will accept the commands. There are two cases.
+    /// Another cluster sells instead of this node's. Or this node is the only voter, and its shards
+    /// or its store have stopped.
     fn is_waiting_pointless(&self) -> bool {
         let group = &self.groups.shards;
-        let is_excluded = self.groups.peers.credentials().exclusion().is_some();
-        if is_excluded || group.suspended.load(Ordering::Acquire) {
+        if group.permit.is_refused() {
             return true;
         }
         let stopped = || group.stopped().is_some() || self.groups.store.fault().is_some();

@@ -37,7 +37,6 @@ pub async fn run_heartbeats(node: Node) {
         node.pause_heartbeats_without_quorum(&mut quorum_times);
         node.check_for_full_nodes();
         follow_older_leader(&node);
-        node.update_suspension();
         let others = node.other_nodes().into_iter();
         for other in others.filter(|other| *other > node.node_id()) {
             let requested_at = Instant::now();
@@ -67,7 +66,7 @@ impl Node {
         NodeHeartbeat {
             lease_ms: self.timing().election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
-            source_member: Since(self.own_source_member()),
+            source_member: Since(None),
             uptime: Since(self.inner.uptime.record().filter(|_| reports_uptime)),
         }
     }

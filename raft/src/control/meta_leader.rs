@@ -133,11 +133,15 @@ impl Node {
             MetaRequest::Audited(..) => {
                 MetaResponse::Refused("the request names two requesters".to_owned())
             }
+            MetaRequest::PutConfig { .. } if self.groups().shards.permit.is_refused() => {
+                MetaResponse::NotLeader { leader: None }
+            }
             MetaRequest::PutConfig { expected, next } => {
                 let put = MetaCommand::PutConfig { expected, next };
                 self.propose_meta(&self.audited(put, requester, None)).await
             }
             MetaRequest::FinalizeUpgrade => self.handle_finalize_upgrade().await,
+            MetaRequest::Lineage(change) => self.propose_meta(&MetaCommand::Lineage(change)).await,
             MetaRequest::Number(address) => self
                 .meta_redirect()
                 .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),

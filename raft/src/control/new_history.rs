@@ -12,6 +12,7 @@ use openraft::impls::leader_id_adv::LeaderId;
 use qiang_storage::node_number;
 
 use crate::cluster::desired_state::ClusterChange;
+use crate::cluster::generation::id_in_lineage;
 use crate::cluster::history::HistoryChange;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::SALES_GROUP;
@@ -46,9 +47,13 @@ impl Node {
         }
     }
 
+    pub(super) fn new_history_id(&self) -> String {
+        id_in_lineage(&self.store().identity().cluster_id, random_u64())
+    }
+
     async fn start_history(&self, replaced: String, committed: LogId, diverged: u64) {
         let LeaderId { term, node_id } = committed.leader_id;
-        let history = format!("{:016x}", random_u64());
+        let history = self.new_history_id();
         let change = HistoryChange {
             id: history.clone(),
             replaces: vec![replaced],

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use qiang_engine::protocol;
 use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::sleep;
@@ -18,7 +19,7 @@ use super::survey::Survey;
 use super::transport::{DiscoveryTransport, response_body};
 use crate::node::Node;
 use crate::options::{NodeOptions, StartMode};
-use crate::peer::{Dial, PeerIdentity};
+use crate::peer::{Dial, within};
 
 /// The pause between two checks for failed connections. It is longer than the reconnect backoff. So
 /// while a member stays unreachable, every check finds a new failure and starts a survey.
@@ -26,7 +27,7 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The discovery state of a running node.
 pub struct MemberDiscovery {
-    pub(super) transport: DiscoveryTransport,
+    pub(crate) transport: DiscoveryTransport,
     /// The cluster's founding, if this node was one of its first voters.
     founding: Option<Founding>,
     /// Held while a node is admitted.
@@ -50,6 +51,9 @@ impl Node {
             match request {
                 DiscoveryRequest::Hello { .. } => response_body(&Ok(self.greeting())),
                 DiscoveryRequest::Admit(candidate) => response_body(&self.admit(candidate).await),
+                DiscoveryRequest::Meet(card) => {
+                    response_body(&Ok(self.respond_to_card(&card).await))
+                }
                 DiscoveryRequest::Prepare { .. } | DiscoveryRequest::Accept { .. } => {
                     response_body::<()>(&Err("it has a cluster now".to_owned()))
                 }
@@ -68,16 +72,15 @@ impl Node {
         peers
     }
 
-    /// The members of other clusters that respond at the listed addresses, each with its address.
-    pub(crate) async fn listed_foreign_members(&self) -> Vec<(String, PeerIdentity)> {
-        let own = self.store().identity().cluster_id;
-        let (transport, peers) = (&self.inner.discovery.transport, self.listed_peers());
-        let survey = Survey::take(transport, &peers, false).await;
-        let foreign = survey.listed_contacts().filter_map(|(address, contact)| {
-            contact.cluster_id().filter(|id| *id != own)?;
-            Some((address.clone(), contact.identity.clone()?))
-        });
-        foreign.collect()
+    /// The addresses to which the listed peers resolve within `time_limit`.
+    pub(crate) async fn listed_addresses(&self, time_limit: Duration) -> Vec<String> {
+        let dial = &self.inner.discovery.transport.dial;
+        let peers = self.listed_peers();
+        let resolved = peers
+            .iter()
+            .map(|peer| within(time_limit, dial.resolve(peer)));
+        let resolved = join_all(resolved).await.into_iter();
+        resolved.flatten().flatten().collect()
     }
 
     /// Whether a node without data has this address. Such a node rejects the calls of members.

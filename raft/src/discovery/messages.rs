@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::acceptor::Ballot;
 use super::founding::Founding;
 use crate::cluster::member::NodeInfo;
+use crate::lineage::card::Card;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum DiscoveryRequest {
@@ -31,6 +32,8 @@ pub enum DiscoveryRequest {
     },
     /// Add this node to the cluster. Sent to the meta leader. The response is an [`Admission`].
     Admit(NodeCandidate),
+    /// Exchange cards. The response is an `Option<Card>`, or an error from an older binary.
+    Meet(Box<Card>),
 }
 
 /// A node without data.

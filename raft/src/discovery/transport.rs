@@ -18,9 +18,10 @@ use tokio::time::Instant;
 
 use super::messages::{DiscoveryRequest, Greeting};
 use crate::cluster::desired_state::NODES_MAX;
+use crate::lineage::card::Card;
 use crate::options::NodeOptions;
 use crate::peer::rpc::{MessageKind, decode_response, encode_response};
-use crate::peer::{Credentials, Dial, ProbeConnection, TrafficClass, within};
+use crate::peer::{Credentials, Dial, PeerIdentity, ProbeConnection, TrafficClass, within};
 use crate::runtime::random_u64;
 
 /// Timeout of connecting, and of a request that needs at most one write to disk.
@@ -90,6 +91,16 @@ impl DiscoveryTransport {
         let from = self.address.clone();
         self.send(probe, &DiscoveryRequest::Hello { from }, CALL_TIMEOUT)
             .await
+    }
+
+    /// Sends `card` to whichever node has this address. Returns that node's identity, and its card
+    /// if it has one and has the same secret.
+    pub async fn meet(&self, address: &str, card: Card) -> Option<(PeerIdentity, Option<Card>)> {
+        let probe = self.connect(address).await.ok()?;
+        let who = probe.identity.clone();
+        let request = DiscoveryRequest::Meet(Box::new(card));
+        let response = self.send::<Option<Card>>(probe, &request, CALL_TIMEOUT);
+        Some((who, response.await.ok().flatten()))
     }
 
     /// Sends a request to a node's advertised address. With TLS, the node's certificate must be

@@ -248,7 +248,7 @@ impl WaitingNode {
         let has_seen_cluster = self.knowledge().seen_cluster().is_some();
         match request {
             DiscoveryRequest::Hello { .. } => response_body(&self.greeting().await),
-            DiscoveryRequest::Admit(_) => refusal("it has no cluster"),
+            DiscoveryRequest::Admit(_) | DiscoveryRequest::Meet(_) => refusal("it has no cluster"),
             _ if !has_surveyed => refusal("it is still looking for its peers"),
             _ if has_seen_cluster => refusal("it has seen a cluster, and founds no other"),
             DiscoveryRequest::Prepare { to, ballot } => {

@@ -49,7 +49,7 @@ impl DeletedFlows {
 
     /// Writes the summary to its file.
     pub fn save(&self, store: &Store) -> io::Result<()> {
-        replace_file(store.dir(), FILE, &self.text())
+        replace_file(store.dir(), FILE, self.text())
     }
 
     /// Clears the summary unless it belongs to `history`.

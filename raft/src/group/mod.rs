@@ -12,6 +12,7 @@ pub mod meta_machine;
 pub mod network;
 pub mod raft;
 mod replication_lag;
+pub mod sales_permit;
 pub mod shard_group;
 pub mod state_machine;
 pub mod status;

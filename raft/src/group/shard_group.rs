@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
 use crate::group::raft::GroupRaft;
+use crate::group::sales_permit::SalesPermit;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::follower_acks::FollowerAcks;
 use crate::lease::leadership::Leadership;
@@ -46,8 +47,8 @@ pub struct ShardGroup {
     raft: ShardedLock<Option<GroupRaft>>,
     /// Set during a leadership transfer. Commands wait in the mailbox and nothing new is decided.
     pub paused: AtomicBool,
-    /// Set while a restored cluster is in contact with the original cluster. Commands are refused.
-    pub suspended: AtomicBool,
+    /// Whether this cluster is the one that may sell.
+    pub permit: SalesPermit,
     /// The last term in which this node started a leadership transfer, successful or not.
     revoked_term: AtomicU64,
     /// Set once this process has caught up with the cluster's configuration. Until then, no order
@@ -125,7 +126,7 @@ impl ShardGroup {
             memory: Arc::default(),
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
-            suspended: AtomicBool::new(false),
+            permit: SalesPermit::default(),
             revoked_term: AtomicU64::new(0),
             has_current_config: AtomicBool::new(false),
             protocol_version: AtomicU16::new(protocol::OLDEST),
@@ -299,7 +300,8 @@ impl ShardGroup {
                 published.decisions.fetch_add(count, Ordering::Relaxed);
             }
         }
-        let decides = sequencer.deciding() && !self.paused.load(Ordering::Acquire);
+        let is_paused = self.paused.load(Ordering::Acquire);
+        let decides = sequencer.deciding() && !is_paused && self.permit.allows_sales();
         if !decides && self.deciding.load(Ordering::Relaxed) {
             let ended_at = self.write_session_ended_at.lock();
             *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -367,6 +369,12 @@ impl ShardGroup {
     /// Locks the summary of the entries that retention has deleted. Hold the guard only briefly.
     pub fn deleted(&self) -> MutexGuard<'_, DeletedFlows> {
         self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The stored orders. An order with items on several shards counts on each.
+    pub fn orders(&self) -> u64 {
+        let shards = self.shards.iter();
+        shards.map(|it| it.orders.load(Ordering::Relaxed)).sum()
     }
 
     /// The work of each shard's actor since the process started, in the order of the shards.

@@ -29,14 +29,13 @@ pub struct NodeHeartbeat {
     pub lease_ms: u64,
     /// Whether the sender has no memory for more orders.
     pub is_memory_full: Since<14, bool>,
-    /// Set while the sender's cluster, a restored copy, is in contact with the original cluster. A
-    /// restored cluster always starts with protocol 15 or later.
+    /// Only binaries whose newest protocol is 15 set this field. It is decoded and ignored.
     pub source_member: Since<15, SourceMember>,
     /// When the cluster last served, as far as the sender knows.
     pub uptime: Since<16, UptimeRecord>,
 }
 
-/// A running member of the source cluster. This cluster is a restored copy of that one.
+/// A node of the cluster from which the sender's was restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceMember {
     pub identity: PeerIdentity,
@@ -95,7 +94,6 @@ pub struct Liveness {
 struct LastHeartbeat {
     lease_ms: u64,
     is_memory_full: bool,
-    source_member: Option<SourceMember>,
     at: Instant,
 }
 
@@ -124,7 +122,6 @@ impl Liveness {
         let last = LastHeartbeat {
             lease_ms: heartbeat.lease_ms,
             is_memory_full: heartbeat.is_memory_full.0 == Some(true),
-            source_member: heartbeat.source_member.0.clone(),
             at,
         };
         let mut last_seen = self.lock();
@@ -164,14 +161,6 @@ impl Liveness {
         let mut reports = self.memory_reports();
         reports.retain(|_, is_full| *is_full);
         reports.into_keys().collect()
-    }
-
-    /// A member of the source cluster that another node has recently reported.
-    pub fn reported_source_member(&self) -> Option<SourceMember> {
-        self.lock()
-            .values()
-            .filter(|last| last.at.elapsed() < REPORT_VALID_FOR)
-            .find_map(|last| last.source_member.clone())
     }
 
     /// Time since the node's last heartbeat, or since this process started if there was none.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::generation::LineageRecord;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
 use crate::flows::reader::FlowQuery;
@@ -38,6 +39,8 @@ pub enum MetaRequest {
     Audited(Requester, Box<MetaRequest>),
     /// Switch to the newest protocol now. Sent only once every node supports protocol 15.
     FinalizeUpgrade,
+    /// Record a generation, its beginning, or verdicts. Since protocol 16.
+    Lineage(LineageRecord),
 }
 
 /// The response to a meta request.
@@ -150,7 +153,7 @@ pub struct NodeReport {
     pub draining: bool,
     /// The error that stopped its store from accepting writes, if any.
     pub fault: Option<String>,
-    /// Why it is excluded from the cluster, if it is.
+    /// Why it is out of the cluster, if it is: it is excluded, or its generation is superseded.
     pub fenced: Option<String>,
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
@@ -224,6 +227,8 @@ pub struct SurvivorState {
     pub is_fenced: bool,
     /// Why it is excluded from the cluster, if it is.
     pub exclusion: Option<Exclusion>,
+    /// Describes a generation that may have replaced its own, if it knows one.
+    pub successor: Since<16, String>,
 }
 
 impl SurvivorState {
@@ -234,18 +239,6 @@ impl SurvivorState {
             _ => self.report.incarnation,
         }
     }
-}
-
-/// A split brain: a node of another cluster with the same stock is running.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SplitBrain {
-    pub node_id: u64,
-    /// Its peer address. Empty if the node is known only from its incoming connections.
-    pub address: String,
-    pub incarnation: u64,
-    /// If this cluster is a restored copy of the node's cluster, the id of that cluster. `None` if
-    /// the node was abandoned by a recovery.
-    pub source_cluster_id: Option<String>,
 }
 
 /// How a group resumes after a recovery.

@@ -30,7 +30,7 @@ use crate::flows::error::FlowError;
 use crate::flows::reader::FlowReader;
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
-use crate::lease::liveness::SourceMember;
+use crate::lineage::Lineage;
 use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result};
 use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
 use crate::peer::Tls;
@@ -68,11 +68,7 @@ pub(crate) struct NodeState {
     /// Numbers that this node has assigned to joining nodes.
     pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
-    /// A node that was abandoned by a recovery but is still selling.
-    pub split_brain: Mutex<Option<messages::SplitBrain>>,
-    /// A member of the source cluster, and when it was last seen. This cluster is a restored copy
-    /// of the source cluster.
-    pub source_seen: Mutex<Option<(SourceMember, Instant)>>,
+    pub lineage: Lineage,
     /// Set when this node halts because another cluster has the same stock. Holds the evidence.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,

@@ -98,6 +98,7 @@ impl Node {
     pub fn report(&self) -> NodeReport {
         let store = &self.inner.groups.store;
         let identity = store.identity();
+        let excluded = || self.inner.groups.peers.credentials().fenced();
         NodeReport {
             node_id: self.node_id(),
             info: self.inner.options.info.clone(),
@@ -107,7 +108,7 @@ impl Node {
             started_at: self.inner.started_at.0,
             draining: self.is_draining(),
             fault: store.fault(),
-            fenced: self.inner.groups.peers.credentials().fenced(),
+            fenced: self.superseded().or_else(excluded),
             groups: self.group_statuses(),
             catching_up: Since(self.catching_up()),
             certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
@@ -154,12 +155,13 @@ impl Node {
         Some(format!("it is not a voter of group {group} yet"))
     }
 
-    /// Whether readers may use this node's sales log. False if the node is excluded or has
+    /// Whether readers may use this node's sales log. False if the node is excluded, superseded or
     /// diverged. Its log may then be incomplete, and readers could not detect that.
     pub(crate) fn is_log_readable(&self) -> bool {
         let groups = self.groups();
         let is_excluded = groups.peers.credentials().exclusion().is_some();
-        !is_excluded && !groups.divergence(SALES_GROUP).is_diverged()
+        let is_out = is_excluded || groups.shards.permit.is_refused();
+        !is_out && !groups.divergence(SALES_GROUP).is_diverged()
     }
 
     /// This node's description, for nodes that do not know it yet.

@@ -113,15 +113,6 @@ impl Peers {
         )
     }
 
-    /// Creates a separate set of links, which use this node's oldest supported protocol.
-    #[must_use]
-    pub fn with_oldest_protocol(&self) -> Self {
-        Self::new(
-            self.credentials().with_oldest_protocol(),
-            self.0.dial.clone(),
-        )
-    }
-
     /// Switches to a new incarnation. Requests that were queued in the old incarnation are dropped,
     /// because the receiver would attribute them to the new one.
     pub fn begin_incarnation(&self, incarnation: u64) {

@@ -419,27 +419,6 @@ async fn an_idle_connection_is_closed() {
 }
 
 #[tokio::test]
-async fn both_sides_of_a_split_brain_can_probe_each_other_across_protocols() {
-    for newer in 0..2 {
-        let both = [Credentials::new("c", 2, 1), Credentials::new("c", 3, 2)];
-        let active = both[newer].upgrade_protocol(protocol::NEWEST).await;
-        active.expect("there is no disk");
-        both[1 - newer].set_protocols(protocol::OLDEST..=protocol::OLDEST);
-        let [own, other] = both;
-        let (peers, dialer) = links_of(own, other);
-        let (behind, kind) = (
-            peers.with_oldest_protocol(),
-            crate::peer::rpc::MessageKind::Recover as u8,
-        );
-        let asked = behind.call_address("node-2:7500", kind, b"", SOON);
-        let answered = async { answer_all(dialer.node.take(1).await, b"") };
-        tokio::join!(asked, answered)
-            .0
-            .expect("the probe is accepted");
-    }
-}
-
-#[tokio::test]
 async fn both_sides_persist_a_newer_protocol_before_any_message_passes() {
     for first in 0..2 {
         let stores = [empty_store(), empty_store()];

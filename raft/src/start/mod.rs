@@ -3,14 +3,12 @@
 //!
 //! `store` opens the data directory, `join` fetches what a new node needs from its cluster, and
 //! `listener` accepts peer connections. `second_cluster` stops a node that was bootstrapped by
-//! mistake. `source_cluster` stops a restored cluster if the original is still running.
-//! `first_entry` starts the logs of a cluster that discovery has founded.
+//! mistake. `first_entry` starts the logs of a cluster that discovery has founded.
 
 mod first_entry;
 mod join;
 mod listener;
 mod second_cluster;
-mod source_cluster;
 mod store;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +23,6 @@ use tokio::task::JoinHandle;
 
 use self::first_entry::write_first_entries;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
-use self::source_cluster::begin_probation;
 use self::store::{known_founding, known_state, migrate_old_logs, open_store};
 use crate::across_nodes::backfill::run_backfill;
 use crate::clock::agreed_time::AgreedTime;
@@ -40,9 +37,9 @@ use crate::commands::sequencer_task::{
 };
 use crate::control::acknowledged::run_acknowledgement_recorder;
 use crate::control::divergence_monitor::run_divergence_monitor;
+use crate::control::generations::run_generations;
 use crate::control::heartbeats::run_heartbeats;
 use crate::control::reconcile::run_reconciler;
-use crate::control::recover::split_brain::run_split_brain_detector;
 use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
@@ -52,6 +49,7 @@ use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
 use crate::legacy::old_logs::LegacyShardLog;
+use crate::lineage::{Lineage, Observation};
 use crate::log::group_id::{GROUPS, SALES_GROUP, name};
 use crate::mailbox::Mailbox;
 use crate::node::readers::KnownReaders;
@@ -113,9 +111,9 @@ impl Node {
         let stop = Arc::new(AtomicBool::new(false));
         let (shards, sequencer) = start_sequencer(threads, &context, &stop);
         *shards.deleted() = DeletedFlows::load(&store);
-        if is_restored {
-            begin_probation(&shards);
-        }
+        let on_disk = Observation::on_disk(&store, known.clone(), clock.now());
+        let is_founder = founding.is_some() || !store.identity().joined;
+        let lineage = Lineage::open(store.dir(), &options, shards.clone(), on_disk, is_founder);
         let credentials = Credentials::of(&store);
         credentials.set_protocols(options.protocols.clone());
         let Cluster { nodes, removed, .. } = &*known.cluster;
@@ -180,8 +178,7 @@ impl Node {
             changing: Mutex::default(),
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),
-            split_brain: Mutex::default(),
-            source_seen: Mutex::default(),
+            lineage,
             second_cluster: watch::Sender::new(None),
             stop,
             stopped: watch::Sender::new(false),
@@ -192,7 +189,6 @@ impl Node {
             requester: None,
             inner: Arc::new(inner),
         };
-        node.watch_for_source(&known.cluster);
         if !is_restored && has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
@@ -212,7 +208,7 @@ impl Node {
         self.add_task(spawn(run_divergence_monitor(self.clone())));
         self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
         self.add_task(spawn(run_backfill(self.clone())));
-        self.add_task(spawn(run_split_brain_detector(self.clone())));
+        self.add_task(spawn(run_generations(self.clone())));
         self.add_task(spawn(run_address_finder(self.clone())));
     }
 
@@ -233,6 +229,7 @@ impl Node {
             .send_if_modified(|stopped| !std::mem::replace(stopped, true));
         self.inner.groups.stop_all().await;
         self.inner.groups.peers.close();
+        self.lineage().save(true).await;
         let sequencer = self.inner.sequencer.lock();
         let sequencer = sequencer.unwrap_or_else(PoisonError::into_inner).take();
         let groups = &self.inner.groups;

@@ -2,7 +2,6 @@
 //!
 //! A member that loses its volume and restarts with `--bootstrap` founds a new cluster at its old
 //! address. The node detects this because the old cluster's members keep calling that address.
-//! `source_cluster` halts a restored node in the same way.
 //!
 //! Invariant: after a halt, the data directory serves nothing until an operator intervenes.
 
@@ -24,8 +23,8 @@ use crate::runtime::{blocking, watch};
 /// The file in the data directory that records why the node was halted.
 const MARKER_FILE: &str = "second-cluster";
 
-/// Precedes the evidence in that file, if the node was restored.
-pub(super) const RESTORED: &str = "restored: ";
+/// Precedes the evidence in that file, if an older binary has halted a restored node.
+const RESTORED: &str = "restored: ";
 
 /// For this long after a node has founded its cluster, any call from another cluster halts the
 /// node. The call may name any node number, because the node may have been restarted without its
@@ -67,22 +66,22 @@ pub(super) async fn run_second_cluster_detector(node: Node, is_new: bool) {
 }
 
 /// Whether the call is probably meant for this machine, rather than sent to an outdated address.
-pub(super) fn is_meant_for(node: &Node, call: &ForeignCall, new_since: Option<Instant>) -> bool {
+fn is_meant_for(node: &Node, call: &ForeignCall, new_since: Option<Instant>) -> bool {
     node_number(call.to) == node_number(node.node_id())
         || new_since.is_some_and(|since| since.elapsed() < NEW_FOR)
 }
 
 /// The calls that members of other clusters make to this node's address.
-pub(super) struct ForeignCalls(watch::Receiver<Option<ForeignCall>>);
+struct ForeignCalls(watch::Receiver<Option<ForeignCall>>);
 
 impl ForeignCalls {
-    pub fn of(node: &Node) -> Self {
+    fn of(node: &Node) -> Self {
         ForeignCalls(node.groups().peers.credentials().foreign_calls())
     }
 
     /// Waits for a call for which `matters` returns true. If several calls arrive between two
     /// checks, only the latest is seen.
-    pub async fn next(&mut self, matters: impl Fn(&ForeignCall) -> bool) -> ForeignCall {
+    async fn next(&mut self, matters: impl Fn(&ForeignCall) -> bool) -> ForeignCall {
         while self.0.changed().await.is_ok() {
             let call = self.0.borrow_and_update().clone();
             if let Some(call) = call.filter(&matters) {
@@ -96,7 +95,7 @@ impl ForeignCalls {
 
 impl Node {
     /// Stops the groups, and marks the data directory so that no node starts on it again.
-    pub(super) async fn halt(&self, evidence: String) {
+    async fn halt(&self, evidence: String) {
         self.groups().stop_all().await;
         let (dir, line) = (self.store().dir().to_owned(), evidence.clone());
         let marked = blocking(move || write_marker(&dir, &line)).await;

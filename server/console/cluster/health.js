@@ -55,7 +55,8 @@ export function health(cluster, unready) {
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
-  const sells = !second_life && full.length === 0 && idle.every(({ shard }) => shard === undefined);
+  const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
+  const sells = !isFenced && full.length === 0 && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),

@@ -561,7 +561,7 @@ export const en = {
   "health.clock_behind": "The clock of node {id} is {seconds} s behind.",
   "health.unready": "This node is not ready: {reason}",
   "health.second_life":
-    "Split brain: node {node_id} {peer_address} is in another cluster with the same stock. Stop one cluster to prevent overselling.",
+    "Split brain: node {node_id} {peer_address} is in another cluster with the same stock. Only one of them sells. Stop the other.",
   "quorum.lost": "No quorum is reachable from this node. Sales are unavailable without a quorum.",
   "quorum.in_short": "Restore the missing nodes. If a data centre is permanently lost, use qiang raft recover.",
   "quorum.what_to_do": "How to fix this",

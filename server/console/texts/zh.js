@@ -551,7 +551,7 @@ export const zh = {
   "health.clock_ahead": "节点 {id} 的时钟快了 {seconds} 秒。",
   "health.clock_behind": "节点 {id} 的时钟慢了 {seconds} 秒。",
   "health.unready": "当前节点未就绪：{reason}",
-  "health.second_life": "节点 {node_id} {peer_address} 属于另一个库存相同的集群，可能超卖，请立即停掉一侧。",
+  "health.second_life": "节点 {node_id} {peer_address} 属于另一个库存相同的集群，只有一侧在售卖，请停掉另一侧。",
   "quorum.lost": "当前节点联系不上多数派。没有多数派就无法抢购。",
   "quorum.in_short": "请先恢复失联的节点；如果整个机房已无法恢复，需执行 qiang raft recover。",
   "quorum.what_to_do": "处理办法",

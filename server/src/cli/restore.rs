@@ -24,8 +24,8 @@ use super::values::{Prompt, TimeArg};
     after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new\n  \
     qiang restore archive --data-dir new --until 2027-11-11T20:04:59+08:00\n  \
     qiang restore archive --data-dir new --before-call-off phone\n\n\
-    Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
-    will sell the same units. Held orders whose payment deadline has passed expire as soon as the node starts.\n\
+    Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
+    sell the same units. Held orders whose payment deadline has passed expire as soon as the node starts.\n\
     A gap or a damaged file before the target gives exit code 6, and nothing is created."
 )]
 pub(crate) struct ArchiveRestoreArgs {

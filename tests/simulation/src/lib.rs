@@ -14,6 +14,7 @@
 //! | `checks` | invariants, checked after every fault and at the end |
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
+//! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -69,6 +70,14 @@ pub fn run(seed: u64, config: RunConfig) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_founding(seed: u64) -> Result<Trace, Trace> {
     verdict(simulated(seed, founding::play(seed)))
+}
+
+/// Runs one seed of restores, rebuilds and recoveries, after which the old nodes return.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_generations(seed: u64) -> Result<Trace, Trace> {
+    verdict(simulated(seed, founding::generations::play(seed)))
 }
 
 fn verdict(trace: Trace) -> Result<Trace, Trace> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{RunConfig, run, run_founding};
+use qiang_simulation::{RunConfig, run, run_founding, run_generations};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
@@ -15,6 +15,9 @@ struct Arguments {
     /// Simulate the automatic founding of a cluster instead of a sale
     #[arg(long)]
     founding: bool,
+    /// Simulate restores and recoveries, after which the old nodes return, instead of a sale
+    #[arg(long, conflicts_with = "founding")]
+    generations: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -63,6 +66,8 @@ fn main() -> ExitCode {
     let play = |seed| {
         if arguments.founding {
             run_founding(seed)
+        } else if arguments.generations {
+            run_generations(seed)
         } else {
             run(seed, config)
         }

@@ -58,6 +58,11 @@ impl<R> Sequencer<R> {
         &self.batch.context
     }
 
+    /// How many changes the current batch has accepted so far.
+    pub fn batch_changes(&self) -> usize {
+        self.batch.changes
+    }
+
     /// Whether the batch may have reached the size limit of a change set. Undecided commands are
     /// counted at their maximum size, so there may be space again after [`Sequencer::decide`].
     pub fn batch_full(&self) -> bool {

@@ -33,12 +33,9 @@ impl SequencerTask {
     /// Whether to run a batch now. If not, the task sleeps until a log event or a command arrives.
     pub(super) fn should_run_batch(&self, sequencer: &Sequencer<ReplySender>) -> bool {
         let is_paused = self.group.paused.load(Ordering::Acquire);
-        let must_wait = is_paused || self.is_suspended() || self.context.waits_for_clocks;
+        let must_wait =
+            is_paused || !self.group.permit.allows_sales() || self.context.waits_for_clocks;
         sequencer.ready() && !must_wait && sequencer.should_propose(self.group.mailbox.depth())
-    }
-
-    pub(super) fn is_suspended(&self) -> bool {
-        self.group.suspended.load(Ordering::Acquire)
     }
 
     /// Runs one batch. Returns whether it had any command.
@@ -58,7 +55,10 @@ impl SequencerTask {
         });
         // This comes before the commands, whose new orders an earlier outage cannot have affected.
         let expiry_delay_ms = self.record_serving(sequencer, policy.expiry);
-        let had_commands = sequencer.resolve_legacy_orders()? && self.decide_queued(sequencer)?;
+        let takes_commands = sequencer.resolve_legacy_orders()?;
+        let own_changes = sequencer.batch_changes();
+        let had_commands = takes_commands && self.decide_queued(sequencer)?;
+        self.has_client_change = sequencer.batch_changes() > own_changes;
         if let Some(delay_ms) = expiry_delay_ms {
             sequencer.expire_orders(delay_ms)?;
         }

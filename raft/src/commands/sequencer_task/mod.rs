@@ -7,7 +7,8 @@
 //! 3. Perform the actions that the sequencer requests: propose, publish and reply.
 //!
 //! A write session is a span of time in which the leader accepts writes. It starts when a no-op
-//! entry of that leader is committed.
+//! entry of that leader is committed. Within a session, batches run only while the group has its
+//! [permit](crate::group::sales_permit).
 
 mod batch;
 mod log_events;
@@ -88,6 +89,8 @@ pub struct SequencerTask {
     /// When that entry was delivered. Its commit proves that there was a quorum.
     leadership_began_at: Instant,
     actions: Vec<SequencerAction<ReplySender>>,
+    /// Whether `actions` proposes a change that a client has requested.
+    has_client_change: bool,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
     next_maintenance_at: Instant,
@@ -160,6 +163,7 @@ impl SequencerTask {
             leadership: None,
             leadership_began_at: now,
             actions: Vec::new(),
+            has_client_change: false,
             events_max: capacity(ITERATION_EVENTS_MAX),
             next_maintenance_at: now,
             no_quorum_since: None,
@@ -205,7 +209,7 @@ impl SequencerTask {
         } else {
             // Refuse the queued commands, which would otherwise be decided long after their callers
             // have timed out.
-            (self.is_suspended() || self.has_lost_quorum()) && refuse_queued(&self.group)
+            (self.group.permit.is_refused() || self.has_lost_quorum()) && refuse_queued(&self.group)
         };
         sequencer.take_actions(&mut self.actions);
         let had_actions = !self.actions.is_empty();
@@ -215,12 +219,16 @@ impl SequencerTask {
         if had_actions {
             self.injected_delays.before_acting().await;
         }
+        if std::mem::take(&mut self.has_client_change) && !self.group.permit.admits_change().await {
+            self.withdraw_proposals();
+        }
         self.apply_actions();
         let read_view_index = &self.group.read_view_index;
         read_view_index.store(sequencer.applied_index(), Ordering::Release);
         // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
-        let accepts_writes = sequencer.deciding() && !self.context.waits_for_clocks;
+        let may_sell = self.group.permit.allows_sales() && !self.context.waits_for_clocks;
+        let accepts_writes = sequencer.deciding() && may_sell;
         let leadership = self.leadership.filter(|_| accepts_writes);
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
@@ -254,6 +262,18 @@ impl SequencerTask {
             status.is_some_and(|status| status.leads && !status.has_quorum)
         };
         self.injected_delays.end_round(leads_without_lease).await;
+    }
+
+    /// Treats the change sets that are not proposed yet as refused by Raft.
+    fn withdraw_proposals(&mut self) {
+        self.actions.retain(|action| match *action {
+            SequencerAction::Propose { change_set_id, .. } => {
+                let refused = LogEvent::Refused { change_set_id };
+                self.group.mailbox.push_log(refused);
+                false
+            }
+            _ => true,
+        });
     }
 
     fn apply_actions(&mut self) {

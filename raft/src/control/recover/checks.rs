@@ -12,6 +12,7 @@ use super::RecoverError;
 use super::discovery::{Discovery, is_present};
 use crate::cluster::member::WITNESS_DC;
 use crate::group::status::GroupStatus;
+use crate::lineage::LineageState;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::node::Node;
 use crate::node::messages::{GroupEnd, SurvivorState};
@@ -104,20 +105,20 @@ impl Node {
                 ));
             }
         }
+        self.check_not_outlived(&survivors, force)?;
         Self::check_survivors(discovery, &survivors, dc, force)?;
         Ok(survivors.into_keys().collect())
     }
 
-    /// Checks that the survivors cannot continue without a recovery, and that they have every
-    /// group.
-    fn check_survivors(
-        discovery: &Discovery,
+    /// Checks that no survivor knows that the cluster has continued without it.
+    fn check_not_outlived(
+        &self,
         survivors: &BTreeMap<u64, &SurvivorState>,
-        dc: &str,
         force: bool,
     ) -> Result<(), RecoverError> {
         let incarnations = survivors.values().map(|state| state.report.incarnation);
-        let newest = incarnations.max().unwrap_or_default();
+        let overruled = self.lineage().read(LineageState::overruled_incarnation);
+        let newest = incarnations.fold(overruled, u64::max);
         for (id, state) in survivors {
             let number = node_number(*id);
             match state.exclusion {
@@ -134,6 +135,25 @@ impl Node {
                 _ => {}
             }
         }
+        let mut known = survivors.values().map(|state| state.successor.0.clone());
+        match known.find_map(|successor| successor.or_else(|| self.successor())) {
+            Some(successor) if !force => refused(format!(
+                "{successor} may have replaced this one: continue there, or use --force if that is lost too"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the survivors cannot continue without a recovery, and that they have every
+    /// group.
+    fn check_survivors(
+        discovery: &Discovery,
+        survivors: &BTreeMap<u64, &SurvivorState>,
+        dc: &str,
+        force: bool,
+    ) -> Result<(), RecoverError> {
+        let incarnations = survivors.values().map(|state| state.report.incarnation);
+        let newest = incarnations.max().unwrap_or_default();
         let is_lost = |voter: &u64| !survivors.contains_key(voter);
         let needs_lost = |group: &GroupStatus| group.voters.iter().any(is_lost);
         for (id, state) in survivors {

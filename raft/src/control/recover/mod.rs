@@ -27,10 +27,10 @@
 //!   cursors will be reused.
 //! - After any crash, running the same command again completes the recovery.
 
+pub mod abandoned;
 mod checks;
 mod discovery;
 mod plan;
-pub mod split_brain;
 mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,7 +116,7 @@ impl Node {
         let fence = RecoverRequest::Fence {
             incarnation,
             attempt,
-            history: begins_history.then(|| format!("{:016x}", random_u64())),
+            history: begins_history.then(|| self.new_history_id()),
         };
         let mut ends = BTreeMap::new();
         for node in &survivors {

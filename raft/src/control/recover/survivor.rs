@@ -7,6 +7,7 @@
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
+use qiang_engine::codec::Since;
 use qiang_engine::{codec, protocol};
 use qiang_storage::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ impl Node {
         // newer incarnation that is recorded on its disk.
         let identity = self.groups().store.identity();
         let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
+        let has_generations = self.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
             // The request may come from an abandoned node that runs an older binary.
             report: self.report_in(protocol::OLDEST),
@@ -46,7 +48,13 @@ impl Node {
             alive_peers: self.groups().liveness.alive(),
             is_fenced: recovery_fence.is_some(),
             exclusion: outlived.max(self.groups().peers.credentials().exclusion()),
+            successor: Since(self.successor().filter(|_| has_generations)),
         })
+    }
+
+    /// Describes a generation that may have replaced this node's, if it knows one.
+    pub(super) fn successor(&self) -> Option<String> {
+        Some(self.generations()?.successor()?.describe())
     }
 
     async fn desired_state_on_disk(&self) -> Result<Cluster, String> {
@@ -75,6 +83,8 @@ impl Node {
             .set_incarnation(incarnation, history)
             .map_err(|error| error.to_string())?;
         groups.peers.begin_incarnation(incarnation);
+        // The permit of the old generation must not outlast it.
+        self.observe_generation();
         tracing::warn!(
             incarnation,
             "recovery: stopping every group and starting the cluster's next incarnation"

@@ -46,6 +46,8 @@ struct CredentialsState {
     known: Vec<u64>,
     /// Why this node is excluded, if it is, with the message from the peer.
     exclusion: Option<(Exclusion, String)>,
+    /// Incarnations up to this one exclude nobody, because they have lost a verdict.
+    overruled: u64,
 }
 
 impl Credentials {
@@ -102,6 +104,7 @@ impl Credentials {
             removed: Vec::new(),
             known: Vec::new(),
             exclusion: None,
+            overruled: 0,
         });
         Credentials(Arc::new(SharedCredentials {
             state,
@@ -176,16 +179,7 @@ impl Credentials {
     /// A copy that uses only the newest supported protocol.
     #[must_use]
     pub fn with_newest_protocol(&self) -> Self {
-        self.with_only_protocol(self.newest_protocol())
-    }
-
-    /// A copy that uses only the oldest supported protocol.
-    #[must_use]
-    pub fn with_oldest_protocol(&self) -> Self {
-        self.with_only_protocol(self.read(|state| *state.protocols.start()))
-    }
-
-    fn with_only_protocol(&self, protocol: u16) -> Self {
+        let protocol = self.newest_protocol();
         let identity = self.identity();
         let same = Self::new(&identity.cluster_id, identity.incarnation, identity.node_id);
         same.set_protocols(protocol..=protocol);
@@ -197,6 +191,16 @@ impl Credentials {
         self.write(|state| {
             state.identity.incarnation = incarnation;
             state.exclusion = None;
+        });
+    }
+
+    /// Ignores exclusions by incarnations up to `incarnation`, which have lost a verdict to this
+    /// node's generation.
+    pub fn overrule(&self, incarnation: u64) {
+        self.write(|state| {
+            state.overruled = incarnation;
+            let overruled = Exclusion::SupersededBy(incarnation);
+            state.exclusion.take_if(|(known, _)| *known <= overruled);
         });
     }
 
@@ -253,10 +257,11 @@ impl Credentials {
 
     pub(super) fn set_exclusion(&self, exclusion: Exclusion, reason: &str) {
         let is_news = self.write(|state| {
-            // Ignore the exclusion if this node has entered the superseding incarnation meanwhile.
-            let is_own = matches!(exclusion, Exclusion::SupersededBy(by) if by <= state.identity.incarnation);
+            // This node may have entered the superseding incarnation meanwhile, or defeated it.
+            let void_up_to = state.identity.incarnation.max(state.overruled);
+            let is_void = exclusion <= Exclusion::SupersededBy(void_up_to);
             let known = state.exclusion.as_ref().map(|(known, _)| *known);
-            let is_news = !is_own && Some(exclusion) > known;
+            let is_news = !is_void && Some(exclusion) > known;
             if is_news {
                 state.exclusion = Some((exclusion, reason.to_owned()));
             }

@@ -3,6 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::generation_view::{GenerationView, OtherGenerationView};
 use super::time::Time;
 
 /// As in the alert `QiangCertificateExpires`.
@@ -29,14 +30,18 @@ pub struct ClusterView {
     pub removed: Vec<u64>,
     pub shards: Vec<GroupView>,
     pub meta: GroupView,
-    /// Set if the responding node has detected a split brain: two clusters that were recovered from
-    /// the same data. It names a node of the other cluster.
+    /// Set if the responding node has detected a split brain: its generation has lost to another,
+    /// or one that has lost to it is running. It names a node of the other generation.
     pub second_life: Option<SecondLifeView>,
     #[serde(default)]
     pub sinks: Vec<ReaderView>,
     #[serde(default)]
     pub archivers: Vec<ReaderView>,
     pub expiry_hold: Option<ExpiryHoldView>,
+    /// The responding node's generation. `None` while it has none, and from an older binary.
+    pub generation: Option<GenerationView>,
+    #[serde(default)]
+    pub other_generations: Vec<OtherGenerationView>,
 }
 
 /// A hold of expiry: no unpaid order expires before `until`.

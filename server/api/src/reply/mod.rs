@@ -14,6 +14,7 @@ pub mod cluster_view;
 pub mod cursor;
 pub mod flow_kind;
 pub mod flow_lines;
+pub mod generation_view;
 pub mod json_writer;
 pub mod money_json;
 pub mod order_extras;

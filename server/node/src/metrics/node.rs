@@ -8,7 +8,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use qiang_raft::GroupStatus;
+use qiang_raft::{GroupStatus, LineageStatus};
 use tokio::sync::Semaphore;
 
 use super::encode_histogram;
@@ -71,9 +71,15 @@ impl NodeCollector {
         )?;
         let help = "Version of the current cluster configuration";
         page.gauge("config_version", help, config.version)?;
-        let help = "1 on split brain: a cluster that was recovered separately, or the source of a restore, has the same units";
-        let is_split = self.service.node().split_brain().is_some();
-        page.gauge("second_life", help, is_split)?;
+        let generations = self.service.node().generations();
+        let other = generations.as_ref().and_then(LineageStatus::split_brain);
+        let help = "1 on split brain: this node's generation has lost to another, or one that has lost to it is running";
+        page.gauge("second_life", help, other.is_some())?;
+        let address = other.map_or("", |other| &other.side.peer_address);
+        let labels = [("peer_address", address.escape_default().to_string())];
+        let help = "1 on split brain, with the peer address of a node on the other side";
+        let sample = (labels, u64::from(other.is_some()));
+        page.gauges("second_life_peer", help, std::iter::once(sample))?;
         let help = "1 during graceful shutdown";
         page.gauge("draining", help, self.service.draining())
     }

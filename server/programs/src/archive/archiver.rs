@@ -25,6 +25,7 @@ use super::metrics::ArchiveMetrics;
 use super::now;
 use super::prune::prune;
 use super::resume::Tail;
+use super::verdicts::record_verdicts;
 use crate::client::Client;
 use crate::client::backup::{fetch_segment, rejected, save_backup};
 use crate::program::terminal::print_stderr;
@@ -202,7 +203,12 @@ impl Archiver {
         archived: &watch::Sender<LogPosition>,
     ) -> Result<SeriesEnd, Failure> {
         let mut stalled_since = None;
+        // A verdict, or its reversal, makes the requests fail or starts a new series.
+        let mut may_have_verdict = true;
         loop {
+            if std::mem::take(&mut may_have_verdict) {
+                self.note_verdicts().await;
+            }
             self.metrics.on_log_index(tail.position.index);
             let (started, started_at) = (Instant::now(), now());
             let fetched = fetch_segment(&self.client, &tail.series.history, tail.position).await;
@@ -212,6 +218,7 @@ impl Archiver {
                 Err(Failure::Refused(reason)) => return Ok(SeriesEnd(reason)),
                 Err(failure) => {
                     self.tolerate(failure, RETRY_AFTER).await?;
+                    may_have_verdict = true;
                     continue;
                 }
             };
@@ -242,6 +249,21 @@ impl Archiver {
                 self.base_wanted.notify_one();
             }
             sleep_until(started + self.options.interval).await;
+        }
+    }
+
+    /// Marks the series of the generations that have lost, as far as the responding node knows.
+    async fn note_verdicts(&self) {
+        // The request for the next segment reports an unreachable cluster.
+        let Ok(view) = self.client.cluster(true).await else {
+            return;
+        };
+        let dir = self.dir.clone();
+        if let Err(failure) = blocking(move || record_verdicts(&dir, &view)).await {
+            self.metrics.on_failure();
+            print_stderr(format_args!(
+                "cannot record which generation has lost, so a restore may need --series: {failure}"
+            ));
         }
     }
 

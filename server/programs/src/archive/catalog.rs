@@ -4,6 +4,7 @@
 //! NUMBER-HISTORY/                    one series
 //!     base/INDEX-CONFIG-TIME.backup  the state up to this log index and configuration version
 //!     log/INDEX-CONFIG.segment       the changes from the previous segment up to this position
+//!     lost-to-HISTORY                empty; the cluster of that history sells instead
 //! ```
 //!
 //! Invariant: a file whose content contradicts its name counts as damaged. Files with other names,
@@ -93,9 +94,15 @@ impl SeriesDir {
     /// Removes the series' directories if they are empty.
     pub(super) fn remove_if_empty(&self) {
         let (bases, segments) = (self.path.join(BASES), self.path.join(SEGMENTS));
-        for dir in [&segments, &bases, &self.path] {
-            // Ignore errors: a series without files is skipped, so its directory may stay.
+        // Ignore errors: a series without files is skipped, so its directory may stay.
+        for dir in [&segments, &bases] {
             let _ = fs::remove_dir(dir);
+        }
+        if !bases.exists() && !segments.exists() {
+            for winner in self.lost_to() {
+                let _ = fs::remove_file(self.lost_to_path(&winner));
+            }
+            let _ = fs::remove_dir(&self.path);
         }
     }
 

@@ -3,6 +3,7 @@
 //! `archiver` writes the archive and `prune` deletes its oldest files. `verify` checks it, and
 //! `restore` builds a node from it. `catalog` defines the file names, which are the only index.
 //! `lineage` tells whether a series continues an earlier one, and `call_off` finds a call-off.
+//! `verdicts` marks the series of a generation that has lost to another.
 //!
 //! Invariants:
 //! - A file gets its name only when it is complete and synced, and never changes afterwards.
@@ -18,6 +19,7 @@ mod metrics;
 mod prune;
 mod restore;
 mod resume;
+mod verdicts;
 mod verify;
 
 use jiff::Timestamp;

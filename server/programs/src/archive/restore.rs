@@ -2,7 +2,8 @@
 //!
 //! Invariant: the restored state is exactly the state at the target. The restore fails and creates
 //! nothing if there is a gap or a damaged file, or if the archive does not cover the target. A
-//! series that lacks the sales of the previous series is restored only if `--series` names it.
+//! series that lacks the sales of the previous series is restored only if `--series` names it. So
+//! is the end of a generation that has lost to another.
 
 use std::path::{Path, PathBuf};
 
@@ -38,7 +39,10 @@ pub fn restore(
 ) -> Result<RestoreReport, Failure> {
     options.check().map_err(|error| failure_of(&error))?;
     let all = open_archive(archive)?;
-    let (series, base) = choose(numbered(&all, number)?, target)?;
+    let (mut series, mut base) = choose(numbered(&all, number)?, target)?;
+    if number.is_none() {
+        (series, base) = skip_losers(&all, (series, base), target)?;
+    }
     if number.is_none()
         && let Some(earlier) = abandoned_before(&all, series)?
     {
@@ -120,12 +124,50 @@ fn choose(
     }
 }
 
+/// Replaces the choice of a generation that has lost by the newest series of the winner.
+fn skip_losers<'a>(
+    all: &'a [ArchiveSeries],
+    mut chosen: (&'a ArchiveSeries, &'a BaseFile),
+    target: RestoreTarget,
+) -> Result<(&'a ArchiveSeries, &'a BaseFile), Failure> {
+    let until = match target {
+        RestoreTarget::End => UnixMs(u64::MAX),
+        RestoreTarget::Time(time) => time,
+        // A cursor names a change of one series.
+        RestoreTarget::Cursor(_) | RestoreTarget::Before(_) => return Ok(chosen),
+    };
+    for _ in all {
+        let winners = chosen.0.dir.lost_to();
+        let mut of_winners = all
+            .iter()
+            .filter(|it| winners.contains(&it.dir.history))
+            .rev();
+        let with_base = |series: &'a ArchiveSeries| {
+            Some((series, series.bases.iter().rfind(|base| base.at <= until)?))
+        };
+        match of_winners.find_map(with_base) {
+            Some(winner) => chosen = winner,
+            // Before the winner existed, the loser was the cluster.
+            None if winners.is_empty() || target != RestoreTarget::End => return Ok(chosen),
+            None => break,
+        }
+    }
+    let number = chosen.0.dir.number;
+    Err(Failure::Usage(format!(
+        "the cluster of series {number} has lost to another generation, whose orders the archive \
+         lacks. Back up that generation, or choose --series {number} to restore without them{}",
+        describe(all.iter())
+    )))
+}
+
 /// One line for each series, each after a line break.
 fn describe<'a>(all: impl Iterator<Item = &'a ArchiveSeries>) -> String {
     let describe = |series: &ArchiveSeries| {
         let oldest = series.bases.first()?;
+        let winner = series.dir.lost_to().pop();
+        let lost = winner.map_or_else(String::new, |it| format!("; it has lost to history {it}"));
         Some(format!(
-            "\n  series {} (history {}) starts at {}, and has the cursors {} to {}",
+            "\n  series {} (history {}) starts at {}, and has the cursors {} to {}{lost}",
             series.dir.number,
             series.dir.history,
             time_text(oldest.at),

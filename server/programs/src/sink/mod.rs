@@ -255,6 +255,7 @@ fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure
     Ok(backup::write_state(
         &mut found.state,
         found.config,
+        &found.history,
         found.index,
         now(),
         version,

@@ -120,6 +120,9 @@ pub(crate) struct RebuildArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
         value_parser = durations::seconds, requires = "from_sql")]
     database_timeout: u32,
+    /// Create an independent copy, for example for staging, which may sell beside the original
+    #[arg(long, requires = "from_sql")]
+    copy: bool,
     /// Do not read snapshots; the rebuilt counters are then not compared with anything
     #[arg(long)]
     ignore_snapshots: bool,
@@ -146,7 +149,12 @@ pub(crate) async fn run(command: FlowsCommand, session: &mut Session) -> Result<
                 let file = std::thread::spawn(read).join();
                 let file = file
                     .map_err(|_| Failure::Server("reading the tables was aborted".to_owned()))??;
-                super::raft::restore_default(file.path(), &args.data_dir, &mut session.out)
+                super::raft::restore_default(
+                    file.path(),
+                    &args.data_dir,
+                    args.copy,
+                    &mut session.out,
+                )
             }
             None => rebuild::run(&args, &mut session.out),
         },

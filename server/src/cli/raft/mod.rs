@@ -5,6 +5,7 @@
 //!
 //! Invariant: exit code 0 means that the change is complete, unless `--no-wait` was given.
 
+mod generations;
 mod leaders;
 mod nodes;
 mod recovery;
@@ -83,6 +84,14 @@ pub(crate) enum RaftCommand {
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
+    /// After a split brain: let the side that has lost sell again, and stop the other side
+    #[command(
+        after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
+        Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a\n\
+        node of the generation that has lost, while that generation has a quorum. The command first shows what is\n\
+        discarded, and asks for confirmation. Both sides keep their data directories."
+    )]
+    TakeOver,
     /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a
     /// rollback
     #[command(after_help = "Example:\n  qiang raft finalize-upgrade\n\n\
@@ -111,6 +120,7 @@ pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(
         RaftCommand::MoveLeaders(args) => leaders::move_all(&args, session).await,
         RaftCommand::Rebalance(args) => leaders::rebalance(args, session).await,
         RaftCommand::Recover(args) => recovery::run(&args, session).await,
+        RaftCommand::TakeOver => generations::take_over(session).await,
         RaftCommand::FinalizeUpgrade => upgrade::finalize(session).await,
         RaftCommand::Snapshot(command) => snapshot::run(command, session).await,
     };

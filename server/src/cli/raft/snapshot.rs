@@ -52,8 +52,8 @@ pub(crate) enum SnapshotCommand {
     #[command(
         after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new\n  \
         qiang serve --config /etc/qiang/node.toml --data-dir /var/lib/qiang-new --node-id 1\n\n\
-        Offline. The new cluster has its own id and never connects to the old one. Stop the old cluster first, or both\n\
-        will sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
+        Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
+        sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
         counters are as they were when the file was saved; GET /v1/flows begins after it. Orders whose payment time has\n\
         passed meanwhile are returned at once."
     )]
@@ -95,6 +95,9 @@ pub(crate) struct NewNodeArgs {
     /// The new node's peer address
     #[arg(long, value_name = "ADDRESS", default_value_t = NodeConfig::default().peer_address())]
     peer: String,
+    /// Create an independent copy, for example for staging, which may sell beside the original
+    #[arg(long)]
+    copy: bool,
 }
 
 pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Result<(), Failure> {
@@ -112,6 +115,7 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
 pub(crate) fn restore_default(
     file: &Path,
     data_dir: &Path,
+    copy: bool,
     out: &mut Output,
 ) -> Result<(), Failure> {
     let defaults = NodeConfig::default();
@@ -120,6 +124,7 @@ pub(crate) fn restore_default(
         peer: defaults.peer_address(),
         node_id: defaults.node.id,
         dc: defaults.node.dc,
+        copy,
     };
     make(
         &RestoreArgs {
@@ -282,6 +287,7 @@ impl NewNodeArgs {
                 wal_warm_bytes: 0,
                 ..defaults.storage_options()
             },
+            is_copy: self.copy,
         })
     }
 

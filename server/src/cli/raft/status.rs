@@ -8,6 +8,7 @@ use qiang_programs::client::cluster_view::{check_not_diverged, outsider_warning}
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 
+use super::generations::{check_split_brain, notices};
 use super::{redundancy, upgrade};
 use crate::cli::Session;
 use crate::cli::cells::local_time;
@@ -48,6 +49,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     } else {
         out.text(&rows(&view))?;
         let lines = node_problems(&view).into_iter().chain(hold_notice(&view));
+        let lines = lines.chain(notices(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
         for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(&line);
@@ -67,25 +69,6 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     check_split_brain(&view)?;
     check_not_diverged(&view)?;
     check_quorum(&view)
-}
-
-/// Fails if the queried node has detected a split brain.
-pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
-    let Some(other) = &view.second_life else {
-        return Ok(());
-    };
-    if let Some(source) = &other.source_cluster_id {
-        return Err(Failure::Check(format!(
-            "split brain: this cluster was restored from cluster {}, whose node {} is running and has the same units. Sales are suspended here until you stop all nodes of that cluster",
-            printable(source),
-            other.node_id
-        )));
-    }
-    Err(Failure::Check(format!(
-        "split brain: this cluster was recovered without node {}, which sells the same units at {}. Stop one side",
-        other.node_id,
-        printable(&other.peer_address)
-    )))
 }
 
 /// Formats the table of nodes.

@@ -150,6 +150,7 @@ impl Machine {
             node_id: self.id,
             info: self.info(),
             storage: storage(),
+            is_copy: false,
         };
         restore_into(store, backup, &options)
             .map_err(|error| format!("machine {}: {error}", self.id))

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use qiang_raft::backup::RestoreOptions;
+use qiang_raft::backup::{RestoreOptions, inspect, new_cluster_id};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
-    DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
-    WaitingNode,
+    DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartMode, Timing, WaitingNode,
 };
 use qiang_server::service::initial_policy;
 use qiang_storage::{Identity, SimulatedDisk, Store, node_number};
@@ -43,8 +42,10 @@ pub struct HostSettings {
     pub name: String,
     /// `--node-id`.
     pub node_number: Option<u64>,
-    /// Whether it has the site's `--peers`, or none.
-    pub has_peers: bool,
+    /// Its `--peers`, if they differ from the site's. It may then join any cluster.
+    pub peers: Option<Vec<String>>,
+    /// Its clock, if that differs from the site's.
+    pub clock: Option<Clock>,
 }
 
 impl HostSettings {
@@ -54,7 +55,8 @@ impl HostSettings {
             dc: if number.is_multiple_of(2) { "b" } else { "a" },
             name: format!("host-{number}"),
             node_number: None,
-            has_peers: true,
+            peers: None,
+            clock: None,
         }
     }
 
@@ -121,8 +123,11 @@ impl Host {
             node_id: 1,
             info: self.settings.info(&self.site.net, self.number),
             storage: storage(),
+            is_copy: false,
         };
-        let identity = Identity::new("restored", options.node_id, 1);
+        let contents = inspect(backup).map_err(|error| error.to_string())?;
+        let cluster_id = new_cluster_id(&contents.header.cluster_id, &contents.meta, &options);
+        let identity = Identity::new(cluster_id, options.node_id, 1);
         let store = Store::open_simulated(&options.data_dir, &self.disk, &identity, &storage());
         let store = store.map_err(|error| error.to_string())?;
         restore_into(store, backup, &options).map_err(|error| error.to_string())
@@ -217,7 +222,12 @@ impl HostProcess {
         let (mut options, net) = (self.options(), &self.site.net);
         let mut environment = Environment {
             dial: net.dialer(self.number, false),
-            clock: self.site.clock.clone(),
+            clock: self
+                .settings
+                .clock
+                .as_ref()
+                .unwrap_or(&self.site.clock)
+                .clone(),
             tls: None,
             store: None,
         };
@@ -230,7 +240,9 @@ impl HostProcess {
             *lock(&self.stage) = HostStage::Waiting(waiting.clone());
             let identity = waiting.wait().await;
             net.stop_listening(self.number);
-            self.check_one_cluster(&identity);
+            if self.settings.peers.is_none() {
+                self.check_one_cluster(&identity);
+            }
             sleep(Duration::from_millis(
                 Random.random_range(0..START_DELAY_MS_MAX),
             ))
@@ -243,14 +255,7 @@ impl HostProcess {
         sleep(Duration::from_millis(1)).await;
         environment.store = Some(store);
         options.node_id = node_number(identity.node_id);
-        let node = match Node::start(options, initial_policy(), environment).await {
-            Err(StartError::SourceCluster { evidence, .. }) => {
-                let (number, trace) = (self.number, &self.site.trace);
-                trace.note(format_args!("{number} refuses to start: {evidence}"));
-                return Ok(());
-            }
-            started => started?,
-        };
+        let node = Node::start(options, initial_policy(), environment).await?;
         net.listen(self.number, self.life.clone(), node.clone());
         *lock(&self.stage) = HostStage::Running(Process::serve(self.life.clone(), node));
         Ok(())
@@ -271,8 +276,8 @@ impl HostProcess {
 
     fn options(&self) -> NodeOptions {
         let mut discovery = self.site.discovery.clone();
-        if !self.settings.has_peers {
-            discovery.peers.clear();
+        if let Some(peers) = &self.settings.peers {
+            discovery.peers.clone_from(peers);
         }
         NodeOptions {
             node_id: 1,

@@ -24,10 +24,10 @@ use crate::workloads::buyers::order_id;
 /// How long a stray node tries to join. A member can be replaced after 10 s without contact.
 const STRAY_RUNS_FOR: Duration = Duration::from_secs(13);
 
-/// How long buyers try a restored node after each start. It is longer than the node's probation.
+/// How long buyers try a restored node after each start. It outlasts the node's wait for calls.
 const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
 
-/// A restored node crashes within this time of its first start, so some crash on probation.
+/// A restored node crashes within this time of its first start, so some crash while they wait.
 const RESTORED_CRASHES_WITHIN_MS: u64 = 3_000;
 
 /// A member is down for up to this long before a restored node takes its address. The other members
@@ -109,7 +109,7 @@ impl Deployment {
         };
         let settings = HostSettings {
             name: "restored".to_owned(),
-            has_peers: contact == Contact::ListsMembers,
+            peers: (contact != Contact::ListsMembers).then(Vec::new),
             ..HostSettings::of(number)
         };
         let mut restored = Host::with(number, &self.site, settings);
@@ -146,14 +146,14 @@ async fn sells_within(host: &mut Host, promotion: &PromotionId, duration: Durati
 }
 
 /// Sends a grab at once. The future says whether it was granted.
-fn grab(
+pub(super) fn grab(
     process: Process,
     promotion: &PromotionId,
     order: &str,
 ) -> impl Future<Output = bool> + use<> {
     let grab = Grab {
         order_id: order_id(order),
-        pin: Pin::new("buyer").expect("an id"),
+        pin: Pin::new(order).expect("an id"),
         ip: [203, 0, 113, 9].into(),
         channel: Channel::App,
         items: sum_items([(promotion.clone(), 1)]).expect("one unit"),

@@ -6,6 +6,7 @@
 //! Invariant: two clusters are never founded (`host.rs` checks it). The faults stay within the
 //! assumptions in docs/internals/decisions.md#automatic-founding.
 
+pub mod generations;
 mod host;
 mod mistakes;
 
@@ -73,7 +74,7 @@ impl Deployment {
         let (numbers, majority) = (1..=count as u64, count / 2 + 1);
         let (peers, expect) = if Random.random_range(0..2) == 0 {
             (
-                numbers.clone().map(Net::name).collect(),
+                numbers.map(Net::name).collect(),
                 [2, Random.random_range(2..=count)][Random.random_range(0..2)],
             )
         } else {
@@ -82,6 +83,16 @@ impl Deployment {
                 Random.random_range(majority..=count),
             )
         };
+        Deployment::of(trace, home, count, peers, expect)
+    }
+
+    fn of(
+        trace: &Trace,
+        home: &std::path::Path,
+        count: usize,
+        peers: Vec<String>,
+        expect: usize,
+    ) -> Self {
         trace.note(format_args!(
             "{count} hosts, --peers {peers:?} --expect {expect}"
         ));
@@ -99,9 +110,11 @@ impl Deployment {
             cluster_id: OnceLock::new(),
         });
         Deployment {
-            hosts: numbers.map(|number| Host::new(number, &site)).collect(),
+            hosts: (1..=count as u64)
+                .map(|number| Host::new(number, &site))
+                .collect(),
             site,
-            quorum: expect.max(majority),
+            quorum: expect.max(count / 2 + 1),
         }
     }
 
@@ -109,7 +122,7 @@ impl Deployment {
         self.inject_faults().await;
         self.settle().await?;
         let promotion = PromotionId::new("P").expect("an id");
-        self.create(&promotion).await?;
+        self.create(&promotion, 1).await?;
         if Random.random_range(0..2) == 0 {
             self.site.trace.note("all addresses change");
             for host in &mut self.hosts {
@@ -269,11 +282,11 @@ impl Deployment {
         Ok(())
     }
 
-    async fn create(&self, promotion: &PromotionId) -> Result<(), String> {
+    async fn create(&self, promotion: &PromotionId, quantity: u64) -> Result<(), String> {
         let process = self.hosts[0].process().ok_or("host 1 does not run")?;
         let create = Command::CreatePromotion {
             promotion_id: promotion.clone(),
-            quantity: 1,
+            quantity,
             terms: Box::new(Terms::default()),
         };
         let (service, id) = (process.service.clone(), promotion.clone());

@@ -2,6 +2,7 @@
 
 mod archiver;
 mod damage;
+mod generations;
 mod random_sale;
 mod restore;
 

@@ -288,6 +288,8 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
         let status = cluster.node(node).cli(&["raft", "status"]);
         status.fails_naming(6, &["split brain"]);
     }
+    let is_ready = |node: u64| cluster.node(node).get("/readyz").status == 200;
+    assert_ne!(is_ready(1), is_ready(3), "exactly one side sells");
 }
 
 /// The Raft term of every group.

@@ -1,113 +1,258 @@
-//! A restored node beside the cluster of its backup.
+//! Two generations of one cluster that meet: a restore beside its source, and a forced recovery
+//! beside the nodes that it has abandoned.
 //!
-//! Invariant: once the two are in contact, the restored cluster sells nothing.
+//! Invariant: once the two are in contact, exactly one sells, and the other says why it does not.
 
 use super::FAILS_OVER_WITHIN;
 use qiang_tests::{Cluster, Node, wait_until};
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-const REASON: &str = "could sell the same stock as a cluster that is still running";
+/// How far the times in the file `quorum-times` may be behind the time of writing, on a busy machine.
+const QUORUM_TIMES_LAG: Duration = Duration::from_secs(1);
 
-/// Creates a promotion with one unit, and saves a backup.
+/// Creates a promotion, and saves a backup.
 fn back_up(source: &Node) -> PathBuf {
-    source.promotion("A").quantity(1).create();
+    source.promotion("A").quantity(10).create();
     let file = source.scratch("backup");
     let path = file.to_str().expect("a UTF-8 path");
     source.cli(&["raft", "snapshot", "save", path]).ok();
     file
 }
 
-fn restore(backup: &Path, node: &Node) {
+fn restore(backup: &Path, node: &Node, flags: &[&str]) {
     let [backup, dir] = [backup, node.data_dir()].map(|path| path.to_str().expect("UTF-8"));
     let arguments = ["raft", "snapshot", "restore", backup, "--data-dir", dir];
-    node.cli(&arguments).ok();
+    node.cli(&[&arguments, flags].concat()).ok();
 }
 
-/// A restored node that has `source` in its `--peers`.
-fn listing(source: &Node, backup: &Path) -> Node {
-    let peers = source.peer_address();
-    let node = Node::builder().flags(&["--peers", &peers]).prepare();
-    restore(backup, &node);
+/// A restored node that has not started yet, and has no peers.
+fn restored(backup: &Path, flags: &[&str]) -> Node {
+    let node = Node::builder().prepare();
+    restore(backup, &node, flags);
     node
 }
 
+fn list_as_peer(node: &mut Node, peer: &Node) {
+    node.set_flags(&["--peers", &peer.peer_address()]);
+}
+
+#[track_caller]
+fn sell(node: &Node, order: &str) {
+    node.grab(order, order).of("A", 1).granted();
+}
+
+/// Sends grabs to a starting node until it knows of the verdict against it. None may be granted.
+/// Returns the reason that `/readyz` gives.
+#[track_caller]
+fn loses_without_selling(node: &Node) -> String {
+    let grab = node.grab("oversold", "mallory").of("A", 1).body();
+    wait_until(FAILS_OVER_WITHIN, "the node has lost", || {
+        let refused = node.try_post("/v1/grabs", &grab);
+        let refused = refused.map_err(|error| error.to_string())?;
+        assert_ne!(refused.status, 200, "{refused}");
+        let reason = node.get("/readyz").text;
+        let has_lost = reason.contains("out of the cluster") && reason.contains("has lost");
+        if has_lost { Ok(reason) } else { Err(reason) }
+    })
+}
+
+fn local_view(node: &Node) -> Value {
+    node.get("/v1/cluster?local=true").expect(200)
+}
+
 #[test]
-fn a_restored_node_that_its_source_calls_grants_nothing_until_an_operator_decides() {
+fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverses_that() {
+    let mut source = Node::start();
+    let backup = back_up(&source);
+    sell(&source, "old");
+    source.kill();
+    let mut new = restored(&backup, &[]);
+    new.restart();
+    sell(&new, "new");
+    list_as_peer(&mut source, &new);
+    source.launch(false);
+    let reason = loses_without_selling(&source);
+    let address = new.peer_address();
+    let advice = [&address, "flows export --data-dir", "qiang raft take-over"];
+    assert!(advice.iter().all(|it| reason.contains(it)), "{reason}");
+    source.cli(&["raft", "status"]).fails_naming(6, &advice);
+    assert!(source.log().contains(&address));
+    let alert = format!("qiang_second_life_peer{{peer_address=\"{address}\"}} 1");
+    assert!(source.get("/metrics").text.contains(&alert));
+    for path in ["/v1/orders/old", "/v1/changes", "/v1/promotions"] {
+        assert_eq!(source.get(path).status, 503, "{path}");
+    }
+    assert_eq!(source.post_text("/v1/cluster/snapshot", "").status, 503);
+    sell(&new, "newer");
+    let status = new.cli(&["raft", "status"]);
+    status.fails_naming(6, &["split brain", &source.peer_address()]);
+    let needless = new.post_text("/v1/cluster/take-over", "");
+    needless.refused(409, "cluster_refused");
+
+    // The winner may only be rebooting.
+    new.kill();
+    source.kill();
+    let dir = source.data_dir().to_str().expect("UTF-8");
+    let exported = source.scratch("flows");
+    let out = exported.to_str().expect("UTF-8");
+    let export = ["flows", "export", "--data-dir", dir, "--out", out];
+    source.cli(&export).ok();
+    let flows = fs::read_to_string(&exported).expect("the flows");
+    assert!(flows.contains("\"old\""), "{flows}");
+    source.launch(false);
+    loses_without_selling(&source);
+
+    new.restart();
+    let unconfirmed = source.cli(&["raft", "take-over"]);
+    unconfirmed.fails_naming(2, &[&address, "is discarded"]);
+    sell(&new, "newest");
+    source.cli(&["raft", "take-over", "--yes"]).ok();
+    loses_without_selling(&new);
+    sell(&source, "old-again");
+    assert_eq!(source.order("old").state(), "held");
+}
+
+#[test]
+fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_secret() {
+    let secret = |name: &str| Node::builder().env("QIANG_PEER__SECRET", &name.repeat(40));
+    let source = secret("p").start();
+    let backup = back_up(&source);
+    let beside = |name, flags: &[&str]| {
+        let mut node = secret(name).prepare();
+        restore(&backup, &node, flags);
+        list_as_peer(&mut node, &source);
+        node.launch(false);
+        node
+    };
+    let mistake = beside("p", &[]);
+    let others = [beside("p", &["--copy"]), beside("s", &[])];
+    let reason = loses_without_selling(&mistake);
+    assert!(reason.contains(&source.peer_address()), "{reason}");
+    assert!(!reason.contains("export"), "it has no orders: {reason}");
+    for mut other in others {
+        other.wait_ready();
+        sell(&other, "staging");
+        assert_eq!(local_view(&other)["other_generations"], json!([]));
+    }
+    sell(&source, "real");
+}
+
+#[test]
+fn a_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_restart() {
+    let mut source = Node::start();
+    let mut staging = restored(&back_up(&source), &[]);
+    staging.restart();
+    staging.grab("refused", "alice").of("A", 11).response();
+    assert_eq!(local_view(&staging)["generation"]["has_changes"], false);
+    sell(&staging, "staging");
+    assert_eq!(local_view(&staging)["generation"]["has_changes"], true);
+    let after_sale = SystemTime::now() + QUORUM_TIMES_LAG;
+    wait_until(FAILS_OVER_WITHIN, "the source has saved its times", || {
+        let file = fs::metadata(source.data_dir().join("quorum-times"));
+        let written = file.and_then(|file| file.modified()).ok();
+        let is_later = written > Some(after_sale);
+        is_later.then_some(()).ok_or_else(|| format!("{written:?}"))
+    });
+    source.kill();
+    list_as_peer(&mut source, &staging);
+    source.restart();
+    sell(&source, "real");
+    loses_without_selling(&staging);
+}
+
+#[test]
+fn a_restored_node_at_the_address_of_a_member_loses_although_it_has_no_peers() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
+    cluster.add(3, "b");
     cluster.settle();
     let backup = back_up(cluster.node(1));
+    cluster.node_mut(1).kill();
+    cluster.wait_for_leaders();
     let node = cluster.node_mut(1);
-    node.kill();
     fs::remove_dir_all(node.data_dir()).expect("deleted");
-    restore(&backup, node);
+    restore(&backup, node, &[]);
     node.launch(false);
-    let grab = node.grab("o-1", "alice").of("A", 1).body();
-    wait_until(FAILS_OVER_WITHIN, "the node halts", || {
-        if let Ok(response) = node.try_post("/v1/grabs", &grab) {
-            assert_ne!(response.status, 200, "{response}");
-        }
-        let log = node.log();
-        log.contains(REASON).then_some(()).ok_or(log)
-    });
-    assert_eq!(node.wait_exit().code(), Some(5));
+    loses_without_selling(node);
+    sell(cluster.node(2), "real");
+}
 
-    // The source may only be rebooting.
-    cluster.node_mut(2).kill();
-    let node = cluster.node_mut(1);
+#[test]
+fn a_restored_node_that_an_older_binary_has_halted_stays_halted() {
+    let node = restored(&back_up(&Node::start()), &[]);
+    let evidence = "node 2 of cluster 93f7 calls this node as its node 1";
+    let marker = node.data_dir().join("second-cluster");
+    fs::write(marker, format!("restored: {evidence}\n")).expect("written");
     let refused = node.serve_and_fail(false);
-    refused.fails_naming(5, &[REASON, "calls this node", "second-cluster"]);
-    fs::remove_file(node.data_dir().join("second-cluster")).expect("deleted");
-    node.restart();
-    node.grab("o-2", "bob").of("A", 1).granted();
+    refused.fails_naming(5, &["this node was restored", evidence, "second-cluster"]);
 }
 
 #[test]
-fn a_restored_node_halts_when_its_source_responds_at_its_peers() {
-    let mut source = Node::start();
-    let backup = back_up(&source);
-    let refused = listing(&source, &backup).serve_and_fail(false);
-    let evidence = format!("responds at {}", source.peer_address());
-    refused.fails_naming(5, &[REASON, &evidence]);
-
-    source.kill();
-    let mut restored = listing(&source, &backup);
-    restored.restart();
-    source.restart();
-    assert_eq!(restored.wait_exit().code(), Some(5));
-    source.grab("o-1", "alice").of("A", 1).granted();
-}
-
-#[test]
-fn a_restored_cluster_that_has_grown_sells_only_while_no_node_sees_its_source() {
-    let mut source = Node::start();
-    let backup = back_up(&source);
-    source.kill();
-    let mut restored = Node::builder().prepare();
-    restore(&backup, &restored);
-    restored.restart();
-    let mut cluster = Cluster::from_node(restored);
-    cluster.add(2, "a");
+fn an_old_node_without_a_quorum_stops_nothing_and_is_recovered_only_by_force() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "b");
     cluster.settle();
-    // Only a follower that joined later can see the source.
-    let follower = cluster.node_mut(2);
-    follower.kill();
-    follower.set_flags(&["--peers", &source.peer_address()]);
-    follower.restart();
-    source.restart();
-    let leader = cluster.node(1);
-    wait_until(FAILS_OVER_WITHIN, "the leader suspends its sales", || {
-        let log = leader.log();
-        log.contains("sales are suspended").then_some(()).ok_or(log)
+    let backup = back_up(cluster.node(1));
+    cluster.node_mut(1).kill();
+    cluster.node_mut(2).kill();
+    let mut new = restored(&backup, &[]);
+    list_as_peer(&mut new, cluster.node(1));
+    new.restart();
+    cluster.node_mut(1).launch(false);
+    let old = cluster.node(1);
+    wait_until(FAILS_OVER_WITHIN, "the old node knows of the new", || {
+        let response = old.try_get("/v1/cluster?local=true");
+        let view = response.map_err(|error| error.to_string())?.json();
+        let is_known = view["other_generations"][0]["newer"] == true;
+        is_known.then_some(()).ok_or_else(|| view.to_string())
     });
-    let grab = || leader.grab("o-1", "alice").of("A", 1);
-    grab().refused(503, "unavailable");
-    let unready = leader.get("/readyz").refused(503, "not_ready");
-    assert!(unready.to_string().contains(&source.peer_address()));
-    let status = leader.cli(&["raft", "status"]);
-    status.fails_naming(6, &["split brain: this cluster was restored from"]);
+    let status = old.cli(&["raft", "status"]);
+    status.fails_naming(6, &["the newer generation", &new.peer_address()]);
+    let recovery = old.post("/v1/cluster/recover", &json!({"dc": "a"}));
+    let refused = recovery.refused(409, "recovery_refused").to_string();
+    assert!(refused.contains(&new.peer_address()), "{refused}");
+    sell(&new, "new");
+    new.cli(&["raft", "status"]).ok();
+    // Force does not help it against a generation that is running.
+    let forced = json!({"dc": "a", "force": true});
+    old.post("/v1/cluster/recover", &forced).expect(200);
+    loses_without_selling(old);
+    sell(&new, "newer");
+}
 
-    source.kill();
-    grab().granted_within(FAILS_OVER_WITHIN * 2);
+#[test]
+fn a_majority_that_a_forced_recovery_has_abandoned_sells_nothing_when_it_returns() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.add(3, "b");
+    cluster.settle();
+    cluster.node(1).promotion("A").quantity(10).create();
+    sell(cluster.node(3), "old");
+    for id in [1, 2] {
+        cluster.node_mut(id).kill();
+    }
+    let recover = ["raft", "recover", "--dc", "b", "--force", "--yes"];
+    cluster.node(3).cli(&recover).ok();
+    sell(cluster.node(3), "new");
+    for id in [1, 2] {
+        cluster.node_mut(id).launch(false);
+    }
+    for id in [1, 2] {
+        let reason = loses_without_selling(cluster.node(id));
+        assert!(reason.contains(&cluster.node(3).peer_address()), "{reason}");
+    }
+    let view = cluster.node(1).get("/v1/cluster").expect(200);
+    assert_eq!(view["nodes"][2]["state"], "unknown", "it is healthy");
+    sell(cluster.node(3), "newer");
+
+    // The reversal also overrules the survivor's newer incarnation.
+    cluster.node(1).cli(&["raft", "take-over", "--yes"]).ok();
+    loses_without_selling(cluster.node(3));
+    for id in [1, 2] {
+        cluster.node_mut(id).wait_ready();
+        sell(cluster.node(id), &format!("old-{id}"));
+    }
 }

@@ -9,7 +9,7 @@ use std::fs;
 use std::process::Command;
 
 /// Every command.
-const COMMANDS: [&str; 46] = [
+const COMMANDS: [&str; 47] = [
     "serve",
     "demo",
     "grab",
@@ -54,6 +54,7 @@ const COMMANDS: [&str; 46] = [
     "raft move-leaders",
     "raft rebalance",
     "raft recover",
+    "raft take-over",
     "",
     "help",
 ];

@@ -43,7 +43,7 @@ const FOR_CLIENTS: [(&str, &str); 20] = [
 ];
 
 /// Routes that require the admin role.
-const FOR_ADMINS: [(&str, &str); 18] = [
+const FOR_ADMINS: [(&str, &str); 19] = [
     ("POST", "/v1/promotions"),
     ("POST", "/v1/promotions/import"),
     ("PATCH", "/v1/promotions/A"),
@@ -58,6 +58,7 @@ const FOR_ADMINS: [(&str, &str); 18] = [
     ("POST", "/v1/cluster/preferred-dc"),
     ("POST", "/v1/cluster/shards/0/leader"),
     ("POST", "/v1/cluster/rebalance"),
+    ("POST", "/v1/cluster/take-over"),
     ("POST", "/v1/cluster/finalize-upgrade"),
     ("POST", "/v1/cluster/recover"),
     ("POST", "/v1/cluster/snapshot"),

@@ -77,6 +77,7 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/cluster/preferred-dc", ""),
     ("POST /v1/cluster/shards/{}/leader", ""),
     ("POST /v1/cluster/rebalance", ""),
+    ("POST /v1/cluster/take-over", ""),
     ("POST /v1/cluster/finalize-upgrade", ""),
     ("POST /v1/cluster/recover", ""),
     ("POST /v1/cluster/sinks", "feed client"),

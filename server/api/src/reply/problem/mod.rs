@@ -176,7 +176,7 @@ impl Problem {
     /// 503: the request was not applied.
     pub fn unavailable() -> Self {
         Self::unavailable_because(
-            "there is currently no leader or no quorum, or sales are suspended (see /readyz); \
+            "there is currently no leader or no quorum, or another cluster sells instead (see /readyz); \
              nothing was done, try again",
         )
     }

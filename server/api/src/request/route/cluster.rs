@@ -16,6 +16,7 @@ pub enum ClusterRoute<'a> {
     Moves,
     Rebalance,
     Recover,
+    TakeOver,
     FinalizeUpgrade,
     Sinks,
     Archivers,
@@ -44,6 +45,7 @@ impl<'a> ClusterRoute<'a> {
             (Some("moves"), None, None, None) => Self::Moves,
             (Some("rebalance"), None, None, None) => Self::Rebalance,
             (Some("recover"), None, None, None) => Self::Recover,
+            (Some("take-over"), None, None, None) => Self::TakeOver,
             (Some("finalize-upgrade"), None, None, None) => Self::FinalizeUpgrade,
             (Some("sinks"), None, None, None) => Self::Sinks,
             (Some("archivers"), None, None, None) => Self::Archivers,
@@ -66,6 +68,7 @@ impl<'a> ClusterRoute<'a> {
             Self::Moves => "cluster_moves",
             Self::Rebalance => "cluster_rebalance",
             Self::Recover => "cluster_recover",
+            Self::TakeOver => "cluster_take_over",
             Self::FinalizeUpgrade => "cluster_finalize_upgrade",
             Self::Sinks => "cluster_sinks",
             Self::Archivers => "cluster_archivers",
@@ -85,6 +88,7 @@ impl<'a> ClusterRoute<'a> {
             | Self::ShardLeader(_)
             | Self::Rebalance
             | Self::Recover
+            | Self::TakeOver
             | Self::FinalizeUpgrade
             | Self::Sinks
             | Self::Archivers
@@ -108,6 +112,7 @@ mod tests {
             ("/moves", ClusterRoute::Moves),
             ("/rebalance", ClusterRoute::Rebalance),
             ("/recover", ClusterRoute::Recover),
+            ("/take-over", ClusterRoute::TakeOver),
             ("/finalize-upgrade", ClusterRoute::FinalizeUpgrade),
             ("/snapshot", ClusterRoute::Snapshot),
         ];

@@ -29,9 +29,6 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     status.groups = context.service.node().readiness_statuses();
     let cluster = context.service.node().cluster();
     check_not_removed(&cluster.removed, status.node_id)?;
-    if let Some(reason) = context.service.node().suspension() {
-        return not_ready(reason);
-    }
     readiness(&status)?;
     check_caught_up(&status)?;
     Ok(Reply::new(200, Media::Text, &b"ready\n"[..]))

@@ -9,6 +9,7 @@
 
 mod bodies;
 mod checks;
+mod generation_view;
 mod group_view;
 mod log;
 mod numbers;
@@ -34,6 +35,7 @@ use serde::Serialize;
 use self::bodies::{
     AddBody, DcBody, DrainBody, LeaderBody, RecoverBody, SinkBody, check_address, check_dc,
 };
+use self::generation_view::generation_view;
 use self::view::{ClusterReport, NodeResponse};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::http::routes::health::META;
@@ -63,6 +65,7 @@ pub(crate) async fn dispatch(
         ClusterRoute::Moves => moves(context, query).await,
         ClusterRoute::Rebalance => rebalance(node, query, body).await,
         ClusterRoute::Recover => recover(node, query, body).await,
+        ClusterRoute::TakeOver => take_over(node, query, body).await,
         ClusterRoute::FinalizeUpgrade => finalize_upgrade(node, query, body).await,
         ClusterRoute::Sinks => record_progress(node.sinks(), node.now(), query, body),
         ClusterRoute::Archivers => record_progress(node.archivers(), node.now(), query, body),
@@ -95,7 +98,7 @@ async fn status(context: &ServerContext, local: bool) -> ClusterView {
         });
         ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
     };
-    known.second_life = node.split_brain();
+    known.generations = node.generations();
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
     known.expiry_hold = node.expiry_hold();
@@ -241,6 +244,16 @@ async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
         ),
     })?;
     Ok(Reply::json(200, &recovered))
+}
+
+async fn take_over(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+    Query::parse(query)?.finish()?;
+    check_no_body(body)?;
+    if let Err(response) = node.take_over().await {
+        return changed(Err(response));
+    }
+    let status = node.generations().ok_or_else(Problem::outcome_unknown)?;
+    Ok(Reply::json(200, &generation_view(&status.own)))
 }
 
 async fn finalize_upgrade(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {

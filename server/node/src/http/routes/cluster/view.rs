@@ -10,15 +10,15 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::cluster_view::{
-    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, ReaderView, SecondLifeView,
-    UpgradeView,
+    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, ReaderView, UpgradeView,
 };
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, ExpiryHold, NodeInfo, NodeReport, SplitBrain};
+use qiang_raft::{Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport};
 use qiang_storage::node_number;
 
+use super::generation_view::{generation_view, other_view, second_life};
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
 use crate::http::routes::health::{META, readiness};
@@ -50,7 +50,7 @@ pub(super) struct ClusterReport {
     /// The responding node.
     told_by: u64,
     nodes: Nodes,
-    pub(super) second_life: Option<SplitBrain>,
+    pub(super) generations: Option<LineageStatus>,
     /// How far each node's clock is ahead of the time that `told_by` uses for decisions.
     pub(super) clock_offsets_ms: BTreeMap<u64, i64>,
     /// Whether each node's memory is full, as far as `told_by` knows.
@@ -87,7 +87,7 @@ impl ClusterReport {
             cluster,
             told_by: node_number(told_by),
             nodes,
-            second_life: None,
+            generations: None,
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             expiry_hold: None,
@@ -111,8 +111,9 @@ impl ClusterReport {
             .collect();
         // The meta group is numbered after the shards.
         let meta = group(META, SHARDS);
-        let own = self.nodes.get(&self.told_by);
-        let own = own.and_then(|(_, response)| response.report());
+        let own = self.own_report();
+        let generations = self.generations.as_ref();
+        let others = generations.iter().flat_map(|it| &it.others);
         let nodes = self.nodes.iter();
         let nodes =
             nodes.map(|(id, (info, response))| self.node(*id, info, response, &shards, &meta));
@@ -134,13 +135,14 @@ impl ClusterReport {
                 until: Time(hold.until),
                 reason: if hold.is_manual { "operator" } else { "outage" }.to_owned(),
             }),
-            second_life: self.second_life.as_ref().map(|met| SecondLifeView {
-                node_id: node_number(met.node_id),
-                peer_address: met.address.clone(),
-                incarnation: met.incarnation,
-                source_cluster_id: met.source_cluster_id.clone(),
-            }),
+            second_life: generations.and_then(second_life),
+            generation: generations.map(|it| generation_view(&it.own)),
+            other_generations: others.map(other_view).collect(),
         }
+    }
+
+    fn own_report(&self) -> Option<&NodeReport> {
+        self.nodes.get(&self.told_by)?.1.report()
     }
 
     fn node(
@@ -209,7 +211,10 @@ impl ClusterReport {
         if self.cluster.removed.contains(&id) {
             return "removed";
         }
+        let is_outside = self.own_report().is_some_and(|own| own.fenced.is_some());
         let report = match response {
+            // Healthy nodes reject the requests of a fenced node.
+            NodeResponse::Unreachable if is_outside => return "unknown",
             NodeResponse::Unreachable => return "unreachable",
             NodeResponse::NotQueried => return "unknown",
             NodeResponse::Report(report) => report,

@@ -38,6 +38,8 @@ pub(in crate::sink) struct RebuiltState {
     /// The last log index in the state. The new cluster continues from this index, so the cursors
     /// in the tables stay valid.
     pub(in crate::sink) index: u64,
+    /// The history id of the cluster that the tables have followed.
+    pub(in crate::sink) history: String,
     pub(in crate::sink) config: Option<ConfigVersion>,
     pub(in crate::sink) promotions: usize,
     pub(in crate::sink) orders: usize,
@@ -115,6 +117,7 @@ pub(in crate::sink) fn read(
     Ok(RebuiltState {
         state,
         index: position.last_index().max(1),
+        history: position.history.clone(),
         config: config.filter(|config| config.version > 0),
         promotions: promotions.len(),
         orders: order_count,

@@ -1,0 +1,312 @@
+//! The meta group's record of this cluster's generation, and of the verdicts between it and other
+//! generations of its lineage. [`crate::lineage`] explains the rule that uses them.
+//!
+//! Invariant: the record only grows. A generation is created once and begins once, and a verdict is
+//! replaced only by one of a later round. So a change may be proposed twice.
+
+use std::fmt;
+
+use qiang_engine::UnixMs;
+use serde::{Deserialize, Serialize};
+
+/// A cluster id or a history id starts with this many characters that name its lineage. So every
+/// copy of the data names its lineage, even SQL tables, which record only the history id.
+const LINEAGE_CHARS: usize = 8;
+
+/// How many verdicts a generation keeps. If it forgets one that it has won, the loser still has it.
+const VERDICTS_MAX: usize = 16;
+
+/// The lineage that a cluster id or a history id names.
+pub fn lineage_of(id: &str) -> &str {
+    id.get(..LINEAGE_CHARS).unwrap_or(id)
+}
+
+/// A new cluster id or history id, in the lineage of the id `relative`.
+pub fn id_in_lineage(relative: &str, random: u64) -> String {
+    format!("{}{:08x}", lineage_of(relative), random >> 32)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GenerationId {
+    pub cluster_id: String,
+    pub incarnation: u64,
+    /// Tells two recoveries of one cluster apart. 0 for an [implicit](Generation::implicit) one.
+    pub nonce: u64,
+}
+
+impl fmt::Display for GenerationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.cluster_id, self.incarnation)?;
+        match self.nonce {
+            0 => Ok(()),
+            nonce => write!(f, "-{nonce:08x}"),
+        }
+    }
+}
+
+/// A cluster from its founding, restore, rebuild or recovery until the next of those.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Generation {
+    pub id: GenerationId,
+    /// When it first had a leader. It is later than its parent's time, whatever the clocks show.
+    pub created_at: UnixMs,
+    /// When it accepted its first change from a client. Until then it has its parent's data, and so
+    /// its parent's time.
+    pub began_at: UnixMs,
+    pub has_begun: bool,
+}
+
+impl Generation {
+    /// The generation of a cluster that has recorded none: a lineage's first, or that of a cluster
+    /// whose protocol has no such record.
+    pub fn implicit(cluster_id: &str, incarnation: u64) -> Self {
+        Generation {
+            id: GenerationId {
+                cluster_id: cluster_id.to_owned(),
+                incarnation,
+                nonce: 0,
+            },
+            created_at: UnixMs(0),
+            began_at: UnixMs(0),
+            has_begun: true,
+        }
+    }
+
+    pub fn is_implicit(&self) -> bool {
+        self.created_at == UnixMs(0)
+    }
+
+    /// The generation that a restore or a recovery makes of this one.
+    #[must_use]
+    pub fn child(&self, id: GenerationId, now: UnixMs) -> Self {
+        Generation {
+            id,
+            created_at: now.max(self.created_at.plus_ms(1)),
+            began_at: self.began_at,
+            has_begun: false,
+        }
+    }
+
+    /// This generation after a change from a client at `now`.
+    #[must_use]
+    pub fn begun(&self, now: UnixMs) -> Self {
+        if self.has_begun {
+            return self.clone();
+        }
+        Generation {
+            began_at: now.max(self.began_at.plus_ms(1)),
+            has_begun: true,
+            ..self.clone()
+        }
+    }
+
+    /// Both sides agree on this order. Ids break ties.
+    pub fn is_newer_than(&self, other: &Generation) -> bool {
+        (self.created_at, &self.id) > (other.created_at, &other.id)
+    }
+
+    /// Whether this is a later state of the same generation than `other`.
+    pub fn updates(&self, other: &Generation) -> bool {
+        let stage = |it: &Generation| (!it.is_implicit(), it.has_begun);
+        self.id == other.id && stage(self) > stage(other)
+    }
+}
+
+/// A generation, as one of its nodes described it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Side {
+    pub generation: Generation,
+    /// The id of its change feed.
+    pub history: String,
+    /// The orders that it stored. An order with items on several shards counts on each.
+    pub orders: u64,
+    pub node_id: u64,
+    pub peer_address: String,
+    pub http_address: String,
+}
+
+impl Side {
+    pub fn id(&self) -> &GenerationId {
+        &self.generation.id
+    }
+}
+
+/// Which of two generations may sell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// 0 if the rule has decided. Each reversal by an operator starts the next round.
+    pub round: u32,
+    pub winner: Side,
+    pub loser: Side,
+}
+
+impl Verdict {
+    /// The side that `own` is not. `None` if the verdict is between two other generations.
+    pub fn opponent_of(&self, own: &GenerationId) -> Option<&Side> {
+        if self.winner.id() == own {
+            return Some(&self.loser);
+        }
+        (self.loser.id() == own).then_some(&self.winner)
+    }
+
+    fn has_same_sides(&self, other: &Verdict) -> bool {
+        self.opponent_of(other.winner.id()).map(Side::id) == Some(other.loser.id())
+    }
+}
+
+/// A generation and its verdicts, or a change that is merged into them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineageRecord {
+    /// `None` for an implicit generation. After a restore or a recovery it is the parent, until the
+    /// meta leader has created the child.
+    pub generation: Option<Generation>,
+    /// At most one for each other generation, oldest first.
+    pub verdicts: Vec<Verdict>,
+}
+
+impl LineageRecord {
+    /// The record that a restore of this one starts with. Its generation has no id, so no cluster
+    /// takes it for its own.
+    #[must_use]
+    pub fn restored(&self) -> Self {
+        let parent = self.generation.clone();
+        let parent = parent.unwrap_or_else(|| Generation::implicit("", 0));
+        let id = GenerationId::default();
+        Generation { id, ..parent }.into()
+    }
+
+    /// Applies a committed change. Of two proposals for the same step, the first one counts.
+    pub fn apply(&mut self, change: LineageRecord) {
+        if let Some(next) = change.generation {
+            match &self.generation {
+                Some(known) if next.updates(known) => self.generation = Some(next),
+                Some(known) if known.id.incarnation >= next.id.incarnation => {}
+                _ => self.generation = Some(next),
+            }
+        }
+        for verdict in change.verdicts {
+            self.put(verdict, |next, known| next.round > known.round);
+        }
+    }
+
+    /// Stores `verdict`, unless its two sides have a verdict that it does not replace. Returns
+    /// whether it was stored.
+    pub fn put(&mut self, verdict: Verdict, replaces: fn(&Verdict, &Verdict) -> bool) -> bool {
+        let mut all = self.verdicts.iter();
+        if all.any(|known| known.has_same_sides(&verdict) && !replaces(&verdict, known)) {
+            return false;
+        }
+        self.verdicts.retain(|it| !it.has_same_sides(&verdict));
+        self.verdicts.push(verdict);
+        if self.verdicts.len() <= VERDICTS_MAX {
+            return true;
+        }
+        // Every node drops the same one. Otherwise they would keep passing verdicts to each other.
+        let own = self.generation.as_ref().map(|own| &own.id);
+        let worth = |place: &usize| {
+            let loser = &self.verdicts[*place].loser.generation;
+            (Some(&loser.id) == own, loser.created_at, &loser.id)
+        };
+        let least = (0..=VERDICTS_MAX).min_by_key(worth).unwrap_or_default();
+        self.verdicts.remove(least);
+        least != VERDICTS_MAX
+    }
+}
+
+impl From<Generation> for LineageRecord {
+    fn from(generation: Generation) -> Self {
+        LineageRecord {
+            generation: Some(generation),
+            verdicts: Vec::new(),
+        }
+    }
+}
+
+impl From<Vec<Verdict>> for LineageRecord {
+    fn from(verdicts: Vec<Verdict>) -> Self {
+        LineageRecord {
+            generation: None,
+            verdicts,
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A child of the first generation, created at this time.
+    pub fn child(name: &str, created_ms: u64) -> Generation {
+        let id = Generation::implicit(name, 1).id;
+        Generation::implicit("first", 1).child(id, UnixMs(created_ms))
+    }
+
+    pub fn side(generation: &Generation) -> Side {
+        let name = &generation.id.cluster_id;
+        Side {
+            generation: generation.clone(),
+            history: name.clone(),
+            orders: 3,
+            node_id: 1,
+            peer_address: format!("{name}:7500"),
+            http_address: format!("{name}:7400"),
+        }
+    }
+
+    pub fn verdict(round: u32, winner: &Generation, loser: &Generation) -> Verdict {
+        Verdict {
+            round,
+            winner: side(winner),
+            loser: side(loser),
+        }
+    }
+
+    #[test]
+    fn a_new_id_keeps_the_lineage_and_the_length() {
+        let id = id_in_lineage("0123456789abcdef", 0xfedc_ba98_7654_3210);
+        assert_eq!(id, "01234567fedcba98");
+    }
+
+    #[test]
+    fn a_generation_is_created_once_and_begins_once() {
+        let created = child("a", 100);
+        let mut record = LineageRecord::default().restored();
+        record.apply(created.clone().into());
+        record.apply(child("b", 101).into());
+        assert_eq!(record.generation.as_ref(), Some(&created));
+        record.apply(created.begun(UnixMs(200)).into());
+        record.apply(created.begun(UnixMs(300)).into());
+        record.apply(created.clone().into());
+        assert_eq!(record.generation, Some(created.begun(UnixMs(200))));
+    }
+
+    #[test]
+    fn a_child_is_newer_than_its_parent_although_its_clock_is_behind() {
+        let parent = child("b", 500).begun(UnixMs(600));
+        let next = parent.child(child("a", 0).id, UnixMs(7)).begun(UnixMs(8));
+        assert!(next.is_newer_than(&parent) && next.began_at > parent.began_at);
+    }
+
+    #[test]
+    fn only_a_later_round_replaces_a_verdict() {
+        let [a, b] = [child("a", 1), child("b", 2)];
+        let mut record = LineageRecord::default();
+        record.apply(vec![verdict(0, &a, &b), verdict(0, &b, &a)].into());
+        assert_eq!(record.verdicts, [verdict(0, &a, &b)]);
+        record.apply(vec![verdict(1, &b, &a), verdict(0, &a, &b)].into());
+        assert_eq!(record.verdicts, [verdict(1, &b, &a)]);
+    }
+
+    #[test]
+    fn a_defeat_is_kept_however_many_verdicts_follow() {
+        let own = child("own", 1);
+        let defeat = verdict(0, &child("winner", 2), &own);
+        let mut record = LineageRecord::from(own.clone());
+        record.apply(vec![defeat.clone()].into());
+        for number in 0..2 * VERDICTS_MAX {
+            record.apply(vec![verdict(0, &own, &child(&number.to_string(), 3))].into());
+        }
+        assert_eq!(record.verdicts.len(), VERDICTS_MAX);
+        assert!(record.verdicts.contains(&defeat));
+    }
+}

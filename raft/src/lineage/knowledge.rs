@@ -1,0 +1,296 @@
+//! What a node knows about its own generation and the others of its lineage, and what follows from
+//! that. It does no IO.
+//!
+//! Invariant: every verdict here was committed by one of its two sides. Nodes that know the same
+//! verdicts agree on the winner, in whichever order they have learned them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::card::Card;
+use super::quorum_times::QuorumTimes;
+use super::rule::Contender;
+use crate::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
+
+/// How long another generation's quorum or leader counts as present. It outlasts a missed survey.
+const PRESENT_FOR: Duration = Duration::from_secs(4);
+
+/// How long another generation counts as running after the last contact.
+const RUNNING_FOR: Duration = Duration::from_secs(10);
+
+/// The number of other generations that are tracked at once.
+const RIVALS_MAX: usize = 16;
+
+/// The part that is stored on disk consists of `record` and the rivals without their contact.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Knowledge {
+    record: LineageRecord,
+    rivals: Vec<Rival>,
+}
+
+/// Another generation of the lineage that this node has met.
+#[derive(Debug, Serialize, Deserialize)]
+struct Rival {
+    side: Side,
+    superseded_by: Vec<GenerationId>,
+    #[serde(skip)]
+    contact: Contact,
+}
+
+/// What this process has recently seen of a rival.
+#[derive(Debug, Default)]
+struct Contact {
+    quorum_times: QuorumTimes,
+    /// The peer addresses of the nodes that have led it.
+    leader_addresses: BTreeSet<String>,
+    seen_at: Option<Instant>,
+    quorum_seen_at: Option<Instant>,
+    leader_seen_at: Option<Instant>,
+}
+
+fn is_within(at: Option<Instant>, time: Duration) -> bool {
+    at.is_some_and(|at| at.elapsed() < time)
+}
+
+impl Rival {
+    fn contender(&self) -> Contender<'_> {
+        Contender {
+            generation: &self.side.generation,
+            quorum_times: &self.contact.quorum_times,
+            has_quorum: is_within(self.contact.quorum_seen_at, PRESENT_FOR),
+        }
+    }
+
+    fn is_led(&self) -> bool {
+        is_within(self.contact.leader_seen_at, PRESENT_FOR)
+    }
+}
+
+/// How another generation stands against this node's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// A verdict lets it sell.
+    Won,
+    /// It is newer, and the rule would let it sell. No verdict is known yet, for example because
+    /// this generation has no quorum.
+    Supersedes,
+    /// It is older and has a quorum, and the rule would let it sell. This generation's leader is
+    /// about to commit that verdict.
+    Contests,
+    /// Nothing is decided, and it does not keep this generation from selling.
+    Undecided,
+    /// It has lost to this generation or to a third one.
+    Lost,
+}
+
+impl Standing {
+    /// Whether this node's generation must not sell.
+    pub fn stops_sales(self) -> bool {
+        matches!(self, Self::Won | Self::Supersedes | Self::Contests)
+    }
+}
+
+/// Another generation of this node's lineage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherGeneration {
+    pub side: Side,
+    pub standing: Standing,
+    pub is_newer: bool,
+    /// Whether one of its nodes has responded in the last seconds.
+    pub is_running: bool,
+    /// The round of the verdict between the two, if there is one.
+    pub round: Option<u32>,
+}
+
+impl Knowledge {
+    pub fn generation(&self) -> Option<&Generation> {
+        self.record.generation.as_ref()
+    }
+
+    pub fn verdicts(&self) -> &[Verdict] {
+        &self.record.verdicts
+    }
+
+    /// Takes `generation` as this node's. Verdicts on an earlier one no longer apply.
+    pub fn adopt(&mut self, generation: &Generation) {
+        match self.generation() {
+            Some(own) if generation.updates(own) => {
+                self.record.generation = Some(generation.clone())
+            }
+            Some(own) if own.id == generation.id => {}
+            _ => self.record = generation.clone().into(),
+        }
+    }
+
+    /// Stores the verdicts that concern this generation. Returns those that are new.
+    pub fn learn<'a>(&mut self, verdicts: &'a [Verdict]) -> Vec<&'a Verdict> {
+        let Some(own) = self.generation().map(|own| own.id.clone()) else {
+            return Vec::new();
+        };
+        // Both sides may have committed a verdict for the same round. Ids break the tie.
+        let replaces = |next: &Verdict, known: &Verdict| {
+            (next.round, next.winner.id()) > (known.round, known.winner.id())
+        };
+        let concerning = verdicts.iter().filter(|it| it.opponent_of(&own).is_some());
+        concerning
+            .filter(|verdict| self.record.put((*verdict).clone(), replaces))
+            .collect()
+    }
+
+    /// Records the card of another generation's node. Returns whether the generation was unknown.
+    pub fn meet(&mut self, card: &Card) -> bool {
+        let is_it = |rival: &Rival| rival.side.id() == card.side.id();
+        let known = self.rivals.iter().position(is_it);
+        let mut rival = match known {
+            Some(place) => self.rivals.remove(place),
+            None => Rival {
+                side: card.side.clone(),
+                superseded_by: Vec::new(),
+                contact: Contact::default(),
+            },
+        };
+        // A follower may be behind, so the leader's description is preferred.
+        let is_best = card.leads || !rival.is_led();
+        let is_outdated = rival.side.generation.updates(&card.side.generation);
+        if is_best && !is_outdated {
+            rival.side = card.side.clone();
+        }
+        if card.leads || is_best && !card.superseded_by.is_empty() {
+            rival.superseded_by.clone_from(&card.superseded_by);
+        }
+        let contact = &mut rival.contact;
+        let now = Some(Instant::now());
+        contact.quorum_times.merge(&card.quorum_times);
+        contact.seen_at = now;
+        if card.has_quorum {
+            contact.quorum_seen_at = now;
+            contact.leader_addresses.extend(card.leader_address.clone());
+        }
+        if card.leads {
+            contact.leader_seen_at = now;
+        }
+        self.rivals
+            .insert(known.unwrap_or(self.rivals.len()), rival);
+        if self.rivals.len() > RIVALS_MAX {
+            self.rivals.remove(0);
+        }
+        known.is_none()
+    }
+
+    /// Forgets the rivals that have gone away and that no longer matter. A newer generation matters
+    /// to a node without a quorum, because an operator might recover that node.
+    pub fn forget_departed(&mut self, own: Contender<'_>) {
+        let rivals = std::mem::take(&mut self.rivals);
+        let matters = |rival: &Rival| {
+            let is_newer = rival.side.generation.is_newer_than(own.generation);
+            is_within(rival.contact.seen_at, RUNNING_FOR)
+                || is_newer && !own.has_quorum
+                || self.standing_of(rival, own) == Standing::Supersedes
+        };
+        self.rivals = rivals.into_iter().filter(matters).collect();
+    }
+
+    fn verdict_with(&self, other: &GenerationId) -> Option<&Verdict> {
+        let mut verdicts = self.verdicts().iter();
+        verdicts.find(|verdict| verdict.opponent_of(other).is_some())
+    }
+
+    fn standing_of(&self, rival: &Rival, own: Contender<'_>) -> Standing {
+        let other = rival.contender();
+        if let Some(verdict) = self.verdict_with(rival.side.id()) {
+            return standing_after(verdict, rival.side.id());
+        }
+        if rival
+            .superseded_by
+            .iter()
+            .any(|by| *by != own.generation.id)
+        {
+            return Standing::Lost;
+        }
+        // Two implicit generations have no times that the rule could compare.
+        let has_no_times = other.generation.is_implicit() && own.generation.is_implicit();
+        if has_no_times || own.beats(other) {
+            Standing::Undecided
+        } else if other.generation.is_newer_than(own.generation) {
+            Standing::Supersedes
+        } else if other.has_quorum {
+            Standing::Contests
+        } else {
+            Standing::Undecided
+        }
+    }
+
+    /// Every other generation that this node has met or has a verdict on.
+    pub fn others(&self, own: Contender<'_>) -> Vec<OtherGeneration> {
+        let describe = |side: &Side, standing, is_running| OtherGeneration {
+            side: side.clone(),
+            standing,
+            is_newer: side.generation.is_newer_than(own.generation),
+            is_running,
+            round: self.verdict_with(side.id()).map(|verdict| verdict.round),
+        };
+        let met = self.rivals.iter().map(|rival| {
+            let is_running = is_within(rival.contact.seen_at, RUNNING_FOR);
+            describe(&rival.side, self.standing_of(rival, own), is_running)
+        });
+        let only_judged = self.verdicts().iter().filter_map(|verdict| {
+            let side = verdict.opponent_of(&own.generation.id)?;
+            let is_met = self.rivals.iter().any(|rival| rival.side.id() == side.id());
+            (!is_met).then(|| describe(side, standing_after(verdict, side.id()), false))
+        });
+        met.chain(only_judged).collect()
+    }
+
+    /// The verdict that this generation's leader must commit next: on an older generation whose
+    /// leader is in contact. A generation that has been superseded defeats no other.
+    pub fn due_verdict(&self, own: Contender<'_>, own_side: &Side) -> Option<Verdict> {
+        let is_final = |other: &OtherGeneration| {
+            matches!(other.standing, Standing::Won | Standing::Supersedes)
+        };
+        if own.generation.is_implicit() || self.others(own).iter().any(is_final) {
+            return None;
+        }
+        let with = |standing| {
+            self.rivals.iter().find(|rival| {
+                rival.is_led()
+                    && own.generation.is_newer_than(&rival.side.generation)
+                    && self.standing_of(rival, own) == standing
+            })
+        };
+        let (winner, loser) = match with(Standing::Contests) {
+            Some(rival) => (&rival.side, own_side),
+            None => (own_side, &with(Standing::Undecided)?.side),
+        };
+        Some(Verdict {
+            round: 0,
+            winner: winner.clone(),
+            loser: loser.clone(),
+        })
+    }
+
+    /// The peer addresses at which nodes of other generations have been seen.
+    pub fn addresses(&self) -> Vec<String> {
+        let own = self.generation().map(|own| &own.id);
+        let judged = self.verdicts().iter().filter_map(|it| it.opponent_of(own?));
+        let sides = self.rivals.iter().map(|rival| &rival.side).chain(judged);
+        let leaders = self.rivals.iter();
+        let leaders = leaders.flat_map(|rival| rival.contact.leader_addresses.iter().cloned());
+        let nodes = sides.map(|side| side.peer_address.clone());
+        nodes.chain(leaders).collect()
+    }
+}
+
+fn standing_after(verdict: &Verdict, other: &GenerationId) -> Standing {
+    if verdict.winner.id() == other {
+        Standing::Won
+    } else {
+        Standing::Lost
+    }
+}
+
+#[cfg(test)]
+#[path = "knowledge_tests.rs"]
+pub(crate) mod tests;

@@ -1,0 +1,157 @@
+//! Tests of what a node concludes from the cards and verdicts that it has received.
+
+use qiang_engine::{UnixMs, codec};
+
+use super::super::quorum_times::tests::times;
+use super::*;
+use crate::cluster::generation::tests::{child, side, verdict};
+
+/// The card of a leader that had a quorum in these periods.
+pub fn card(generation: &Generation, periods: &[(u64, u64)]) -> Card {
+    Card {
+        lineages: vec!["first".to_owned()],
+        side: side(generation),
+        quorum_times: times(periods),
+        has_quorum: true,
+        leads: true,
+        leader_address: Some(side(generation).peer_address),
+        superseded_by: Vec::new(),
+        verdicts: Vec::new(),
+    }
+}
+
+/// A node that knows only its own card.
+struct Observer {
+    own: Card,
+    knowledge: Knowledge,
+}
+
+impl Observer {
+    fn of(own: Card) -> Self {
+        let mut knowledge = Knowledge::default();
+        knowledge.adopt(&own.side.generation);
+        Observer { own, knowledge }
+    }
+
+    fn standings(&self) -> Vec<Standing> {
+        let others = self.knowledge.others(contender(&self.own));
+        others.iter().map(|other| other.standing).collect()
+    }
+
+    /// The name of the winner of the verdict that is due.
+    fn due_winner(&self) -> Option<String> {
+        let due = self
+            .knowledge
+            .due_verdict(contender(&self.own), &self.own.side);
+        due.map(|verdict| verdict.winner.generation.id.cluster_id)
+    }
+}
+
+fn contender(card: &Card) -> Contender<'_> {
+    Contender {
+        generation: &card.side.generation,
+        quorum_times: &card.quorum_times,
+        has_quorum: card.has_quorum,
+    }
+}
+
+/// The first generation, which was down from 100 to 300.
+fn old() -> Card {
+    card(&Generation::implicit("first", 1), &[(0, 100), (300, 400)])
+}
+
+/// A generation that began at 200.
+fn new() -> Card {
+    card(&child("new", 150).begun(UnixMs(200)), &[(150, 400)])
+}
+
+fn unused() -> Card {
+    card(&child("unused", 160), &[(160, 400)])
+}
+
+#[test]
+fn only_the_newer_generation_decides_and_the_older_one_waits_for_it() {
+    let mut newer = Observer::of(new());
+    newer.knowledge.meet(&old());
+    assert_eq!(newer.standings(), [Standing::Undecided]);
+    assert_eq!(newer.due_winner().as_deref(), Some("new"));
+    let mut older = Observer::of(old());
+    older.knowledge.meet(&new());
+    assert_eq!(older.standings(), [Standing::Supersedes]);
+    assert_eq!(older.due_winner(), None);
+}
+
+#[test]
+fn an_old_node_without_a_quorum_causes_no_verdict_and_no_pause() {
+    let mut newer = Observer::of(unused());
+    newer.knowledge.meet(&Card {
+        has_quorum: false,
+        leads: false,
+        ..old()
+    });
+    assert_eq!(newer.standings(), [Standing::Undecided]);
+    assert_eq!(newer.due_winner(), None);
+}
+
+#[test]
+fn an_old_follower_pauses_a_losing_generation_but_only_its_leader_causes_the_verdict() {
+    let mut newer = Observer::of(unused());
+    let leads = false;
+    newer.knowledge.meet(&Card { leads, ..old() });
+    assert_eq!(newer.standings(), [Standing::Contests]);
+    assert_eq!(newer.due_winner(), None);
+    newer.knowledge.meet(&old());
+    assert_eq!(newer.due_winner().as_deref(), Some("first"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_superseding_generation_is_remembered_after_a_restart_and_without_contact() {
+    let mut older = Observer::of(old());
+    older.knowledge.meet(&new());
+    older.knowledge.meet(&unused());
+    tokio::time::advance(RUNNING_FOR).await;
+    older.knowledge.forget_departed(contender(&older.own));
+    older.knowledge = codec::decode(&codec::encode(&older.knowledge)).unwrap();
+    assert_eq!(older.standings(), [Standing::Supersedes]);
+}
+
+#[test]
+fn a_superseded_generation_defeats_no_other() {
+    let third = child("third", 500);
+    let mut unused = Observer::of(unused());
+    let superseded_by = vec![third.id.clone()];
+    unused.knowledge.meet(&Card {
+        superseded_by,
+        ..old()
+    });
+    assert_eq!(unused.standings(), [Standing::Lost]);
+    assert_eq!(unused.due_winner(), None);
+
+    let mut newer = Observer::of(new());
+    newer.knowledge.meet(&old());
+    let defeat = verdict(0, &third, &new().side.generation);
+    newer.knowledge.learn(&[defeat]);
+    assert_eq!(newer.due_winner(), None);
+}
+
+#[test]
+fn both_sides_agree_after_each_has_committed_its_own_victory() {
+    let [one, other] = [old(), new()].map(|card| card.side.generation);
+    let verdicts = [verdict(1, &one, &other), verdict(1, &other, &one)];
+    let mut sides = [old(), new()].map(Observer::of);
+    for (place, side) in sides.iter_mut().enumerate() {
+        side.knowledge.learn(&verdicts[place..=place]);
+        side.knowledge.learn(&verdicts);
+    }
+    let standings = sides.map(|side| side.standings());
+    assert_eq!(standings, [[Standing::Won], [Standing::Lost]]);
+}
+
+#[test]
+fn a_request_keeps_the_newest_verdicts_that_fit() {
+    let own = child(&"x".repeat(100), 1);
+    let verdicts = (0..16).map(|round| verdict(round, &own, &own)).collect();
+    let fitted = Card { verdicts, ..old() }.fit_for_request();
+    assert!(codec::encode(&fitted).len() < 4_000);
+    assert_eq!(fitted.verdicts.last().map(|it| it.round), Some(15));
+}

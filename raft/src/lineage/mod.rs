@@ -1,0 +1,147 @@
+//! The rule that decides which cluster may sell, when several have the same stock.
+//!
+//! A restore, a rebuild and a recovery keep a cluster's *lineage*, and create a new *generation*.
+//! Nodes exchange cards with the peers that they know. When the leaders of two generations have
+//! met, the newer one commits a *verdict*, which spreads with the cards. Until the verdict arrives,
+//! a side that expects to lose does not sell.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `rule` | which of two generations wins; start reading here |
+//! | `quorum_times` | when a cluster had a quorum |
+//! | `card` | what two nodes exchange |
+//! | `knowledge` | the other generations and the verdicts |
+//! | `state` | whether this node may sell, and what its leader must commit |
+//! | `status`, `files` | messages for operators; the files in the data directory |
+//!
+//! `control::generations` feeds this module from a running node.
+//!
+//! Invariant: the [permit](crate::group::sales_permit) follows every change of the state at once.
+
+pub(crate) mod card;
+mod files;
+pub(crate) mod knowledge;
+pub(crate) mod quorum_times;
+mod rule;
+mod state;
+mod status;
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use qiang_engine::{UnixMs, codec, protocol};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::files::StateFile;
+use self::quorum_times::QuorumTimes;
+use crate::clock::steady_time::stored_steady_time;
+use crate::group::sales_permit::Permission;
+use crate::group::shard_group::ShardGroup;
+use crate::options::NodeOptions;
+
+pub use self::knowledge::{OtherGeneration, Standing};
+pub use self::state::{LineageState, Observation};
+pub use self::status::LineageStatus;
+
+/// The minimum time between two writes of the quorum times. With the pause between surveys, it
+/// bounds how much of them a crash loses.
+const QUORUM_TIMES_SAVED_EVERY: Duration = Duration::from_secs(1);
+
+/// A node's state under the rule, with its files and the permit that it sets.
+pub struct Lineage {
+    state: Mutex<LineageState>,
+    shards: Arc<ShardGroup>,
+    files: tokio::sync::Mutex<Files>,
+    /// Notified when the peers should be contacted at once.
+    pub news: Notify,
+}
+
+struct Files {
+    knowledge: StateFile,
+    quorum_times: StateFile,
+    quorum_times_due_at: Instant,
+}
+
+impl Lineage {
+    /// Reads the files in `dir`, and withholds the permit. Call it before the groups start.
+    pub fn open(
+        dir: &Path,
+        options: &NodeOptions,
+        shards: Arc<ShardGroup>,
+        on_disk: Observation,
+        is_founder: bool,
+    ) -> Self {
+        let (knowledge_file, knowledge) = StateFile::open(dir, files::KNOWLEDGE);
+        let (times_file, quorum_times) = StateFile::open(dir, files::QUORUM_TIMES);
+        let quorum_times = quorum_times.unwrap_or_else(|| {
+            // An older binary has recorded no times. Assume a quorum for as long as it has run.
+            let mut assumed = QuorumTimes::default();
+            let is_older = on_disk.identity.has_history && on_disk.protocol < protocol::GENERATIONS;
+            if let Some(last_run) = stored_steady_time(dir).filter(|_| is_older) {
+                assumed.add(UnixMs(0), last_run);
+            }
+            assumed
+        });
+        let stored = (knowledge.unwrap_or_default(), quorum_times);
+        let info = options.info.clone();
+        let state = LineageState::new(stored, info, options.timing, on_disk, is_founder);
+        shards.permit.set(state.permission());
+        Lineage {
+            state: Mutex::new(state),
+            shards,
+            files: tokio::sync::Mutex::new(Files {
+                knowledge: knowledge_file,
+                quorum_times: times_file,
+                quorum_times_due_at: Instant::now(),
+            }),
+            news: Notify::new(),
+        }
+    }
+
+    pub fn read<T>(&self, inspect: impl FnOnce(&LineageState) -> T) -> T {
+        inspect(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Changes the state, and sets the permit accordingly.
+    pub fn update<T>(&self, change: impl FnOnce(&mut LineageState) -> T) -> T {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut state);
+        if self.shards.permit.set(state.permission()) {
+            self.shards.mailbox.wake();
+        }
+        if std::mem::take(&mut state.has_news) {
+            self.news.notify_one();
+        }
+        result
+    }
+
+    /// Whether commands are queued until this node has a quorum and has asked its peers.
+    pub fn is_waiting(&self) -> bool {
+        self.read(LineageState::permission) == Permission::Wait
+    }
+
+    /// `None` while this node has no generation.
+    pub fn status(&self) -> Option<LineageStatus> {
+        self.read(|state| {
+            Some(LineageStatus {
+                own: state.side()?,
+                others: state.others(),
+            })
+        })
+    }
+
+    /// Writes what has changed. The quorum times always change, so they are written only when that
+    /// is due, or if this `is_last`.
+    pub async fn save(&self, is_last: bool) {
+        let mut files = self.files.lock().await;
+        let knowledge = self.read(|state| codec::encode(&state.knowledge));
+        files.knowledge.save(knowledge).await;
+        if is_last || files.quorum_times_due_at <= Instant::now() {
+            files.quorum_times_due_at = Instant::now() + QUORUM_TIMES_SAVED_EVERY;
+            let times = self.read(|state| codec::encode(&state.quorum_times));
+            files.quorum_times.save(times).await;
+        }
+    }
+}

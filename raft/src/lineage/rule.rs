@@ -1,0 +1,118 @@
+//! The rule that says which of two generations may sell.
+//!
+//! Invariant: for the same facts, both sides name the same winner. Wrong clocks can change which
+//! one it is, but there always is one.
+
+use qiang_engine::UnixMs;
+
+use super::quorum_times::QuorumTimes;
+use crate::cluster::generation::Generation;
+
+/// The facts about one generation that the rule uses.
+#[derive(Clone, Copy)]
+pub struct Contender<'a> {
+    pub generation: &'a Generation,
+    pub quorum_times: &'a QuorumTimes,
+    pub has_quorum: bool,
+}
+
+impl Contender<'_> {
+    /// Whether this generation was the running cluster at `at`, or the one that it was recovered
+    /// from was. A restored cluster that no client has used does not count.
+    fn was_running(self, at: UnixMs) -> bool {
+        let was_in_use = self.generation.has_begun || at < self.generation.created_at;
+        // The other side's clock may be ahead, so the current period has no end.
+        let is_in_current_period = self.has_quorum && self.quorum_times.ends_by(at);
+        was_in_use && (self.quorum_times.contains(at) || is_in_current_period)
+    }
+
+    /// The generation that began later wins, unless the other one was running at that time. If
+    /// neither has accepted a change since they parted, the older one wins.
+    pub fn beats(self, other: Contender<'_>) -> bool {
+        let own_start = self.generation.began_at;
+        let other_start = other.generation.began_at;
+        match own_start.cmp(&other_start) {
+            std::cmp::Ordering::Greater => !other.was_running(own_start),
+            std::cmp::Ordering::Less => self.was_running(other_start),
+            std::cmp::Ordering::Equal => other.generation.is_newer_than(self.generation),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::quorum_times::tests::times;
+    use super::*;
+    use crate::cluster::generation::tests::child;
+
+    type Facts<'a> = (&'a Generation, &'a [(u64, u64)]);
+
+    /// Whether the first beats the second. Both have a quorum now.
+    fn wins(one: Facts<'_>, other: Facts<'_>) -> bool {
+        let all_times = [times(one.1), times(other.1)];
+        let [one, other] = [(one.0, 0), (other.0, 1)].map(|(generation, at)| Contender {
+            generation,
+            quorum_times: &all_times[at],
+            has_quorum: true,
+        });
+        assert_ne!(one.beats(other), other.beats(one), "exactly one wins");
+        one.beats(other)
+    }
+
+    fn first() -> Generation {
+        Generation::implicit("first", 1)
+    }
+
+    #[test]
+    fn the_new_generation_wins_if_the_old_one_had_no_quorum_when_it_began() {
+        let new = child("new", 150).begun(UnixMs(200));
+        let old_times = [(0, 199), (300, 400)];
+        assert!(wins((&new, &[(150, 400)]), (&first(), &old_times)));
+    }
+
+    #[test]
+    fn the_old_generation_wins_if_it_had_a_quorum_then_although_it_has_restarted() {
+        let new = child("new", 150).begun(UnixMs(200));
+        let old_times = [(0, 250), (300, 400)];
+        assert!(wins((&first(), &old_times), (&new, &[(150, 400)])));
+    }
+
+    #[test]
+    fn a_copy_whose_clock_is_ahead_does_not_beat_a_running_cluster() {
+        let new = child("new", 9_000).begun(UnixMs(9_100));
+        assert!(wins((&first(), &[(0, 400)]), (&new, &[(9_000, 9_200)])));
+    }
+
+    #[test]
+    fn a_generation_without_a_change_loses_to_its_parent() {
+        let old_times = [(0, 100), (300, 400)];
+        let new = child("new", 150);
+        assert!(wins((&first(), &old_times), (&new, &[(150, 400)])));
+    }
+
+    #[test]
+    fn a_generation_without_a_change_defends_the_sales_of_its_parent() {
+        let parent = child("parent", 150).begun(UnixMs(200));
+        let new = parent.child(child("new", 0).id, UnixMs(250));
+        let old_times = [(0, 100), (300, 400)];
+        assert!(wins((&new, &[(250, 400)]), (&first(), &old_times)));
+    }
+
+    #[test]
+    fn of_two_running_restores_the_one_that_clients_used_first_wins() {
+        let [early, late] = [child("early", 100), child("late", 110)];
+        let running: &[_] = &[(100, 400)];
+        assert!(wins((&early, running), (&late, running)));
+        let used = late.begun(UnixMs(200));
+        assert!(wins((&used, running), (&early, running)));
+        assert!(wins((&used, running), (&early.begun(UnixMs(300)), running)));
+    }
+
+    #[test]
+    fn a_recovered_cluster_beats_a_copy_that_began_while_its_parent_was_running() {
+        let copy = child("copy", 150).begun(UnixMs(200));
+        let recovered = child("recovered", 300);
+        let own_times = [(0, 250), (300, 400)];
+        assert!(wins((&recovered, &own_times), (&copy, &[(150, 400)])));
+    }
+}

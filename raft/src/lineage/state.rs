@@ -1,0 +1,386 @@
+//! One node's state under the rule: its knowledge, its quorum, and whether it has asked its peers.
+//! It does no IO.
+//!
+//! Invariant: the node sells only if it has asked its peers since it last lacked a quorum.
+
+use std::time::Duration;
+
+use qiang_engine::{UnixMs, protocol};
+use qiang_storage::{FIRST_INCARNATION, Identity, Store, node_number};
+use tokio::time::Instant;
+
+use super::card::Card;
+use super::knowledge::{Knowledge, OtherGeneration, Standing};
+use super::quorum_times::QuorumTimes;
+use super::rule::Contender;
+use crate::cluster::generation::{
+    Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
+};
+use crate::cluster::member::NodeInfo;
+use crate::cluster::state::MetaState;
+use crate::group::sales_permit::Permission;
+use crate::options::Timing;
+use crate::peer::protocol_of;
+use crate::runtime::random_u64;
+
+/// A shorter time without a quorum is an election or a stall, and not an outage.
+const OUTAGE_MIN: Duration = Duration::from_secs(3);
+
+/// How long a restored node that no client has used waits for calls before it sells. It may have a
+/// member's address without knowing the other members. They call it about once a second.
+const LISTENS_FOR: Duration = Duration::from_secs(2);
+
+/// What the node sees of its own cluster.
+pub struct Observation {
+    pub identity: Identity,
+    pub meta: MetaState,
+    pub protocol: u16,
+    /// The agreed time.
+    pub now: UnixMs,
+    /// The latest instant at which the sales group is known to have had a quorum.
+    pub quorum_at: Option<Instant>,
+    /// Whether this node leads the meta group, and has applied its log.
+    pub leads: bool,
+    pub leader_address: Option<String>,
+    pub orders: u64,
+    /// Whether the handshake of a peer has excluded this node.
+    pub is_excluded: bool,
+}
+
+impl Observation {
+    /// What a node knows before its groups start.
+    pub fn on_disk(store: &Store, meta: MetaState, now: UnixMs) -> Self {
+        Observation {
+            identity: store.identity(),
+            protocol: meta.protocol.max(protocol_of(store)),
+            meta,
+            now,
+            quorum_at: None,
+            leads: false,
+            leader_address: None,
+            orders: 0,
+            is_excluded: false,
+        }
+    }
+
+    fn is_current(&self, generation: &Generation) -> bool {
+        generation.id.cluster_id == self.identity.cluster_id
+            && generation.id.incarnation == self.identity.incarnation
+    }
+
+    /// The generation that the meta state shows. `None` until the meta leader has created it.
+    fn generation(&self, is_founder: bool) -> Option<Generation> {
+        if let Some(recorded) = &self.meta.lineage.generation {
+            return self.is_current(recorded).then(|| recorded.clone());
+        }
+        let incarnation = self.identity.incarnation;
+        let knows_cluster = is_founder || self.meta.cluster.revision > 0;
+        let needs_no_record =
+            incarnation == FIRST_INCARNATION || self.protocol < protocol::GENERATIONS;
+        (knows_cluster && needs_no_record)
+            .then(|| Generation::implicit(&self.identity.cluster_id, incarnation))
+    }
+
+    fn lineages(&self) -> Vec<String> {
+        let source = self.meta.cluster.restored_from.0.as_deref();
+        let ids = [self.identity.cluster_id.as_str(), self.identity.history()];
+        let ids = ids.into_iter().chain(source).filter(|id| !id.is_empty());
+        let mut lineages: Vec<String> = ids.map(|id| lineage_of(id).to_owned()).collect();
+        lineages.dedup();
+        lineages
+    }
+}
+
+pub struct LineageState {
+    pub knowledge: Knowledge,
+    pub quorum_times: QuorumTimes,
+    info: NodeInfo,
+    timing: Timing,
+    started_at: Instant,
+    seen: Observation,
+    /// When the cluster last had a quorum, on both clocks.
+    last_quorum: Option<(Instant, UnixMs)>,
+    /// Incremented whenever the peers must be asked before the next sale.
+    question: u64,
+    /// The last question to which the peers have responded.
+    answered: Option<u64>,
+    /// Set when the peers should be contacted at once.
+    pub has_news: bool,
+}
+
+impl LineageState {
+    /// `on_disk` holds the meta state on disk, which may be uncommitted. `is_founder` is whether
+    /// the node is one of its cluster's first voters.
+    pub fn new(
+        (mut knowledge, quorum_times): (Knowledge, QuorumTimes),
+        info: NodeInfo,
+        timing: Timing,
+        on_disk: Observation,
+        is_founder: bool,
+    ) -> Self {
+        if let Some(implicit) = on_disk
+            .generation(is_founder)
+            .filter(Generation::is_implicit)
+        {
+            knowledge.adopt(&implicit);
+        }
+        LineageState {
+            knowledge,
+            quorum_times,
+            info,
+            timing,
+            started_at: Instant::now(),
+            seen: on_disk,
+            last_quorum: None,
+            question: 0,
+            answered: None,
+            has_news: false,
+        }
+    }
+
+    pub fn observe(&mut self, seen: Observation) {
+        if let Some(at) = seen.quorum_at {
+            let age_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            self.record_quorum(at, UnixMs(seen.now.0.saturating_sub(age_ms)));
+        }
+        let verdicts = seen.meta.lineage.verdicts.clone();
+        self.seen = seen;
+        if let Some(generation) = self.seen.generation(false) {
+            let before = self.knowledge.generation().cloned();
+            self.knowledge.adopt(&generation);
+            if before.as_ref().map(|before| &before.id) != Some(&generation.id) {
+                self.ask_again();
+            }
+            self.has_news |= before.as_ref() != self.knowledge.generation();
+        }
+        self.learn(&verdicts);
+        if let Some(generation) = self.generation().cloned() {
+            let has_quorum = self.has_quorum();
+            self.knowledge.forget_departed(Contender {
+                generation: &generation,
+                quorum_times: &self.quorum_times,
+                has_quorum,
+            });
+        }
+    }
+
+    fn record_quorum(&mut self, at: Instant, time: UnixMs) {
+        let outage_min = self.outage_min();
+        let mut from = time;
+        match self.last_quorum {
+            Some((last, _)) if at <= last => return,
+            Some((last, last_time)) if at - last < outage_min => {
+                // If the clock has jumped, the time in between has not passed.
+                if Duration::from_millis(time.ms_since(last_time)) < 2 * outage_min {
+                    from = last_time.min(time);
+                }
+            }
+            _ => self.ask_again(),
+        }
+        self.quorum_times.add(from, time);
+        self.last_quorum = Some((at, time));
+    }
+
+    fn outage_min(&self) -> Duration {
+        OUTAGE_MIN.max(self.timing.quorum_timeout())
+    }
+
+    fn has_quorum(&self) -> bool {
+        let timeout = self.timing.quorum_timeout();
+        self.last_quorum
+            .is_some_and(|(at, _)| at.elapsed() < timeout)
+    }
+
+    fn ask_again(&mut self) {
+        self.question += 1;
+        self.has_news = true;
+    }
+
+    /// Call this when a survey starts, and pass the result to [`Self::end_survey`].
+    pub fn begin_survey(&self) -> u64 {
+        self.question
+    }
+
+    pub fn end_survey(&mut self, question: u64) {
+        self.answered = Some(question);
+    }
+
+    pub fn has_asked(&self) -> bool {
+        self.answered == Some(self.question)
+    }
+
+    fn leads(&self) -> bool {
+        self.seen.leads && self.has_quorum() && self.has_asked()
+    }
+
+    /// This node's generation. `None` on a node that has not joined yet, and between a restore or
+    /// a recovery and the first leader.
+    pub fn generation(&self) -> Option<&Generation> {
+        let known = self.knowledge.generation();
+        known.filter(|known| self.seen.is_current(known))
+    }
+
+    fn contender(&self) -> Option<Contender<'_>> {
+        Some(Contender {
+            generation: self.generation()?,
+            quorum_times: &self.quorum_times,
+            has_quorum: self.has_quorum(),
+        })
+    }
+
+    pub fn side(&self) -> Option<Side> {
+        Some(Side {
+            generation: self.generation()?.clone(),
+            history: self.seen.identity.history().to_owned(),
+            orders: self.seen.orders,
+            node_id: self.seen.identity.node_id,
+            peer_address: self.info.peer_address.clone(),
+            http_address: self.info.http_address.clone(),
+        })
+    }
+
+    pub fn others(&self) -> Vec<OtherGeneration> {
+        let others = self.contender().map(|own| self.knowledge.others(own));
+        others.unwrap_or_default()
+    }
+
+    pub fn card(&self) -> Option<Card> {
+        // A generation that only waits for its own verdict is not listed as superseded. Three such
+        // generations could each take the others for stopped, and all sell.
+        let mut winners = self.others();
+        winners.retain(|other| matches!(other.standing, Standing::Won | Standing::Supersedes));
+        Some(Card {
+            lineages: self.seen.lineages(),
+            side: self.side()?,
+            quorum_times: self.quorum_times.clone(),
+            has_quorum: self.has_quorum(),
+            leads: self.leads(),
+            leader_address: self.seen.leader_address.clone(),
+            superseded_by: winners.iter().map(|it| it.side.id().clone()).collect(),
+            verdicts: self.knowledge.verdicts().to_vec(),
+        })
+    }
+
+    /// Takes in another node's card. Returns whether that node belongs to this lineage.
+    pub fn receive(&mut self, card: &Card) -> bool {
+        let lineages = self.seen.lineages();
+        if !card.lineages.iter().any(|it| lineages.contains(it)) {
+            return false;
+        }
+        let Some(own) = self.generation() else {
+            return true;
+        };
+        if own.id == *card.side.id() {
+            self.quorum_times.merge(&card.quorum_times);
+        } else {
+            let known = self.knowledge.addresses();
+            if self.knowledge.meet(card) {
+                tracing::warn!(
+                    generation = %card.side.id(),
+                    node = node_number(card.side.node_id),
+                    address = card.side.peer_address,
+                    has_quorum = card.has_quorum,
+                    "a node of another generation of this cluster is running; only one generation may sell"
+                );
+                self.has_news = true;
+            }
+            let leader = card.leader_address.as_ref().filter(|_| card.has_quorum);
+            self.has_news |= leader.is_some_and(|leader| !known.contains(leader));
+        }
+        self.learn(&card.verdicts);
+        true
+    }
+
+    fn learn(&mut self, verdicts: &[Verdict]) {
+        let Some(own) = self.generation().map(|own| own.id.clone()) else {
+            return;
+        };
+        for verdict in self.knowledge.learn(verdicts) {
+            tracing::warn!(
+                winner = %verdict.winner.id(),
+                winner_address = verdict.winner.peer_address,
+                loser = %verdict.loser.id(),
+                loser_address = verdict.loser.peer_address,
+                "a verdict decides which generation of this cluster may sell"
+            );
+            self.has_news = true;
+            // After a reversal, the other side must hear of it before this one sells.
+            if verdict.round > 0 && *verdict.winner.id() == own {
+                self.ask_again();
+            }
+        }
+    }
+
+    pub fn permission(&self) -> Permission {
+        let is_superseded = self.others().iter().any(|it| it.standing.stops_sales());
+        if is_superseded || self.seen.is_excluded {
+            return Permission::Refuse;
+        }
+        let (Some(own), Some((quorum_at, _))) = (self.generation(), self.last_quorum) else {
+            return Permission::Wait;
+        };
+        let is_unused_restore = !own.has_begun && own.id.incarnation == FIRST_INCARNATION;
+        if !self.has_asked() || is_unused_restore && self.started_at.elapsed() < LISTENS_FOR {
+            return Permission::Wait;
+        }
+        Permission::Sell {
+            until: quorum_at + self.outage_min(),
+            has_begun: own.has_begun,
+        }
+    }
+
+    /// What this node must commit next, if it leads the meta group.
+    pub fn due_record(&self) -> Option<LineageRecord> {
+        let seen = &self.seen;
+        if !seen.leads || seen.protocol < protocol::GENERATIONS {
+            return None;
+        }
+        let Some(own) = self.contender() else {
+            return (seen.meta.cluster.revision > 0).then(|| self.next_generation().into());
+        };
+        let is_first = own.generation.id.incarnation == FIRST_INCARNATION
+            && seen.meta.cluster.restored_from.0.is_none();
+        if own.generation.is_implicit() && !is_first {
+            // An older protocol has restored or recovered this cluster. It has been in use since an
+            // unknown time.
+            let dated = own.generation.child(own.generation.id.clone(), seen.now);
+            return Some(dated.begun(seen.now).into());
+        }
+        let side = self.side().filter(|_| self.leads())?;
+        Some(vec![self.knowledge.due_verdict(own, &side)?].into())
+    }
+
+    fn next_generation(&self) -> Generation {
+        let identity = &self.seen.identity;
+        let implicit = Generation::implicit(&identity.cluster_id, identity.incarnation);
+        let parent = self.seen.meta.lineage.generation.as_ref();
+        let id = GenerationId {
+            nonce: (random_u64() >> 32).max(1),
+            ..implicit.id.clone()
+        };
+        parent.unwrap_or(&implicit).child(id, self.seen.now)
+    }
+
+    /// The verdicts by which this generation overrules every other that it has not defeated yet.
+    pub fn reversals(&self) -> Vec<Verdict> {
+        let mut others = self.others();
+        others.retain(|other| other.standing != Standing::Lost || other.round.is_none());
+        let reverse = |other: OtherGeneration| {
+            Some(Verdict {
+                round: other.round.unwrap_or(0) + 1,
+                winner: self.side()?,
+                loser: other.side,
+            })
+        };
+        others.into_iter().filter_map(reverse).collect()
+    }
+
+    /// The highest incarnation of this cluster that has lost to this generation, or 0.
+    pub fn overruled_incarnation(&self) -> u64 {
+        let mut defeated = self.others();
+        defeated.retain(|other| other.standing == Standing::Lost && other.round.is_some());
+        let ids = defeated.iter().map(|other| other.side.id());
+        let ids = ids.filter(|id| id.cluster_id == self.seen.identity.cluster_id);
+        ids.map(|id| id.incarnation).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,72 @@
+//! What operators are told about the generations of a cluster.
+
+use std::path::Path;
+
+use qiang_storage::node_number;
+
+use super::knowledge::{OtherGeneration, Standing};
+use crate::cluster::generation::Side;
+
+/// A node's generation, and the others of its lineage that it knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LineageStatus {
+    pub own: Side,
+    pub others: Vec<OtherGeneration>,
+}
+
+impl LineageStatus {
+    /// The generation because of which this one does not sell.
+    pub fn superseded_by(&self) -> Option<&OtherGeneration> {
+        let stopping = self.others.iter().filter(|it| it.standing.stops_sales());
+        stopping.min_by_key(|other| (other.standing != Standing::Won, !other.is_running))
+    }
+
+    /// The other side of a split brain: a generation that has stopped this one, or one that has
+    /// lost a verdict and is still running.
+    pub fn split_brain(&self) -> Option<&OtherGeneration> {
+        let mut others = self.others.iter();
+        let loser = others.find(|other| other.round.is_some() && other.is_running);
+        self.superseded_by().or(loser)
+    }
+
+    /// A generation that may have replaced this one. A recovery here must then be forced.
+    pub fn successor(&self) -> Option<&OtherGeneration> {
+        let mut others = self.others.iter();
+        let newer = others.find(|other| other.is_newer && other.standing != Standing::Lost);
+        self.superseded_by().or(newer)
+    }
+
+    /// Why this generation does not sell, and what an operator can do. `dir` is the data directory.
+    pub fn refusal(&self, dir: &Path) -> Option<String> {
+        let other = self.superseded_by()?;
+        let what = match other.standing {
+            Standing::Won => "may sell, and this one has lost to it",
+            Standing::Supersedes => "is newer, and has replaced this one",
+            _ => "is older, and still has a quorum",
+        };
+        let export = if self.own.generation.has_begun {
+            format!(
+                " This node may have orders that the other side lacks. To export them, stop the node and run `qiang flows export --data-dir {}`.",
+                dir.display()
+            )
+        } else {
+            String::new()
+        };
+        Some(format!(
+            "{} {what}.{export} To sell here instead, run `qiang raft take-over`",
+            other.describe()
+        ))
+    }
+}
+
+impl OtherGeneration {
+    /// Names the generation and the address of one of its nodes.
+    pub fn describe(&self) -> String {
+        format!(
+            "generation {} of this cluster (node {} at {})",
+            self.side.id(),
+            node_number(self.side.node_id),
+            self.side.peer_address
+        )
+    }
+}

@@ -1,0 +1,52 @@
+//! The generations in the response of `GET /v1/cluster`. A restore, a rebuild or a recovery creates
+//! a generation, and only one generation of a cluster may sell.
+
+use serde::{Deserialize, Serialize};
+
+use super::time::Time;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct GenerationView {
+    pub id: String,
+    /// The id of its change feed.
+    pub history: String,
+    /// False from a restore or a recovery until the first change from a client.
+    pub has_changes: bool,
+    /// The time of that change. `None` for a cluster's first generation.
+    pub began_at: Option<Time>,
+    /// The orders that it stores. An order with items on several shards counts on each.
+    pub orders: u64,
+}
+
+/// Another generation, as one of its nodes last described it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OtherGenerationView {
+    pub generation: GenerationView,
+    pub standing: StandingView,
+    /// Whether it is newer than the responding node's generation.
+    pub newer: bool,
+    pub node_id: u64,
+    pub peer_address: String,
+    pub http_address: String,
+}
+
+/// How another generation stands against that of the responding node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StandingView {
+    /// A verdict lets it sell.
+    Won,
+    /// It would win a verdict, so the responding node does not sell.
+    Winning,
+    /// It has lost a verdict, or a third generation has replaced it.
+    Lost,
+    #[serde(other)]
+    Undecided,
+}
+
+impl OtherGenerationView {
+    /// Whether it keeps the responding node from selling.
+    pub fn stops_sales(&self) -> bool {
+        matches!(self.standing, StandingView::Won | StandingView::Winning)
+    }
+}

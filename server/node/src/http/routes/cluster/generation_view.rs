@@ -1,0 +1,47 @@
+//! The generations of a cluster, as `GET /v1/cluster` shows them.
+
+use qiang_api::reply::cluster_view::SecondLifeView;
+use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_api::reply::time::Time;
+use qiang_raft::{LineageStatus, OtherGeneration, Side, Standing};
+use qiang_storage::node_number;
+
+pub(super) fn generation_view(side: &Side) -> GenerationView {
+    let generation = &side.generation;
+    let has_time = generation.has_begun && !generation.is_implicit();
+    GenerationView {
+        id: generation.id.to_string(),
+        history: side.history.clone(),
+        has_changes: generation.has_begun,
+        began_at: has_time.then_some(Time(generation.began_at)),
+        orders: side.orders,
+    }
+}
+
+pub(super) fn other_view(other: &OtherGeneration) -> OtherGenerationView {
+    OtherGenerationView {
+        generation: generation_view(&other.side),
+        standing: match other.standing {
+            Standing::Won => StandingView::Won,
+            Standing::Supersedes | Standing::Contests => StandingView::Winning,
+            Standing::Undecided => StandingView::Undecided,
+            Standing::Lost => StandingView::Lost,
+        },
+        newer: other.is_newer,
+        node_id: node_number(other.side.node_id),
+        peer_address: other.side.peer_address.clone(),
+        http_address: other.side.http_address.clone(),
+    }
+}
+
+pub(super) fn second_life(status: &LineageStatus) -> Option<SecondLifeView> {
+    let other = status.split_brain()?;
+    let id = other.side.id();
+    let is_source = !other.is_newer && id.cluster_id != status.own.id().cluster_id;
+    Some(SecondLifeView {
+        node_id: node_number(other.side.node_id),
+        peer_address: other.side.peer_address.clone(),
+        incarnation: id.incarnation,
+        source_cluster_id: is_source.then(|| id.cluster_id.clone()),
+    })
+}

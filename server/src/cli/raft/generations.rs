@@ -1,0 +1,106 @@
+//! `qiang raft take-over`, and what `qiang raft status` says about other generations.
+
+use qiang_api::reply::cluster_view::ClusterView;
+use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::printable;
+
+use crate::cli::Session;
+use crate::cli::cells::local_time;
+
+pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
+    let Session {
+        client,
+        prompt,
+        out,
+    } = session;
+    client.require_one_node("qiang raft take-over")?;
+    let view = client.cluster(true).await?;
+    // If there is nothing to reverse, the node refuses the request.
+    if let Some(question) = confirmation_text(&view) {
+        prompt.confirm(&question)?;
+    }
+    let response = client.post("/v1/cluster/take-over", None).await?;
+    if out.is_json() {
+        return out.json(response.text()?);
+    }
+    let own: GenerationView = response.read()?;
+    out.text(&format!(
+        "generation {} sells now. The nodes of the other side stop as soon as they reach one of its nodes",
+        printable(&own.id)
+    ))
+}
+
+/// What a reversal discards. `None` if no other generation keeps the responding node from selling.
+fn confirmation_text(view: &ClusterView) -> Option<String> {
+    let own = view.generation.as_ref()?;
+    let others = &view.other_generations;
+    others.iter().find(|other| other.stops_sales())?;
+    let stopped = others.iter().filter(|it| it.standing != StandingView::Lost);
+    let stopped: Vec<String> = stopped.map(loss_of).collect();
+    Some(format!(
+        "{}\nThis generation stores {} orders. Sell here instead?",
+        stopped.join("\n"),
+        own.orders
+    ))
+}
+
+fn loss_of(other: &OtherGenerationView) -> String {
+    let generation = &other.generation;
+    let changes = match generation.began_at {
+        _ if !generation.has_changes => "It had accepted no change of its own".to_owned(),
+        Some(at) => format!("It has accepted changes since {}", local_time(at)),
+        None => "It is the original cluster".to_owned(),
+    };
+    format!(
+        "This stops {}. {changes}, and stored {} orders at the last contact. Every change that it \
+         has accepted since the two parted is discarded, and those units are sold again. Save the \
+         changes first, with `qiang flows export --server {}`.",
+        name_of(other),
+        generation.orders,
+        printable(&other.http_address)
+    )
+}
+
+fn name_of(other: &OtherGenerationView) -> String {
+    format!(
+        "generation {} (node {} at {})",
+        printable(&other.generation.id),
+        other.node_id,
+        printable(&other.peer_address)
+    )
+}
+
+/// One line for each other generation on which there is no verdict, and which stops no sales.
+pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
+    let others = view.other_generations.iter();
+    let undecided = others.filter(|other| other.standing == StandingView::Undecided);
+    undecided.map(|other| {
+        let name = name_of(other);
+        if other.newer {
+            format!("this cluster was restored or recovered as the newer {name}")
+        } else {
+            format!("the older {name} of this cluster is running: stop its nodes")
+        }
+    })
+}
+
+/// Fails if the responding node has lost to another generation, or if a loser is still running.
+pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
+    let Some(other) = &view.second_life else {
+        return Ok(());
+    };
+    let node = other.node_id;
+    let address = printable(&other.peer_address);
+    let own = view.node(view.told_by);
+    let advice = match (&view.generation, own.and_then(|own| own.fenced.as_ref())) {
+        (Some(_), Some(why)) => format!("this side does not sell, because {}", printable(why)),
+        (Some(_), None) => format!(
+            "node {node} at {address} belongs to a generation that has lost to this one, and sells \
+             nothing. Stop its nodes. `qiang raft status` there says how to export its orders"
+        ),
+        // An older binary reports the other side, but decides nothing.
+        (None, _) => format!("node {node} at {address} has the same units. Stop one side"),
+    };
+    Err(Failure::Check(format!("split brain: {advice}")))
+}

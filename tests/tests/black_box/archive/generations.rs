@@ -1,0 +1,39 @@
+//! `qiang restore` from an archive that has followed two generations of one cluster.
+
+use super::{Archive, WITHIN, feed_end, has_order, sell};
+use qiang_tests::{Node, wait_until};
+
+#[test]
+fn a_plain_restore_skips_the_generation_that_has_lost() {
+    let mut source = Node::start();
+    source.promotion("A").quantity(10).create();
+    let mut archive = Archive::of(&source, &[]);
+    sell(&source, "real");
+    archive.wait_for(&source);
+    archive.kill();
+    let mut mistake = archive.restored("mistake", &[]);
+    sell(&mistake, "mistake");
+    archive.start(&mistake.http_address(), &[]);
+    archive.wait_for(&mistake);
+
+    mistake.kill();
+    mistake.set_flags(&["--peers", &source.peer_address()]);
+    mistake.launch(false);
+    let marker = format!("lost-to-{}", feed_end(&source).0);
+    wait_until(WITHIN, "the archive knows the verdict", || {
+        let mut series = archive.dir().read_dir().expect("an archive").flatten();
+        let is_marked = series.any(|series| series.path().join(&marker).exists());
+        is_marked.then_some(()).ok_or_else(|| archive.log())
+    });
+    archive.kill();
+    source.kill();
+    assert_eq!(archive.restore("plain", &[]).json()["series"], 1);
+    let chosen = archive.restored("chosen", &["--series", "2"]);
+    assert!(has_order(&chosen, "mistake"));
+
+    let first = archive.series()[0]["history"].clone();
+    let first = format!("0001-{}", first.as_str().expect("a history id"));
+    std::fs::remove_dir_all(archive.dir().join(first)).expect("deleted");
+    let refused = archive.restore("without-winner", &[]);
+    refused.fails_naming(2, &["has lost to another generation", "--series 2"]);
+}
