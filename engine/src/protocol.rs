@@ -90,3 +90,9 @@ pub const STOCK_DETAILS: u16 = 16;
 
 /// The meta group records generations and verdicts.
 pub const GENERATIONS: u16 = 16;
+
+/// A promotion without orders can be discarded.
+pub const DISCARDS: u16 = 16;
+
+/// An imported quantity can be the shop's current stock, which caps the remaining units.
+pub const CURRENT_STOCK: u16 = 16;

@@ -771,6 +771,7 @@ const (
 	CodeKeyLimit              = "key_limit"
 	CodeOrderWaiting          = "order_waiting"
 	CodePoolsFixed            = "pools_fixed"
+	CodePromotionInUse        = "promotion_in_use"
 )
 
 var changeTypes = []string{

@@ -88,6 +88,7 @@ export type ErrorCode = Open<
   | "key_limit"
   | "order_waiting"
   | "pools_fixed"
+  | "promotion_in_use"
 >;
 
 /** The order id is the idempotency key: a retry with the same id and content returns the original result. */

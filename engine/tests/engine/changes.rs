@@ -79,6 +79,7 @@ impl Leader {
             let shard = match command.inner() {
                 Command::Grab(grab) => shard_index_of(&grab.items[0].promotion_id),
                 Command::CreatePromotion { promotion_id, .. }
+                | Command::DiscardPromotion { promotion_id }
                 | Command::CallOff { promotion_id, .. }
                 | Command::ChangePromotion { promotion_id, .. } => shard_index_of(promotion_id),
                 _ => ShardIndex(0),

@@ -178,6 +178,11 @@ fn delete(promotion: &str) -> Command {
     Command::DeletePromotion { promotion_id }
 }
 
+fn discard(promotion: &str) -> Command {
+    let promotion_id = promotion_id(promotion);
+    Command::DiscardPromotion { promotion_id }
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     Batch(Vec<Option<Command>>),
@@ -192,6 +197,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     let command = prop_oneof![
         3 => (name(), 1..9u64).prop_map(|(name, units)| create(name, units)),
         3 => name().prop_map(delete),
+        2 => name().prop_map(discard),
         1 => name().prop_map(|name| buy(name, name)),
         2 => name().prop_map(cancel),
     ];

@@ -67,3 +67,25 @@ fn a_correction_waits_for_protocol_15() {
     assert_eq!(correction.min_protocol_version(), 15);
     assert_eq!(Leader::with_promotions(14).decide(&[correction]), None);
 }
+
+fn with_current_stock(quantity: u64) -> Command {
+    command(PromotionChange {
+        revision: Since(Some(Revision {
+            quantity: Some(quantity),
+            caps_remaining: Since(Some(())),
+            ..Revision::default()
+        })),
+        ..PromotionChange::default()
+    })
+}
+
+#[test]
+fn a_lower_current_stock_caps_what_remains_and_a_higher_one_adds_the_difference() {
+    let mut leader = Leader::with_promotions(16);
+    leader.decide(&[grab_of("o-1", &[("A", 20)])]);
+    for (stock, remaining) in [(90, 80), (80, 80), (30, 30), (45, 45), (0, 0)] {
+        leader.decide(&[with_current_stock(stock)]);
+        assert_eq!(promotion(&leader).counters.remaining, remaining, "{stock}");
+        assert_eq!(leader.decide(&[with_current_stock(stock)]), None);
+    }
+}

@@ -56,6 +56,8 @@ impl SaleScript {
                 Command::CreatePromotion { promotion_id, .. }
                 | Command::ChangePromotion { promotion_id, .. }
                 | Command::StopPromotion { promotion_id, .. }
+                | Command::DeletePromotion { promotion_id }
+                | Command::DiscardPromotion { promotion_id }
                 | Command::EndPromotion { promotion_id } => {
                     Some(shard_of(promotion_id).shard_index())
                 }

@@ -21,6 +21,7 @@ pub mod warnings;
 pub mod write;
 
 use std::collections::HashMap;
+use std::num::NonZero;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -29,9 +30,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 pub use error::SheetError;
-pub use headings::{Assignment, Layout, Mapping};
+pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
 
+use cell::time::DateOrder;
 use error::{Result, check_count};
 use file::{FileBounds, Grid, Opened};
 use headings::{Fit, Scorer, Table};
@@ -49,6 +51,8 @@ pub struct SheetOptions {
     /// The user's mapping for this file. It overrides the `saved` mapping.
     pub mapping: Mapping,
     pub saved: Mapping,
+    /// Read the columns as they are suggested, except where a suggestion needs a review.
+    pub accept_suggestions: bool,
     /// Refuse the rows that have unread content.
     pub strict: bool,
     /// Whether to update existing promotions. In an update, an empty cell removes that setting from
@@ -64,6 +68,20 @@ pub struct SheetOptions {
     /// The channels that the cluster declares, or `None` if they are unknown. With `None`, only the
     /// node checks whether a channel exists.
     pub channels: Option<Vec<Channel>>,
+}
+
+impl SheetOptions {
+    fn id_from(&self) -> &[String] {
+        if self.mapping.id_from.is_empty() {
+            &self.saved.id_from
+        } else {
+            &self.mapping.id_from
+        }
+    }
+
+    fn date_order(&self) -> Option<DateOrder> {
+        self.mapping.date_order.or(self.saved.date_order)
+    }
 }
 
 /// The content of a file of promotions.
@@ -89,6 +107,15 @@ pub struct Sheet {
     /// The numbers of the rows that a filter leaves out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub filtered_rows: Vec<u32>,
+    /// The number of time slots that are left out because they are over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub past_slots: Option<NonZero<usize>>,
+    /// The rows must be imported with `current_stock=true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub current_stock: bool,
+    /// A row is the existing promotion that has its SKU and start, whatever id that has.
+    #[serde(skip)]
+    pub is_identified_by_sku_and_start: bool,
     #[serde(flatten)]
     pub layout: Layout,
     /// Sorted by row number.
@@ -110,6 +137,10 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
             let reason = "a row filter needs a table, and this file is JSON".to_owned();
             return Err(SheetError::InvalidMapping("where", reason));
         }
+        Opened::Lines(_) if !options.id_from().is_empty() => {
+            let reason = "ids are built only from a table, and this file is JSON".to_owned();
+            return Err(SheetError::InvalidMapping("id_from", reason));
+        }
         Opened::Lines(lines) => return Ok(Content::Lines(lines)),
         Opened::Tables(visible, hidden) => (visible, hidden),
     };
@@ -117,7 +148,11 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
     let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
     let table = Table::read(&grid, &assignments, options)?;
-    let (mut rows, total_rows) = row::read_all(&table)?;
+    let row::Rows {
+        mut rows,
+        total_rows,
+        past_slots,
+    } = row::read_all(&table)?;
     let layout = table.layout(&rows)?;
     let unchosen = others.iter().filter(|_| options.sheet.is_none());
     let mut shared = layout.skipped_notes.clone();
@@ -136,6 +171,9 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         ignored: ignored.collect(),
         ignored_sheets: [others, hidden].concat(),
         total_rows,
+        past_slots: NonZero::new(past_slots),
+        current_stock: table.is_current_stock,
+        is_identified_by_sku_and_start: table.is_identified_by_sku_and_start(),
         mapping: table.mapping(),
         filtered_rows: table.filtered_rows,
         layout,

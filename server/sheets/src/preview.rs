@@ -14,9 +14,9 @@ use super::headings::Heading;
 use super::warnings::Warning;
 
 /// A row and the result of importing it.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Row {
-    /// The row number that the spreadsheet shows.
+    /// The row number that the spreadsheet shows. The time slots of one row have the same number.
     #[serde(rename = "row")]
     pub number: u32,
     pub promotion_id: Option<String>,
@@ -30,6 +30,15 @@ pub struct Row {
     /// The changes that an update makes. Each is an object with `field`, `old` and `new`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Value>,
+    /// Some of the other promotions that sell one of its SKUs at the same time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overlaps: Vec<String>,
+    /// The promotion only holds the stock that the time slots of the row share.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_pool: bool,
+    /// The id that the row had in an earlier import, if there was one.
+    #[serde(skip)]
+    pub earlier_id: Option<String>,
     /// Warnings that come from the cells and cannot be derived from the promotion.
     #[serde(skip)]
     pub cell_warnings: Vec<Warning>,
@@ -55,7 +64,7 @@ pub enum Outcome {
 }
 
 /// Why a row is refused.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct RowProblem {
     pub code: String,
     pub cell: Option<String>,
@@ -115,6 +124,25 @@ impl Row {
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
             self.warnings = Warning::of_changes(promotion, &self.changes, now);
             self.warnings.append(&mut self.cell_warnings);
+            // The slots have the prices and the limits, so they have the warnings too.
+            self.warnings.retain(|_| !self.is_pool);
+        }
+    }
+
+    /// Records what a dry run has found out about other promotions. `id` differs from the row's own
+    /// id if an existing promotion has the same SKU and start.
+    pub fn relate(&mut self, id: &str, overlaps: Vec<String>) {
+        self.rename(id);
+        if matches!(self.outcome, Outcome::Valid | Outcome::Changed) && !overlaps.is_empty() {
+            self.warnings.push(Warning::Overlaps);
+            self.overlaps = overlaps;
+        }
+    }
+
+    pub(super) fn rename(&mut self, id: &str) {
+        self.promotion_id = Some(id.to_owned());
+        if let Some(promotion) = &mut self.promotion {
+            promotion["promotion_id"] = id.into();
         }
     }
 
@@ -147,12 +175,12 @@ impl Row {
         });
     }
 
-    /// The row's id, if one of its dates has no year. See [`SheetOptions::existing`].
+    /// The id to look up, if one of the row's dates has no year. See [`SheetOptions::existing`].
     ///
     /// [`SheetOptions::existing`]: super::SheetOptions::existing
     pub fn id_if_year_is_assumed(&self) -> Option<&str> {
         let is_assumed = self.cell_warnings.contains(&Warning::YearAssumed);
-        self.promotion_id.as_deref().filter(|_| is_assumed)
+        self.earlier_id.as_deref().filter(|_| is_assumed)
     }
 
     pub(super) fn warn(&mut self, warning: Warning) {

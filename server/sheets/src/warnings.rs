@@ -56,6 +56,10 @@ pub enum Warning {
     UnreadSheet,
     #[error("has a strict waiting list without a limit per order, so one large order can block it")]
     StrictWithoutPerOrder,
+    #[error("has a column that looks like one of its terms but is not read")]
+    UnreadTerm,
+    #[error("overlaps another sale of its SKU and shares no pool with it")]
+    Overlaps,
 }
 
 impl Warning {

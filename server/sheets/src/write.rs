@@ -1,6 +1,7 @@
 //! Exports promotions and orders as CSV, from the JSON that the API returns.
 //!
-//! Invariant: no cell is a formula, and importing exported promotions restores all their terms.
+//! Invariant: no cell is a formula, whichever separator a program assumes, and importing exported
+//! promotions restores all their terms.
 
 use csv::{Terminator, WriterBuilder};
 use jiff::tz::TimeZone;
@@ -241,7 +242,7 @@ fn text(value: &Value) -> Option<String> {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             let list = Some(guarded(&items.join(", ")));
             let list = list.filter(|list| ids(list, items.len()).is_ok_and(|read| read == items));
-            list.or_else(|| Some(value.to_string()))
+            list.or_else(|| Some(guarded(&value.to_string())))
         }
     }
 }

@@ -8,6 +8,7 @@ mod import_report;
 mod lines;
 mod list;
 mod mapping;
+mod mapping_step;
 mod shown;
 mod terms;
 mod verify_draw;
@@ -73,10 +74,11 @@ pub(crate) enum PromoCommand {
     #[command(
         after_help = "Example:\n  qiang promo import sale.xlsx --time-zone Asia/Shanghai --dry-run\n  \
         qiang promo import sale.csv --time-zone +08:00 --column quantity=C --ignore-column D\n  \
+        qiang promo import week46.xlsx --time-zone +08:00 --id-from sku,start --slots each\n  \
         qiang promo import promotions.ndjson\n\n\
         A spreadsheet needs the headings 活动编号 (promotion_id) and 数量 (quantity). `promo list -o csv` \
-        prints all headings. A column or note that is not understood stops the import if it could change \
-        money, time or stock.\n\n\
+        prints all headings. A column that is not understood is not read, and causes a warning. In a \
+        terminal, the command suggests a field for it. Scripts should pass --strict.\n\n\
         If any row of a spreadsheet is refused, nothing is created. In a JSON file, only the invalid \
         promotions are refused. In both cases the exit code is 1. It is safe to import a file again: \
         existing promotions stay unchanged."
@@ -85,6 +87,9 @@ pub(crate) enum PromoCommand {
     /// Close a promotion permanently; its held orders remain until they are paid or expire
     #[command(after_help = "Example:\n  qiang promo delete A --yes")]
     Delete(PromotionArg),
+    /// Remove a promotion that never had an order, so that its id can be used again
+    #[command(after_help = "Example:\n  qiang promo discard A --yes")]
+    Discard(PromotionArg),
 }
 
 /// Identifies a promotion.
@@ -119,6 +124,11 @@ pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<
                 .prompt
                 .confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             session.client.delete(&arg.path("")).await?
+        }
+        PromoCommand::Discard(arg) => {
+            let question = format!("Discard promotion {} and free its id?", arg.promotion);
+            session.prompt.confirm(&question)?;
+            session.client.post(&arg.path("/discard"), None).await?
         }
     };
     print(&answer, &mut session.out)

@@ -69,6 +69,7 @@ class Code(StrEnum):
     KEY_LIMIT = "key_limit"
     ORDER_WAITING = "order_waiting"
     POOLS_FIXED = "pools_fixed"
+    PROMOTION_IN_USE = "promotion_in_use"
 
 
 CHANGE_TYPES = {

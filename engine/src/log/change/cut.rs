@@ -46,9 +46,27 @@ pub fn change_set_until(change_set: &[u8], position: u16) -> Result<ChangeSet, D
                 | FlowRecord::Checkpoint { .. }
         )
     };
-    let (mut requests, mut records) = (Requests::default(), Vec::new());
+    let mut requests = Requests::default();
+    let mut records = Vec::new();
+    // The promotion that the previous decision has closed, if that decision was kept.
+    let mut closed: Option<PromotionId> = None;
     decisions_in(change_set, |decision| {
-        if requests.start_of(decision) <= usize::from(position) {
+        let is_included = requests.start_of(decision) <= usize::from(position);
+        let first = decision[0];
+        // A purge right after the promotion's delete is a discard. The next request may reuse the
+        // id, so this purge stays with its delete.
+        if let FlowRecord::PromotionForgotten { promotion, .. } = &first.record
+            && closed.as_ref() == Some(&promotion.id)
+        {
+            records.push((first.shard, first.record.clone()));
+        }
+        closed = match &first.record {
+            FlowRecord::PromotionClosed { promotion_id, .. } if is_included => {
+                Some(promotion_id.clone())
+            }
+            _ => None,
+        };
+        if is_included {
             for stored in decision.iter().filter(is_kept) {
                 let booking = stored.booking.clone().map(FlowRecord::Booked);
                 let both = std::iter::once(stored.record.clone()).chain(booking);

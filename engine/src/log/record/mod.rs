@@ -112,7 +112,8 @@ pub enum FlowRecord {
         /// When it was closed.
         ended_at: UnixMs,
     },
-    /// A closed promotion without orders was purged after its retention. Its id is free again.
+    /// A closed promotion without orders was purged, after its retention or by a discard. Its id is
+    /// free again.
     PromotionForgotten {
         /// The promotion as it was.
         promotion: Box<Promotion>,

@@ -201,6 +201,9 @@ pub enum Code {
     MemoryFull,
     /// A change with `keep_price` is not a one-for-one swap of paid units. Since protocol 15.
     UnevenSwap,
+    /// The promotion cannot be discarded, because it has had an order or is a pool of another
+    /// promotion. Since protocol 16.
+    PromotionInUse,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

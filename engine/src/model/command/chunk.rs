@@ -155,6 +155,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::DeletePromotion { .. }
         | Command::CallOff { .. }
         | Command::EndPromotion { .. } => (1, 1, TERMS_BYTES_MAX),
+        Command::DiscardPromotion { .. } => (2, 2, TERMS_BYTES_MAX),
         Command::GetOrder { .. }
         | Command::GetPromotion { .. }
         | Command::ListPromotions { .. }

@@ -126,7 +126,8 @@ pub struct PromotionChange {
     /// Units to add. A negative number removes units, at most all that remain.
     pub add_quantity: Option<i64>,
     pub title: Option<String>,
-    /// New start, allowed only before the sale starts. `Some(None)` starts the sale at once.
+    /// New start, allowed before the sale starts or before its first order. `Some(None)` starts the
+    /// sale at once.
     pub starts_at: Option<Option<UnixMs>>,
     /// New end; `Some(None)` removes it. Removing the end or moving it into the future reopens an
     /// ended promotion.
@@ -154,6 +155,18 @@ pub struct Revision {
     pub quantity: Option<u64>,
     pub sku_ids: Option<Vec<String>>,
     pub kind: Option<u32>,
+    /// Set if `quantity` is the shop's current stock. A lower quantity then only caps the remaining
+    /// units, because the shop has already subtracted the units that were sold here.
+    pub caps_remaining: Since<16, ()>,
+}
+
+impl Revision {
+    fn min_protocol_version(&self) -> u16 {
+        match self.caps_remaining.0 {
+            Some(()) => protocol::CURRENT_STOCK,
+            None => protocol::REVISIONS,
+        }
+    }
 }
 
 /// A change of the terms that need [`protocol::FAIR_SALES`]. Fields that are `None` stay unchanged.
@@ -179,7 +192,7 @@ impl PromotionChange {
             self.channels.as_ref().map(Channels::min_protocol_version),
             extras.map(|_| protocol::FAIR_SALES),
             list.as_ref().map(WaitingList::min_protocol_version),
-            self.revision.0.as_ref().map(|_| protocol::REVISIONS),
+            self.revision.0.as_ref().map(Revision::min_protocol_version),
         ];
         needed
             .into_iter()
@@ -361,6 +374,10 @@ pub enum Command {
         /// Whether paid orders will be released too.
         refund: bool,
     },
+    /// Delete a promotion that never had an order, and purge it at once, which frees its id.
+    DiscardPromotion {
+        promotion_id: PromotionId,
+    },
 }
 
 impl Command {
@@ -402,6 +419,7 @@ impl Command {
             Command::ChangeOrder(change) => return change.min_protocol_version(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
             Command::CallOff { .. } => return protocol::CALL_OFFS,
+            Command::DiscardPromotion { .. } => return protocol::DISCARDS,
             Command::ErasePin { .. } => return protocol::ERASURE,
             Command::ChangePromotion { change, .. } => return change.min_protocol_version(),
             Command::FindOrders(search) if matches!(search.from, Some(Position::Entry { .. })) => {
@@ -467,6 +485,7 @@ impl Command {
     /// - A retried stop would stop a promotion that was resumed since.
     /// - A retried end or call-off would end a promotion that was reopened since.
     /// - A retried change of an order would undo a later change of its owner.
+    /// - A retried discard would remove a promotion that was created with the same id since.
     pub fn is_idempotent(&self) -> bool {
         !matches!(
             self.inner(),
@@ -474,6 +493,7 @@ impl Command {
                 | Command::StopPromotion { .. }
                 | Command::EndPromotion { .. }
                 | Command::CallOff { .. }
+                | Command::DiscardPromotion { .. }
                 | Command::ChangeOrder(_)
         )
     }

@@ -115,7 +115,7 @@ pub struct Terms {
     pub pools: Vec<PromotionId>,
     pub caller_rate: Option<CallerRate>,
     /// The corrected quantity, if a later import has changed it. [`Counters::added`] includes the
-    /// difference between this and the original quantity.
+    /// units that the correction has added or removed.
     pub imported_quantity: Option<u64>,
 }
 

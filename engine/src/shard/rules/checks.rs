@@ -155,6 +155,7 @@ impl Shard {
             | Command::Cancel { .. }
             | Command::FindOrders(_)
             | Command::ErasePin { .. }
+            | Command::DiscardPromotion { .. }
             | Command::GetOrder { .. } => {
                 unreachable!("this command is decided over several shards")
             }

@@ -9,6 +9,7 @@ pub(super) mod change_order;
 pub(super) mod checks;
 pub(super) mod close_order;
 pub(super) mod competing_lists;
+mod discard;
 pub(super) mod earlier_revenue;
 mod erasure;
 mod exchange;

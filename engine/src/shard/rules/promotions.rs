@@ -69,12 +69,9 @@ impl Shard {
         let number = self.known_promotion(promotion_id)?;
         let promotion = self.promotion_at(number);
         let terms = changed_terms(&promotion.terms, change);
-        check_change(promotion, change, &terms, context.now)
+        let has_had_order = self.promotions.has_had_order(number);
+        check_change(promotion, change, &terms, has_had_order, context.now)
             .or_else(|code| reject(code, Some(promotion_id)))?;
-        let has_sold = self.promotions.has_orders(number) || promotion.counters.granted > 0;
-        if has_sold && terms.pools != promotion.terms.pools {
-            return reject(Code::PoolsFixed, Some(promotion_id));
-        }
         let add = units_to_add(promotion, change, &terms)
             .or_else(|code| reject(code, Some(promotion_id)))?;
         let same_terms = terms == *promotion.terms;
@@ -295,10 +292,7 @@ impl Promotion {
     /// predicted.
     pub fn predict_change(&self, change: &PromotionChange, now: UnixMs) -> Result<(), Code> {
         let terms = changed_terms(&self.terms, change);
-        check_change(self, change, &terms, now)?;
-        if self.counters.granted > 0 && terms.pools != self.terms.pools {
-            return Err(Code::PoolsFixed);
-        }
+        check_change(self, change, &terms, self.counters.granted > 0, now)?;
         units_to_add(self, change, &terms).map(drop)
     }
 }
@@ -309,12 +303,16 @@ fn check_change(
     promotion: &Promotion,
     change: &PromotionChange,
     terms: &Terms,
+    has_had_order: bool,
     now: UnixMs,
 ) -> Result<(), Code> {
     let version = promotion.version;
     let state = promotion.state(now);
     let reopens = change.ends_at.is_some() && terms.ends_at.is_none_or(|end| now < end);
     let has_started = promotion.terms.starts_at.is_none_or(|start| start <= now);
+    // A draw cannot be repeated, so a sale that started again after its draw would have none.
+    let is_drawn = promotion.terms.draw.is_some_and(|draw| draw.drawn);
+    let is_start_fixed = has_started && (has_had_order || is_drawn);
     let draw_at = change.extras.0.as_ref().and_then(|extras| extras.draw_at);
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
@@ -325,7 +323,7 @@ fn check_change(
         Err(Code::VersionConflict { version })
     } else if state == PromotionState::Ended && !reopens {
         Err(Code::Ended)
-    } else if has_started && terms.starts_at != promotion.terms.starts_at {
+    } else if is_start_fixed && terms.starts_at != promotion.terms.starts_at {
         Err(Code::AlreadyStarted)
     } else if draw_at.is_some_and(|at| terms.draw.is_none_or(|draw| draw.at != at))
         || terms.pending_draw().is_some() && terms.waiting_list.is_none()
@@ -335,13 +333,15 @@ fn check_change(
         Err(Code::EndBeforeStart)
     } else if terms.has_draw_outside_sale() && !promotion.terms.has_draw_outside_sale() {
         Err(Code::InvalidDraw)
+    } else if has_had_order && terms.pools != promotion.terms.pools {
+        Err(Code::PoolsFixed)
     } else {
         Ok(())
     }
 }
 
 /// The units that a change adds: its `add_quantity`, plus the new imported quantity in `terms`,
-/// minus the previous imported quantity.
+/// minus the previous imported quantity. A lower current stock removes only the units above it.
 fn units_to_add(
     promotion: &Promotion,
     change: &PromotionChange,
@@ -354,7 +354,14 @@ fn units_to_add(
         ..
     } = promotion.counters;
     let imported = terms.imported_quantity.unwrap_or(original);
-    let correction = i128::from(imported) - i128::from(promotion.imported_quantity());
+    let difference = i128::from(imported) - i128::from(promotion.imported_quantity());
+    let revision = change.revision.0.as_ref();
+    let is_cap = revision.is_some_and(|revision| revision.caps_remaining.0.is_some());
+    let correction = if is_cap && difference < 0 {
+        -i128::from(remaining.saturating_sub(imported))
+    } else {
+        difference
+    };
     let add = i128::from(change.add_quantity.unwrap_or(0)) + correction;
     if i128::from(remaining) + add < 0 {
         return Err(Code::InsufficientRemaining { remaining });

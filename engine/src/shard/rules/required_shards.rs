@@ -63,6 +63,7 @@ impl<'a> ShardSet<'a> {
                 self.shards_of(command.promotion_hint())
             }
             Command::FindOrders(_) | Command::ErasePin { .. } => all(),
+            Command::DiscardPromotion { .. } => all(),
             _ if new_pools(command).is_some() => all(),
             Command::ListPromotions { .. } => {
                 let shard = sent_to.unwrap_or_default();

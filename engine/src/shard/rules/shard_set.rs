@@ -15,6 +15,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::checks::PromotionDecision;
 use super::close_order::Cancel;
+use super::discard;
 use super::pools::new_pools;
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
@@ -121,6 +122,9 @@ impl<'a> ShardSet<'a> {
                 Err(rejection) => Err(rejection),
             },
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
+            Command::DiscardPromotion { promotion_id } => {
+                discard::decide(self, shard_index, promotion_id, context.now)
+            }
             Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search, context))),
             Command::ErasePin {
                 pin,
@@ -221,7 +225,14 @@ impl<'a> ShardSet<'a> {
             }
             FlowRecord::OrderChanged(changed) => &changed.order_id,
             FlowRecord::OrderReplaced(replaced) => &replaced.after.order_id,
-            _ => return self.complete(shard.answer(record, context)),
+            _ => {
+                return self.complete(match records {
+                    [_, (_, FlowRecord::PromotionForgotten { promotion, .. })] => {
+                        discard::answer(promotion)
+                    }
+                    _ => shard.answer(record, context),
+                });
+            }
         };
         shard.order_slot(order_id).map_or(Answer::Done, |slot| {
             Answer::Order(Box::new(

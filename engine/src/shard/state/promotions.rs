@@ -213,6 +213,11 @@ impl Promotions {
         !self.orders(number).is_empty()
     }
 
+    /// Whether the promotion has an order in any state, or has granted one that was purged since.
+    pub(crate) fn has_had_order(&self, number: u32) -> bool {
+        self.has_orders(number) || self[number as usize].counters.granted > 0
+    }
+
     /// The slots of the orders, in any state, that have a line of this promotion.
     pub(crate) fn orders(&self, number: u32) -> &RoaringBitmap {
         &self.slots[number as usize].orders

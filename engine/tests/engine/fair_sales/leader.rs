@@ -186,6 +186,7 @@ pub fn sent_to(command: &Command) -> Option<ShardIndex> {
         | Command::StopPromotion { promotion_id, .. }
         | Command::EndPromotion { promotion_id }
         | Command::DeletePromotion { promotion_id }
+        | Command::DiscardPromotion { promotion_id }
         | Command::GetPromotion { promotion_id } => Some(shard_of(promotion_id).shard_index()),
         _ => None,
     }

@@ -231,6 +231,7 @@ fn promotion_step() -> impl Strategy<Value = Step> {
             .prop_map(|(promotion_id, stopped)| Command::StopPromotion { promotion_id, stopped }),
         1 => promotion().prop_map(|promotion_id| Command::EndPromotion { promotion_id }),
         1 => promotion().prop_map(|promotion_id| Command::DeletePromotion { promotion_id }),
+        1 => promotion().prop_map(|promotion_id| Command::DiscardPromotion { promotion_id }),
         2 => any_promotion().prop_map(|promotion_id| Command::GetPromotion { promotion_id }),
     ];
     prop_oneof![

@@ -193,6 +193,7 @@ impl Model {
                 }
                 Ok(self.view_answer(promotion_id, false, context))
             }
+            Command::DiscardPromotion { promotion_id } => self.discard(promotion_id, context),
             Command::EndPromotion { promotion_id } | Command::CallOff { promotion_id, .. } => {
                 let sale = self.sale(promotion_id)?;
                 if sale.closed.is_none() {

@@ -93,6 +93,7 @@ impl Model {
             return refuse(Code::Deleted, Some(promotion_id));
         }
         let remaining = self.remaining(promotion_id);
+        let has_had_order = self.has_had_an_order(promotion_id);
         let sale = self.sale(promotion_id)?;
         let mut terms = sale.terms.clone();
         let PromotionChange {
@@ -122,7 +123,8 @@ impl Model {
         }
         if let Some(starts_at) = starts_at {
             let is_to_come = terms.starts_at.is_some_and(|start| start > context.now);
-            if !is_to_come && starts_at != terms.starts_at {
+            let is_used = has_had_order || terms.draw.is_some_and(|draw| draw.drawn);
+            if !is_to_come && is_used && starts_at != terms.starts_at {
                 return refuse(Code::AlreadyStarted, Some(promotion_id));
             }
             terms.starts_at = starts_at;
@@ -147,7 +149,11 @@ impl Model {
         }
         let terms = self.with_extras(promotion_id, terms, extras.0.unwrap_or_default())?;
         let sale = self.sale(promotion_id)?;
-        let correction = i128::from(imported) - i128::from(imported_before);
+        let correction = if revision.caps_remaining.0.is_some() && imported < imported_before {
+            i128::from(remaining.min(imported)) - i128::from(remaining)
+        } else {
+            i128::from(imported) - i128::from(imported_before)
+        };
         let add = i128::from(add_quantity.unwrap_or(0)) + correction;
         if i128::from(remaining) + add < 0 {
             return refuse(
@@ -199,6 +205,26 @@ impl Model {
             terms.pools = pools;
         }
         Ok(terms)
+    }
+
+    pub(super) fn discard(
+        &mut self,
+        promotion_id: &PromotionId,
+        context: &DecisionContext,
+    ) -> Outcome {
+        self.sale(promotion_id)?;
+        let mut others = self.sales.values();
+        let is_pool = others.any(|sale| sale.terms.pools.contains(promotion_id));
+        if is_pool || self.has_had_an_order(promotion_id) {
+            return refuse(Code::PromotionInUse, Some(promotion_id));
+        }
+        let mut view = Box::new(self.view(promotion_id, context));
+        view.promotion.closed = Some((CloseReason::Deleted, context.now));
+        view.promotion.version += 1;
+        view.attempts = 0;
+        self.sales.remove(promotion_id);
+        let created = false;
+        Ok(Answer::Promotion { view, created })
     }
 
     /// Records that the promotion has ended.

@@ -203,7 +203,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             "already_started",
             "Sale already started",
             about(
-                "it has started: starts_at can no longer change, and once there are many buyers, ipv6_prefix and count_waiting cannot change and period_ms cannot be added",
+                "it has started: starts_at can no longer change after an order or a draw, and once there are many buyers, ipv6_prefix and count_waiting cannot change and period_ms cannot be added",
             ),
         ),
         Code::VersionConflict { version } => {
@@ -259,6 +259,12 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::PoolsFixed => {
             let detail = about("it has had an order, so its pools can no longer change");
             Problem::new(409, "pools_fixed", "Pools cannot be changed", detail)
+        }
+        Code::PromotionInUse => {
+            let detail = about(
+                "it has had an order or is a pool of another promotion, so it cannot be discarded",
+            );
+            Problem::new(409, "promotion_in_use", "Promotion is in use", detail)
         }
         Code::NestedPool => {
             Problem::invalid("pools", &about("it cannot both be a pool and have pools"))

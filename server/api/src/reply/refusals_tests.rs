@@ -60,6 +60,7 @@ fn every_code_has_its_documented_status() {
         (Code::OrderWaiting, 409, "order_waiting"),
         (Code::KeyLimit, 409, "key_limit"),
         (Code::PoolsFixed, 409, "pools_fixed"),
+        (Code::PromotionInUse, 409, "promotion_in_use"),
         (Code::MissingKey, 400, "invalid_request"),
         (Code::NestedPool, 400, "invalid_request"),
         (Code::InvalidDraw, 400, "invalid_request"),

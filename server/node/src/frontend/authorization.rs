@@ -36,6 +36,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         | Route::Promotion(_)
         | Route::PromotionStop(_)
         | Route::PromotionResume(_)
+        | Route::PromotionDiscard(_)
         | Route::SheetPreview => Permission::ChangePromotions,
         Route::Timeline => Permission::ReadTimeline,
         Route::Changes
@@ -239,6 +240,7 @@ mod tests {
             ("POST", "/v1/promotions/A/stop", 403),
             ("POST", "/v1/promotions/A/resume", 403),
             ("POST", "/v1/promotions/A/call-off", 403),
+            ("POST", "/v1/promotions/A/discard", 403),
             ("PUT", "/v1/config", 403),
             ("POST", "/v1/config/rollback", 403),
             ("POST", "/v1/cluster/nodes", 403),

@@ -56,20 +56,29 @@ impl LastStates {
                 });
             }
         };
-        let has_started = |state: &PromotionState| *state != PromotionState::Scheduled;
         let mut before = std::mem::replace(&mut self.0, HashMap::with_capacity(states.len()));
-        for (id, state) in states.into_iter().filter(|(_, state)| has_started(state)) {
+        let mut postponed = Vec::new();
+        for (id, state) in states {
+            if state == PromotionState::Scheduled {
+                if let Some(known) = before.remove(&id) {
+                    note(&id, Some(known), state);
+                    postponed.push(id);
+                }
+                continue;
+            }
             // A promotion that closed during the scan is listed twice in `states`.
             let known = before.remove(&id).or_else(|| self.0.get(&id).copied());
             note(&id, known, state);
             self.0.insert(id, state);
         }
         for (id, known) in &before {
-            if let Some(state) = state_of(id).filter(has_started) {
+            // An open promotion that is gone was discarded.
+            let is_open = !matches!(known, PromotionState::Ended | PromotionState::Deleted);
+            if let Some(state) = state_of(id).or(is_open.then_some(PromotionState::Deleted)) {
                 note(id, Some(*known), state);
             }
         }
-        (changes, before.into_keys().collect())
+        (changes, before.into_keys().chain(postponed).collect())
     }
 }
 
@@ -78,6 +87,8 @@ fn event(before: Option<PromotionState>, state: PromotionState) -> &'static str 
     match (before, state) {
         (Some(PromotionState::SoldOut), PromotionState::Active) => "restocked",
         (_, PromotionState::Deleted) => "ended",
+        // Its start was moved into the future.
+        (_, PromotionState::Scheduled) => "stopped",
         (_, state) => state.as_str(),
     }
 }

@@ -53,6 +53,9 @@ fn every_change_of_state_has_its_name() {
         (Active, None),
         (SoldOut, Some("sold_out")),
         (Active, Some("restocked")),
+        (Scheduled, Some("stopped")),
+        (Scheduled, None),
+        (Active, Some("active")),
         (Stopped, Some("stopped")),
         (Active, Some("active")),
         (Ended, Some("ended")),
@@ -60,6 +63,15 @@ fn every_change_of_state_has_its_name() {
     ] {
         assert_eq!(seen(state), event, "{state:?}");
     }
+}
+
+#[test]
+fn a_discarded_promotion_ends_once() {
+    let mut known = LastStates::default();
+    known.scan(vec![(id("A"), Active), (id("B"), Ended)], |_| None);
+    let (changes, _) = known.scan(Vec::new(), |_| None);
+    let events: Vec<_> = changes.iter().map(|own| (own.event, own.state)).collect();
+    assert_eq!(events, [("ended", Deleted)]);
 }
 
 #[test]

@@ -57,6 +57,7 @@ pub(super) async fn dispatch(
         Route::Promotion(id) => promotions::get_stale(context, id, query).await,
         Route::PromotionStop(id) => promotions::stop(context, id, true, request).await,
         Route::PromotionResume(id) => promotions::stop(context, id, false, request).await,
+        Route::PromotionDiscard(id) => promotions::discard(context, id, request).await,
         Route::PromotionCallOff(id) => promotions::call_off(context, id, request).await,
         Route::Availability if method == Method::OPTIONS => Ok(availability::preflight()),
         Route::Availability => availability::get(context, request).await,

@@ -208,3 +208,15 @@ async fn the_options_of_waiting_lists_wait_for_protocol_15() {
     assert_all(14, &list_option_requests(), is_refused).await;
     assert_all(15, &list_option_requests(), is_success).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discards_and_caps_by_the_current_stock_wait_for_protocol_16() {
+    let requests = [
+        r#"POST /v1/promotions/import?update=true&current_stock=true {"promotion_id":"B","quantity":0}"#,
+        "POST /v1/promotions/B/discard ",
+    ];
+    let requests = requests.map(str::to_owned);
+    let is_refused = |response: &str| response.contains("needs peer protocol 16");
+    assert_all(15, &requests, is_refused).await;
+    assert_all(16, &requests, is_success).await;
+}

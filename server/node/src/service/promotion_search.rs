@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use qiang_engine::command::Code;
-use qiang_engine::promotion::{PromotionState, PromotionView};
+use qiang_engine::promotion::{Promotion, PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Refusal};
 
 use super::{LIST_CHUNK_MAX, Service, as_read};
@@ -59,6 +59,29 @@ impl Service {
             views,
             resume_after: None,
         })
+    }
+
+    /// The promotions that sell any of these SKUs.
+    pub(crate) async fn promotions_of_skus(
+        &self,
+        skus: &BTreeSet<&str>,
+    ) -> Result<Vec<Promotion>, Refusal> {
+        let deadline = self.deadline();
+        let mut found = Vec::new();
+        let mut after = None;
+        while !skus.is_empty() {
+            let (views, next) = self
+                .list_chunk(None, after, LIST_CHUNK_MAX, deadline)
+                .await?;
+            let promotions = views.into_iter().map(|view| view.promotion);
+            let sells = |own: &Promotion| own.terms.sku_ids.iter().any(|id| skus.contains(&**id));
+            found.extend(promotions.filter(sells));
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+        Ok(found)
     }
 
     /// Reads a promotion on the leader. Returns `None` if it does not exist.

@@ -10,6 +10,7 @@ pub(super) mod unit;
 pub(super) use time::Written;
 pub(super) use unit::Unit;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -19,6 +20,13 @@ use qiang_engine::promotion::Channel;
 
 /// The characters that separate the items of a list.
 pub const COMMAS: [char; 6] = [',', '，', '、', ';', '；', '\n'];
+
+/// The characters with which a formula can start.
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+/// A program that expects semicolons or tabs between cells starts a new cell after each of these
+/// characters, even within the quotation marks of a comma-separated field.
+const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\n', '\r'];
 
 /// A spreadsheet shows and saves a number with at least this many digits in scientific notation,
 /// such as `1.00012E+11`.
@@ -150,36 +158,64 @@ fn is_converted(text: &str) -> bool {
             && text.parse::<IpAddr>().is_err()
 }
 
+/// Whether the text after one of the [`OTHER_SEPARATORS`] needs an apostrophe. A program may skip
+/// spaces and quotation marks there.
+fn may_be_formula(text: &str) -> bool {
+    let text = text.trim_start_matches(['\'', '"', ' ']);
+    text.starts_with(FORMULA_STARTS)
+}
+
 /// Whether the text needs a leading apostrophe, because a spreadsheet or this importer would not
 /// read it literally.
 fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
-    let is_formula = text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let mut later_cells = text.split(OTHER_SEPARATORS).skip(1);
+    let is_formula = text.starts_with(FORMULA_STARTS) || later_cells.any(may_be_formula);
     let tests = [is_converted, is_error, mentions_total, is_none];
     is_formula || trimmed(text) != text || tests.iter().any(|is| is(text))
 }
 
 /// Prepares a string for export. If the string might not be read back literally, adds a leading
-/// apostrophe, which marks a cell as text.
+/// apostrophe, which marks a cell as text. A formula after a semicolon, a tab or a line break gets
+/// an apostrophe too.
 pub(super) fn guarded(text: &str) -> String {
-    let guard = if needs_guard(text) { "'" } else { "" };
-    [guard, text].concat()
+    if !needs_guard(text) {
+        return text.to_owned();
+    }
+    let parts = text.split_inclusive(OTHER_SEPARATORS).enumerate();
+    let guard = |at: usize, part| {
+        if at == 0 || may_be_formula(part) {
+            "'"
+        } else {
+            ""
+        }
+    };
+    parts
+        .flat_map(|(at, part)| [guard(at, part), part])
+        .collect()
 }
 
 /// Removes the marker from a cell that is marked as text. An export writes `'007`, and other
 /// programs write `="007"`. Returns `None` if the cell has no marker.
-pub(super) fn unguarded(cell: &str) -> Option<&str> {
-    let marked = cell.strip_prefix('\'').filter(|text| needs_guard(text));
-    marked.or_else(|| cell.strip_prefix("=\"")?.strip_suffix('"'))
+pub(super) fn unguarded(cell: &str) -> Option<Cow<'_, str>> {
+    let Some(marked) = cell.strip_prefix('\'').filter(|text| needs_guard(text)) else {
+        return cell.strip_prefix("=\"")?.strip_suffix('"').map(Cow::from);
+    };
+    let parts = marked.split_inclusive(OTHER_SEPARATORS).enumerate();
+    let parts = parts.map(|(at, part)| match part.strip_prefix('\'') {
+        Some(rest) if at > 0 && may_be_formula(rest) => rest,
+        _ => part,
+    });
+    Some(parts.collect())
 }
 
 pub(super) fn title(cell: &str) -> Parsed<String> {
-    let title = unguarded(cell).unwrap_or(trimmed(cell));
+    let title = unguarded(cell).unwrap_or(trimmed(cell).into());
     if title.len() > TITLE_BYTES_MAX {
         let reason = format!("is longer than {TITLE_BYTES_MAX} bytes, the limit for a title");
         return Err(CellError::new("too_long", reason));
     }
-    Ok(title.to_owned())
+    Ok(title.into_owned())
 }
 
 fn mangled() -> CellError {
@@ -188,14 +224,14 @@ fn mangled() -> CellError {
     CellError::new("mangled_number", reason)
 }
 
-fn checked_id(id: &str) -> Parsed<String> {
+pub(super) fn checked_id(id: &str) -> Parsed<String> {
     check_id(id).map_err(|error| CellError::new("not_an_id", error.to_string()))?;
     Ok(id.to_owned())
 }
 
 pub(super) fn id(cell: &str) -> Parsed<String> {
     match unguarded(cell) {
-        Some(id) => checked_id(id),
+        Some(id) => checked_id(&id),
         None if is_mangled(trimmed(cell)) => Err(mangled()),
         None => checked_id(trimmed(cell)),
     }
@@ -204,7 +240,7 @@ pub(super) fn id(cell: &str) -> Parsed<String> {
 /// Parses a list of at most `max` ids, separated by any of the [`COMMAS`]. The list can also be a
 /// JSON array, which allows ids that contain a comma.
 pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
-    let list = unguarded(cell).unwrap_or(trimmed(cell));
+    let list = &*unguarded(cell).unwrap_or(trimmed(cell).into());
     // 100,012,043,978 is one number with thousands separators, not four ids.
     if is_mangled(list) || number::is_grouped(list, ',') && list.contains(",0") {
         return Err(mangled());

@@ -5,6 +5,7 @@
 use jiff::tz::TimeZone;
 use qiang_api::fields::Measure;
 
+use super::time::Place;
 use super::{is_one_of, mentions, money, number, time};
 
 /// Words that say nothing about the unit.
@@ -113,13 +114,23 @@ impl Unit {
         zone.is_some()
     }
 
+    /// Applies the time zone of a place in a normalized text. Returns whether it names a place.
+    pub(crate) fn add_place(&mut self, text: &str) -> bool {
+        match Place::named_in(text) {
+            Some(Place::In(zone)) => _ = self.zone.get_or_insert(zone),
+            Some(Place::Unclear) => self.unknown_name = Some(text.to_owned()),
+            None => return false,
+        }
+        true
+    }
+
     fn add_time(&mut self, word: &str) -> bool {
         let is_pattern = word.chars().all(|c| "ymdhs-:./ 年月日时分秒".contains(c));
         let is_local = is_one_of(word, "本地时间|当地时间|local|local time|time|24h|24小时制");
-        if is_pattern || is_local || self.add_zone(word) {
+        if is_pattern || is_local || self.add_zone(word) || self.add_place(word) {
             return true;
         }
-        // Detect the names of unsupported zones, such as PST, JST, 美东时间 or Eastern Time.
+        // Detect the names of unsupported zones, such as PST, JST or 站点时间.
         let endings = ["st", "dt", "pt", "et"];
         let is_abbreviation = word.len() <= 4 && endings.iter().any(|end| word.ends_with(end));
         let is_zone = is_abbreviation || word.ends_with("时间") || word.ends_with(" time");

@@ -7,6 +7,7 @@
 use qiang_api::fields::Field;
 use serde::Serialize;
 
+use super::locate::is_requirement;
 use super::notes::Applied;
 use super::{Column, Heading, Table};
 use crate::cell::unit::states_other_unit;
@@ -52,6 +53,17 @@ pub struct ColumnReport {
     pub problem: Option<ColumnProblem>,
     /// The words that were not understood, if the problem is [`ColumnProblem::UnknownWords`].
     pub(crate) unknown_words: Option<String>,
+    /// It remains after it was accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suggestion: Option<SuggestionReport>,
+}
+
+/// The field that a column probably holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct SuggestionReport {
+    pub field: &'static str,
+    /// It is only a guess, so `accept_suggestions` leaves it out.
+    pub needs_review: bool,
 }
 
 /// Why a column stops the import.
@@ -71,6 +83,28 @@ pub enum ColumnProblem {
 }
 
 impl Layout {
+    /// One sentence for each column that looks like a term of the sale but is not read. A missed
+    /// start comes first, because it puts the goods on sale at once.
+    pub fn missed_terms(&self) -> Vec<String> {
+        let is_start = |field| [Field::Start.name(), Field::StartDay.name()].contains(&field);
+        let has_start = (self.columns.iter()).any(|column| column.field.is_some_and(is_start));
+        let unread = self.columns.iter().filter(|column| column.field.is_none());
+        let mut missed: Vec<_> = unread
+            .filter_map(|own| Some((own, own.suggestion?.field)))
+            .collect();
+        missed.sort_by_key(|(_, field)| !is_start(*field));
+        let sentence = |(column, field): (&ColumnReport, &'static str)| {
+            let name = format!("column {} ({})", column.letters, column.heading);
+            let example = column.example.as_deref().unwrap_or_default();
+            if is_start(field) && !has_start {
+                format!("the sale starts now, but {name} has the start {example:?}")
+            } else {
+                format!("{name} looks like {field}, with {example:?}, but is not read")
+            }
+        };
+        missed.into_iter().map(sentence).collect()
+    }
+
     /// One sentence for each column and note that stops the import.
     pub fn problems(&self) -> Vec<String> {
         let columns = self.columns.iter().filter_map(|column| {
@@ -141,9 +175,14 @@ impl Table<'_> {
                 letters: column_letters(heading.at),
                 heading: heading.text.clone(),
                 example: self.values(heading.at).next().map(shortened),
-                field: read.map(|column| column.meaning.field.name()),
+                field: (read.map(|column| column.meaning.field.name()))
+                    .or(self.is_id_part(heading.at).then_some(Field::Id.name())),
                 problem,
                 unknown_words: unknown.map(|column| column.meaning.unknown.join(", ")),
+                suggestion: self.suggestion(heading.at).map(|own| SuggestionReport {
+                    field: own.field.name(),
+                    needs_review: own.needs_review,
+                }),
             }
         };
         Layout {
@@ -194,7 +233,8 @@ impl Table<'_> {
         } else if row > self.heading_row {
             // Row numbers and formula errors are not notes. The unused rows of a template often
             // contain them.
-            let is_leftover = !text.contains(char::is_alphabetic) || is_error(text);
+            let is_leftover =
+                !text.contains(char::is_alphabetic) || is_error(text) || is_requirement(text);
             // In a shop's export, a product may have extra rows that fill only ignored columns.
             let is_ignored = self.ignored.contains(&at) && self.grid.rows[&row].filled.len() > 1;
             !is_leftover && !is_ignored && self.grid.at(self.heading_row, at) != text

@@ -6,7 +6,7 @@ use qiang_api::fields::{Field, Measure};
 
 use super::mapping::{Assignment, is_same};
 use super::meaning::Meaning;
-use crate::cell::{Unit, Written, normalized, number, shortened};
+use crate::cell::{Unit, Written, is_one_of, normalized, number, shortened};
 use crate::error::{Result, check_count};
 use crate::file::{Cells, Grid};
 
@@ -15,6 +15,13 @@ const ROWS_SEARCHED: usize = 50;
 
 /// The maximum number of columns: about ten times the number of fields.
 const COLUMNS_MAX: usize = 256;
+
+/// The words with which a template marks its required and optional columns.
+const REQUIREMENTS: &str = "mandatory|required|optional|conditional mandatory|conditionally required|\
+    必填|选填|非必填|条件必填";
+
+/// The most rows of instructions that follow a row of [`REQUIREMENTS`].
+const INSTRUCTION_ROWS_MAX: usize = 3;
 
 /// How well a row serves as the heading row, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,6 +136,30 @@ impl Candidate {
         let headings = columns.into_iter().map(|at| Heading::read(grid, &rows, at));
         Ok((last, headings.collect()))
     }
+}
+
+pub(super) fn is_requirement(text: &str) -> bool {
+    is_one_of(&normalized(text), REQUIREMENTS)
+}
+
+/// The number of rows with which a template explains its columns, directly below the headings. The
+/// first marks each column as required or optional, and the others have only text.
+pub(super) fn instruction_rows(grid: &Grid, heading_row: u32) -> usize {
+    let mut rows = grid.rows.range(heading_row + 1..).map(|(_, cells)| cells);
+    let has_requirements = |cells: &Cells| {
+        let marks = cells.filled.iter().filter(|(_, text)| is_requirement(text));
+        2 * marks.count() > cells.filled.len() && !has_values(cells)
+    };
+    if !rows.next().is_some_and(has_requirements) {
+        return 0;
+    }
+    let is_prose =
+        |(_, text): &(u32, String)| text.split_whitespace().count() > 2 || text.contains('，');
+    let is_instruction = |cells: &&Cells| !has_values(cells) && cells.filled.iter().any(is_prose);
+    1 + rows
+        .take(INSTRUCTION_ROWS_MAX)
+        .take_while(is_instruction)
+        .count()
 }
 
 /// Whether a row contains a number or a date. A heading row contains neither.

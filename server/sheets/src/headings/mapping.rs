@@ -1,9 +1,14 @@
 //! The user's instructions for reading the columns, notes and rows of a table. They come from
 //! command-line flags, HTTP parameters or a mapping file. All three use the same syntax.
 
+use std::ops::Not;
+use std::str::FromStr;
+
+use qiang_api::fields::Field;
 use serde::{Deserialize, Serialize};
 
 use super::meaning::Meaning;
+use crate::cell::time::DateOrder;
 use crate::cell::{normalized, shortened};
 
 /// Overrides the importer's own reading of the headings.
@@ -24,6 +29,39 @@ pub struct Mapping {
     /// The default time zone and currency. Command-line flags override them.
     pub time_zone: Option<String>,
     pub currency: Option<String>,
+    /// The fields or columns from which each id is built, such as `sku` and `start`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub id_from: Vec<String>,
+    /// If set, a row with time slots becomes one promotion for each day and slot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<SlotQuantity>,
+    /// The quantity is the shop's current stock, from which the sales are already subtracted.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub current_stock: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub date_order: Option<DateOrder>,
+}
+
+/// What the quantity of a row with time slots applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SlotQuantity {
+    /// Each slot offers the whole quantity.
+    Each,
+    /// The slots share the quantity through a pool.
+    Shared,
+}
+
+impl FromStr for SlotQuantity {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "each" => Ok(SlotQuantity::Each),
+            "shared" => Ok(SlotQuantity::Shared),
+            _ => Err("write each if every slot offers the quantity, or else shared".to_owned()),
+        }
+    }
 }
 
 impl Mapping {
@@ -48,6 +86,10 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    pub fn field(&self) -> Field {
+        self.meaning.field
+    }
+
     /// Parses `FIELD=COLUMN`. The field can be any heading that the importer fully understands.
     pub fn parse(text: &str) -> Result<Self, String> {
         let parts = text.split_once(['=', '＝']);

@@ -1,6 +1,6 @@
 //! Parses one heading into a field, a unit and the words that are not understood.
 
-use qiang_api::fields::Field;
+use qiang_api::fields::{Field, Measure};
 
 use super::name::Name;
 use crate::cell::unit::{Unit, is_sign};
@@ -8,6 +8,9 @@ use crate::cell::{is_one_of, normalized};
 
 /// The characters that separate the phrases of a heading.
 pub(super) const PUNCTUATION: [char; 10] = ['(', ')', '[', ']', '【', '】', ',', ';', '、', '。'];
+
+/// The characters that start a remark in a heading.
+pub(super) const BRACKETS: [char; 3] = ['(', '[', '【'];
 
 /// Names that shops also use for things other than the sale, such as warehouse stock.
 pub(super) const GENERIC: &str = "库存|库存数量|库存数|总库存|庫存|stock|inventory|售价|价格|price|销售价|\
@@ -69,18 +72,40 @@ impl Meaning {
             let rest = format!("{},{},{note}", symbols(word), start.replacen(word, ",", 1));
             (Name::find(word)?, rest)
         };
-        let mut meaning = Meaning {
-            field: name.field,
-            name,
-            unit: Unit::default(),
-            unknown: Vec::new(),
-            assigned: None,
-        };
+        let mut meaning = Meaning::named(name);
         let is_named = |unit: &&str| name.text.ends_with(unit) || name.text.starts_with(unit);
         for note in NAMED_UNITS.into_iter().filter(is_named).chain([&*rest]) {
             meaning.add(note);
         }
         Some(meaning)
+    }
+
+    /// The meaning of a heading that is not known, if its column is read as `field`. The remarks in
+    /// the heading count as they do in a known heading.
+    pub(super) fn suggested(field: Field, heading: &str) -> Self {
+        let text = normalized(heading);
+        let (start, note) = text.split_once(BRACKETS).unwrap_or((&text, ""));
+        let name = Name {
+            text: field.name(),
+            field,
+            rank: 0,
+        };
+        let mut meaning = Meaning::named(name);
+        meaning.add(&format!("{},{note}", symbols(start)));
+        if field.measure() == Some(Measure::Time) {
+            meaning.unit.add_place(start);
+        }
+        meaning
+    }
+
+    fn named(name: Name) -> Self {
+        Meaning {
+            field: name.field,
+            name,
+            unit: Unit::default(),
+            unknown: Vec::new(),
+            assigned: None,
+        }
     }
 
     /// Refines the meaning with more text: a note in the heading, or a heading cell above or below.

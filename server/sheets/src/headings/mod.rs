@@ -1,33 +1,42 @@
 //! Works out what each column and row of a table is.
 //!
 //! `locate` finds the heading rows. `meaning` parses a heading, and `name` looks up its field.
-//! `select` chooses a column for each field, following the user's `mapping`. `notes` searches the
-//! unread text for units that the import would ignore. `layout` builds the report.
+//! `select` chooses a column for each field, following the user's `mapping`. `suggest` proposes
+//! fields for the other columns. `notes` searches the unread text for units that the import would
+//! ignore. `layout` builds the report.
 //!
 //! Invariant: every non-empty cell is either read or reported as unread, unless the user has
 //! excluded it.
 
+mod id_from;
 mod layout;
 mod locate;
 mod mapping;
 mod meaning;
 mod name;
 mod notes;
+#[cfg(test)]
+mod reference_tests;
 mod select;
+mod shop_headings;
+mod suggest;
 
+pub(super) use id_from::IdPart;
 pub use layout::Layout;
 pub(super) use locate::{Fit, Heading, Score, Scorer, score};
-pub use mapping::{Assignment, Mapping};
+pub use mapping::{Assignment, Mapping, SlotQuantity};
 pub(super) use meaning::PERIODS;
 
-use qiang_api::fields::Field;
+use qiang_api::fields::{Field, Measure};
 
+use super::cell::time::DateOrders;
 use super::cell::{is_none, is_one_of, normalized, number, shortened, trimmed, unguarded};
 use super::file::{Cells, Confidence, Grid, OTHER_ENCODING, cell_name, column_letters};
 use super::{Result, SheetError, SheetOptions, write};
 use locate::Candidate;
 use mapping::{is_same, matches};
 use meaning::Meaning;
+use suggest::Suggestion;
 
 /// The maximum number of rows that `fill_down` searches upwards for a value. A product in Shopify
 /// has at most 2,048 variants and 250 images.
@@ -59,6 +68,12 @@ pub(super) struct Table<'a> {
     /// The numbers of the rows that a filter leaves out, in ascending order.
     pub(super) filtered_rows: Vec<u32>,
     pub(super) encoding: Confidence,
+    suggestions: Vec<Suggestion>,
+    /// Empty if each id is the text of its cell.
+    pub(super) id_parts: Vec<IdPart>,
+    pub(super) date_orders: DateOrders,
+    /// See [`Mapping::current_stock`].
+    pub(super) is_current_stock: bool,
 }
 
 impl<'a> Table<'a> {
@@ -86,6 +101,7 @@ impl<'a> Table<'a> {
         let is_report = |own: &&Heading| own.meaning.is_none() && write::is_report(&own.text);
         let reports = headings.iter().filter(|own| is_export && is_report(own));
         let below = grid.rows.range(heading_row + 1..);
+        let below = below.skip(locate::instruction_rows(grid, heading_row));
         let mut table = Table {
             grid,
             options,
@@ -99,14 +115,46 @@ impl<'a> Table<'a> {
             rows: below.map(|(row, _)| *row).collect(),
             filtered_rows: Vec::new(),
             encoding,
+            suggestions: Vec::new(),
+            id_parts: Vec::new(),
+            date_orders: DateOrders::default(),
+            is_current_stock: options.mapping.current_stock,
         };
-        if !table.headings.is_empty() {
-            table.assign(mapped)?;
-        }
-        let ties = table.detect();
-        table.check_required(&ties)?;
+        table.select_columns(mapped)?;
         table.select_rows()?;
+        let is_time = |own: &&Column| own.meaning.field.measure() == Some(Measure::Time);
+        let times = table.columns.iter().filter(is_time);
+        let cells = times.flat_map(|column| table.values(column.at));
+        table.date_orders = DateOrders::of(options.date_order(), cells);
         Ok(table)
+    }
+
+    /// Decides which column each field is read from.
+    fn select_columns(&mut self, mapped: &[Assignment]) -> Result<()> {
+        if !self.headings.is_empty() {
+            self.assign(mapped)?;
+        }
+        let assigned = self.columns.clone();
+        let mut ties = self.detect();
+        self.suggestions = suggest::suggestions(self);
+        if self.options.accept_suggestions {
+            self.accept_suggestions();
+            self.columns = assigned;
+            ties = self.detect();
+        }
+        // If the ids cannot be built because a column is missing, the report on the columns helps
+        // more than that error.
+        let chosen = self.choose_id_parts();
+        self.check_required(&ties)?;
+        chosen
+    }
+
+    pub(super) fn slots(&self) -> Option<SlotQuantity> {
+        self.options.mapping.slots.or(self.options.saved.slots)
+    }
+
+    pub(super) fn suggestion(&self, at: u32) -> Option<&Suggestion> {
+        self.suggestions.iter().find(|own| own.at == at)
     }
 
     /// Keeps the rows that hold a promotion and pass the filters.
@@ -183,9 +231,13 @@ impl<'a> Table<'a> {
         self.columns.iter().any(|column| column.at == at)
     }
 
+    pub(super) fn is_id_part(&self, at: u32) -> bool {
+        self.id_parts.contains(&IdPart::Column(at))
+    }
+
     /// Whether a column is not read, although the user has not excluded it.
     pub(super) fn is_unread(&self, at: u32) -> bool {
-        !self.reads(at) && !self.ignored.contains(&at)
+        !self.reads(at) && !self.ignored.contains(&at) && !self.is_id_part(at)
     }
 
     pub(super) fn ignores_note(&self, cell: &str, text: &str) -> bool {
@@ -228,6 +280,10 @@ impl<'a> Table<'a> {
         let notes = self.notes().map(|(_, _, text)| shortened(text));
         let mut mapping = saved.clone();
         mapping.columns = self.columns.iter().map(assignment).collect();
+        mapping.id_from = self.options.id_from().to_vec();
+        mapping.slots = self.slots();
+        mapping.current_stock = self.is_current_stock;
+        mapping.date_order = self.date_orders.known();
         add_new(&mut mapping.ignore_columns, unread.map(|own| name(own.at)));
         add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());

@@ -71,7 +71,10 @@ impl<'a> Applied<'a> {
         let split = split.replace(",30", ":30").replace(",45", ":45");
         let phrases = split.split(PUNCTUATION);
         // In Chinese, a space separates phrases too.
-        let phrases = phrases.flat_map(|phrase| phrase.split(|c| c == ' ' && !phrase.is_ascii()));
+        let phrases = phrases.flat_map(|phrase| {
+            let is_chinese = !phrase.is_ascii();
+            phrase.split(move |c| is_chinese && c == ' ')
+        });
         let mut phrases = phrases.map(|phrase| without_introduction(phrase.trim_end_matches('.')));
         // "Spring in Europe/Paris" names a place, and "Times in Europe/Paris" a time zone.
         let has_place = text.contains(" in ") && !mentions(&text, TIME_WORDS);

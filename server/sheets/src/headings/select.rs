@@ -4,12 +4,12 @@
 //! It is an error if a flag names a column that does not exist. For a saved mapping it is not an
 //! error, so one mapping also works for files that lack some of its columns.
 
-use qiang_api::fields::Field;
+use qiang_api::fields::{Field, Measure};
 
 use super::mapping::{Assignment, is_same, matches};
 use super::meaning::{GENERIC, Meaning, PRODUCT_FACTS, PUNCTUATION};
 use super::{Column, Heading, Result, SheetError, Table};
-use crate::cell::{Written, normalized};
+use crate::cell::{Unit, Written, normalized};
 use crate::file::{column_letters, parse_cell_name};
 
 impl Table<'_> {
@@ -34,6 +34,8 @@ impl Table<'_> {
             }
             self.columns.push(assigned(self.heading(at), assignment));
         }
+        // The saved mapping describes its own quantity column, not one that a flag has chosen.
+        self.is_current_stock |= saved.current_stock && self.column(Field::Quantity).is_none();
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
         for assignment in others {
             // Match the full heading, including its upper cells. A cell that was added above the
@@ -123,6 +125,13 @@ impl Table<'_> {
         let has_only = |at, test: fn(&str) -> bool| {
             self.values(at).next().is_some() && self.values(at).all(test)
         };
+        let (is_day, is_clock): (fn(&str) -> bool, fn(&str) -> bool) = match self.slots() {
+            Some(_) => (
+                |cell| Written::days(cell).is_some(),
+                |cell| Written::slots(cell).is_some(),
+            ),
+            None => (Written::is_day, Written::is_clock),
+        };
         let partner = |heading: &Heading| {
             let meaning = match &heading.meaning {
                 _ if !self.is_unread(heading.at) => return None,
@@ -131,9 +140,8 @@ impl Table<'_> {
                 _ => return None,
             };
             let mut orders = [(first.at, heading.at), (heading.at, first.at)].into_iter();
-            let (date, _) = orders.find(|(date, clock)| {
-                has_only(*date, Written::is_day) && has_only(*clock, Written::is_clock)
-            })?;
+            let (date, _) = orders
+                .find(|(date, clock)| has_only(*date, is_day) && has_only(*clock, is_clock))?;
             Some((heading.at, meaning.clone(), date))
         };
         if let Some((at, mut meaning, date)) = self.headings.iter().find_map(partner) {
@@ -180,12 +188,33 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     if let (Some(measure), true) = (meaning.field.measure(), meaning.unit.is_empty()) {
         match &heading.meaning {
             Some(own) if own.field == meaning.field => meaning = own.clone(),
-            _ => (normalized(&heading.text).split(PUNCTUATION))
-                .for_each(|phrase| _ = meaning.unit.add_phrase(measure, phrase.trim())),
+            _ => meaning.unit = unit_in(&heading.text, measure),
         }
     }
-    (meaning.unknown, meaning.unit.unknown_name) = (Vec::new(), None);
+    meaning.unknown.clear();
+    // Times are never read in another zone than the one that their heading names.
+    if meaning.field.measure() != Some(Measure::Time) {
+        meaning.unit.unknown_name = None;
+    }
     meaning.assigned.clone_from(&assignment.meaning.assigned);
     let at = heading.at;
     Column { at, meaning }
+}
+
+/// The unit that the recognised words of an unknown heading state.
+fn unit_in(heading: &str, measure: Measure) -> Unit {
+    let text = normalized(heading);
+    let mut phrases = text.split(PUNCTUATION).map(str::trim);
+    let name = phrases.next().unwrap_or_default();
+    let mut unit = Unit::default();
+    unit.add_phrase(measure, name);
+    // A name such as 上链接时间 only resembles the name of a time zone.
+    unit.unknown_name = None;
+    if measure == Measure::Time {
+        unit.add_place(name);
+    }
+    for phrase in phrases {
+        unit.add_phrase(measure, phrase);
+    }
+    unit
 }

@@ -1,15 +1,17 @@
 //! Turns a row of cells into a promotion, in the format of `POST /v1/promotions`.
 //!
 //! Invariant: a row yields a promotion only if all its cells are valid. Every invalid cell is
-//! named, so one round of corrections is enough.
+//! named, so one round of corrections is enough. Only a very long report is shortened (`samples`).
 
 mod appearance;
+mod ids;
+mod samples;
+mod slots;
 mod terms;
 mod times;
 mod totals;
 
-use std::collections::HashMap;
-
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_api::fields::{Field, Measure};
 use qiang_engine::limits::QUANTITY_MAX;
@@ -20,6 +22,9 @@ use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
 use super::{Result, Row, SheetError, Unread, Warning, check_count};
+use ids::UsedIds;
+use samples::Samples;
+use times::Schedule;
 use totals::Totals;
 
 /// Approximate memory of one parsed SKU, in bytes. The file size limit is not enough to bound this
@@ -29,52 +34,62 @@ const SKU_BYTES: usize = 128;
 /// The maximum number of unread cells that a row lists. The layout lists all columns.
 const UNREAD_MAX: usize = 32;
 
-/// Reads the rows below the headings. Also returns the numbers of the total rows that it skips.
-pub(super) fn read_all(table: &Table<'_>) -> Result<(Vec<Row>, Vec<u32>)> {
-    let (mut rows, mut total_rows, mut totals) = (Vec::new(), Vec::new(), Totals::default());
-    let (mut skus, skus_max) = (0, table.options.bounds.bytes / SKU_BYTES);
-    let mut row_of_id: HashMap<String, u32> = HashMap::new();
+/// The rows of a table.
+#[derive(Debug, Default)]
+pub(super) struct Rows {
+    pub rows: Vec<Row>,
+    /// The numbers of the total rows, which are skipped.
+    pub total_rows: Vec<u32>,
+    /// The number of time slots that are left out because they are over.
+    pub past_slots: usize,
+}
+
+/// Reads the rows below the headings.
+pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
+    let bounds = table.options.bounds;
+    let mut all = Rows::default();
+    let mut totals = Totals::default();
+    let mut used_ids = UsedIds::default();
+    let mut samples = Samples::new(bounds);
+    // The slots that are refused or over count too, because they take as long to read.
+    let mut sales = 0;
+    let mut skus = 0;
     for &number in &table.rows {
-        let mut reader = RowReader {
-            cells: &table.grid.rows[&number],
-            table,
-            promotion: Value::Null,
-            zone: None,
-            row: Row::default(),
-        };
-        reader.row.number = number;
-        let (id, quantity) = (reader.id(), reader.quantity());
+        let mut reader = RowReader::new(table, number);
+        let id = reader.id();
+        let quantity = reader.quantity();
         if totals.skip(&reader, quantity) {
-            total_rows.push(number);
+            all.total_rows.push(number);
             continue;
         }
-        if let Some(id) = &id {
-            if totals.add(&reader, quantity) {
-                reader.row.warn(Warning::LooksLikeTotal);
-            }
-            let first = *row_of_id.entry(id.clone()).or_insert(number);
-            if first != number {
-                let error = CellError::new("duplicate_id", format!("is also in row {first}"));
-                reader.refuse(Field::Id, &error);
-            }
+        if id.is_some() && totals.add(&reader, quantity) {
+            reader.row.warn(Warning::LooksLikeTotal);
         }
         reader.promotion = json!({"promotion_id": id, "quantity": quantity});
         reader.row.promotion_id = id;
-        reader.check_appearance();
-        reader.times()?;
-        reader.price();
-        reader.other_terms();
-        reader.list_unread();
-        skus += reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
-        check_count(skus, skus_max, "SKUs")?;
-        reader.row.promotion = reader.row.problems.is_empty().then_some(reader.promotion);
-        rows.push(reader.row);
-        table.options.bounds.check_rows(rows.len())?;
+        let schedule = reader.terms()?;
+        sales += schedule.len();
+        skus += schedule.len() * reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
+        bounds.check_rows(sales)?;
+        check_count(skus, bounds.bytes / SKU_BYTES, "SKUs")?;
+        let rows = match schedule {
+            Schedule::Once(start) => {
+                reader.build_id(start.as_ref());
+                vec![reader.finish()]
+            }
+            Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut all.past_slots),
+        };
+        for mut row in rows {
+            used_ids.claim(&mut row, table);
+            samples.shorten(&mut row);
+            all.rows.push(row);
+        }
+        bounds.check_rows(all.rows.len())?;
     }
-    if rows.is_empty() && table.filtered_rows.is_empty() {
+    if all.rows.is_empty() && table.filtered_rows.is_empty() {
         return Err(SheetError::Empty);
     }
-    Ok((rows, total_rows))
+    Ok(all)
 }
 
 /// The state of reading one row.
@@ -84,10 +99,43 @@ struct RowReader<'a> {
     promotion: Value,
     /// The time zone in the row's own column.
     zone: Option<TimeZone>,
+    /// A date without a year means its next occurrence after this time.
+    today: Timestamp,
     row: Row,
 }
 
 impl<'a> RowReader<'a> {
+    fn new(table: &'a Table<'a>, number: u32) -> Self {
+        RowReader {
+            cells: &table.grid.rows[&number],
+            table,
+            promotion: Value::Null,
+            zone: None,
+            today: table.options.now,
+            row: Row {
+                number,
+                ..Row::default()
+            },
+        }
+    }
+
+    /// Reads everything but the id and the quantity.
+    fn terms(&mut self) -> Result<Schedule> {
+        self.check_appearance();
+        self.recall_year();
+        let schedule = self.times()?;
+        self.price();
+        self.other_terms();
+        self.list_unread();
+        Ok(schedule)
+    }
+
+    /// The row with its promotion, unless it has a problem.
+    fn finish(mut self) -> Row {
+        self.row.promotion = self.row.problems.is_empty().then_some(self.promotion);
+        self.row
+    }
+
     fn id(&mut self) -> Option<String> {
         self.require(Field::Id, "the promotion id");
         self.read(Field::Id, |cell, _| match trimmed(cell) {
@@ -124,6 +172,10 @@ impl<'a> RowReader<'a> {
             Some(Unread::new(code, Some(cell), heading, text))
         });
         self.row.unread = unread.take(UNREAD_MAX).collect();
+        let mut filled = self.cells.filled.iter();
+        if filled.any(|(at, _)| table.suggestion(*at).is_some() && table.is_unread(*at)) {
+            self.row.warn(Warning::UnreadTerm);
+        }
     }
 
     /// Returns a field's cell and its column's unit. Returns `None` if the cell is empty or says

@@ -88,7 +88,7 @@ fn yes_or_no(cell: &str) -> Parsed<bool> {
 fn key_limits(cell: &str, unit: &Unit) -> Parsed<Value> {
     let reason = "is not a list of different keys with their limits, such as card=1, device=2";
     let invalid = || CellError::new("not_key_limits", reason);
-    let list = cell::unguarded(cell).unwrap_or(cell);
+    let list = cell::unguarded(cell).unwrap_or(cell.into());
     let mut limits = Map::new();
     for pair in list.split(COMMAS).filter(|pair| !trimmed(pair).is_empty()) {
         let parts = pair.split_once(['=', '＝', ':', '：']);

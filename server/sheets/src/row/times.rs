@@ -4,11 +4,12 @@
 //! Invariant: the time zone is never guessed. It comes from the cell, the row, the column heading
 //! or the user's options.
 
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
+use super::slots::Slot;
 use crate::cell::time::{self, Written};
 use crate::cell::{CellError, shortened, trimmed};
 use crate::file::cell_name;
@@ -18,16 +19,68 @@ use crate::{Result, SheetError, Warning};
 /// A time, with the field under which its errors are reported.
 type FieldAndTime = Option<(Field, Written)>;
 
+/// When the promotions of a row start.
+#[derive(Debug)]
+pub(super) enum Schedule {
+    /// The row is one promotion, with this start.
+    Once(Option<Zoned>),
+    Slots(Vec<Slot>),
+}
+
+impl Schedule {
+    /// The number of promotions. A refused row counts as one.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Schedule::Once(_) => 1,
+            Schedule::Slots(slots) => slots.len().max(1),
+        }
+    }
+
+    pub(super) fn first_start(&self) -> Option<&Zoned> {
+        match self {
+            Schedule::Once(start) => start.as_ref(),
+            Schedule::Slots(slots) => slots.first().map(|slot| &slot.start),
+        }
+    }
+}
+
+/// Formats a time as the API does.
+pub(super) fn api_time(at: &Zoned) -> String {
+    format!("{:.3}", at.timestamp())
+}
+
 impl RowReader<'_> {
-    /// Sets `starts_at`, `ends_at` and `draw`.
-    pub(super) fn times(&mut self) -> Result<()> {
+    /// Sets `draw`. For a row that is one promotion, it also sets `starts_at` and `ends_at`.
+    pub(super) fn times(&mut self) -> Result<Schedule> {
         self.zone = self.read(Field::Zone, |cell, _| {
             let reason = "is not a time zone such as Asia/Shanghai";
             time::zone(trimmed(cell)).map_err(|_| CellError::new("unknown_zone", reason))
         });
-        let has_end = self.given(Field::End).or(self.given(Field::EndDay));
-        let (start, period_end) = self.written(Field::Start, has_end.is_none());
-        let mut end = self.written(Field::End, false).0.or(period_end);
+        let schedule = match self.daily_slots() {
+            Some(daily) if self.table.slots().is_some() => Schedule::Slots(self.slots(daily)?),
+            Some(daily) if self.needs_slots(&daily) => {
+                let reason =
+                    "means a sale for each day and time slot, but slots were not requested";
+                self.refuse(Field::Start, &CellError::new("slots_needed", reason));
+                Schedule::Once(None)
+            }
+            _ => Schedule::Once(self.start_and_end()?),
+        };
+        let (draw, _) = self.written(Field::DrawAt, false);
+        let draw_at = self.moment(draw, schedule.first_start())?;
+        self.set(Field::DrawAt, draw_at.as_ref().map(api_time));
+        Ok(schedule)
+    }
+
+    /// Sets `starts_at` and `ends_at`, and returns the start.
+    fn start_and_end(&mut self) -> Result<Option<Zoned>> {
+        let has_end_time = self.given(Field::End).is_some();
+        // If the first and the last day are the same, a slot such as 10:00-12:00 has the end.
+        let is_slot = self.daily_slots().is_some_and(|daily| daily[0].1.is_some());
+        let has_end_day =
+            self.given(Field::EndDay).is_some() && !(is_slot && self.has_equal_dates());
+        let (start, period_end) = self.written(Field::Start, !has_end_time && !has_end_day);
+        let mut end = period_end.or_else(|| self.written(Field::End, false).0);
         let starts_at = self.moment(start, None)?;
         if let Some((_, end)) = &mut end {
             if let (Some((_, start)), Some(at)) = (&start, &starts_at) {
@@ -42,13 +95,18 @@ impl RowReader<'_> {
             let error = CellError::new("ends_before_start", "does not end later than the start");
             self.refuse(field, &error);
         }
-        let (draw, _) = self.written(Field::DrawAt, false);
-        let draw_at = self.moment(draw, starts_at.as_ref())?;
-        let text = |at: Zoned| format!("{:.3}", at.timestamp());
-        self.set(Field::Start, starts_at.map(text));
-        self.set(Field::End, ends_at.map(text));
-        self.set(Field::DrawAt, draw_at.map(text));
-        Ok(())
+        self.set(Field::Start, starts_at.as_ref().map(api_time));
+        self.set(Field::End, ends_at.as_ref().map(api_time));
+        Ok(starts_at)
+    }
+
+    /// Whether the start and the end have their own date columns, which hold the same date.
+    pub(super) fn has_equal_dates(&self) -> bool {
+        let day = |field| {
+            let (day, _) = Written::days(self.given(field)?.0)?;
+            self.table.date_orders.resolve(day).unwrap_or(day).day
+        };
+        day(Field::StartDay).is_some_and(|first| Some(first) == day(Field::EndDay))
     }
 
     /// Reads a time from the column `clock` and the matching date column. If `may_end` is set, the
@@ -57,10 +115,12 @@ impl RowReader<'_> {
         let field = self.given(clock).map_or(clock.day(), |_| clock);
         let day = self.given(clock.day()).filter(|_| field != clock.day());
         let is_wide = (self.table.column(field)).is_some_and(|own| own.meaning.is_among(PERIODS));
+        let orders = &self.table.date_orders;
         let read = self.read(field, |cell, _| {
-            let (from, until) = match Written::period(cell).filter(|_| may_end) {
-                Some((from, until)) => (from, Some(until)),
-                None => (Written::parse(cell)?, None),
+            let (from, until) = if may_end {
+                Written::time_or_period(cell)?
+            } else {
+                (Written::parse(cell)?, None)
             };
             // A suffix such as -12:00 may be the end of a period, because no inhabited zone is 12
             // or more hours behind UTC. Under a `PERIODS` heading, smaller offsets are ambiguous
@@ -70,55 +130,80 @@ impl RowReader<'_> {
                               period, or 2027-11-11T10:00:00-05:00 for an offset";
                 return Err(CellError::new("unclear_time", reason));
             }
-            Ok((day.map_or(Ok(from), |(day, _)| from.on_day(day))?, until))
+            let from = orders.resolve(from)?;
+            let until = until.map(|until| orders.resolve(until)).transpose()?;
+            let day = day.map(|(day, _)| Written::parse(day).and_then(|day| orders.resolve(day)));
+            Ok((day.map_or(Ok(from), |day| from.on_day(day))?, until))
         });
         let (from, until) = read.unzip();
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
-    /// The reference time for a date without a year. Such a date means its next occurrence after
-    /// this time. For a new promotion, the reference is now. For an existing promotion, it is the
-    /// creation time, so a repeated import gives the same date. An update uses the promotion's
-    /// current start instead, or now if that start is in the future.
-    fn today(&self) -> Timestamp {
-        let options = self.table.options;
-        let known = (self.row.promotion_id.as_ref()).and_then(|id| options.existing.get(id));
-        let time = |name| time::time_of(&known?[name]);
-        let start = time("starts_at").filter(|_| options.update);
-        let from = start.or(time("created_at")).unwrap_or(options.now);
-        from.min(options.now)
-    }
-
-    /// Converts a written time to an instant. A date without a year means its next occurrence,
-    /// counted from `start` if that is given, and otherwise from `today()`.
     fn moment(&mut self, time: FieldAndTime, start: Option<&Zoned>) -> Result<Option<Zoned>> {
         let Some((field, written)) = time else {
             return Ok(None);
         };
-        let options = self.table.options;
+        let zone = self.zone_of(field, written.offset)?;
+        Ok(zone.and_then(|zone| self.instant(field, &written, &zone, start)))
+    }
+
+    /// The zone of a field's time. `offset` is the one in its cell. Refuses the row if the heading
+    /// names a zone that is not known.
+    pub(super) fn zone_of(
+        &mut self,
+        field: Field,
+        offset: Option<Offset>,
+    ) -> Result<Option<TimeZone>> {
+        if let Some(zone) = offset.map(TimeZone::fixed).or(self.zone.clone()) {
+            return Ok(Some(zone));
+        }
+        let default = self.table.options.time_zone.clone();
         let units = [field, field.day()].map(|field| self.given(field).map(|(_, unit)| unit));
         let mut units = units.into_iter().flatten();
-        let named = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some());
-        let default = named.map_or(options.time_zone.clone(), |unit| unit.zone.clone());
-        let own = written.offset.map(TimeZone::fixed);
-        let at = match own.or(self.zone.clone()).or(default) {
-            Some(zone) => {
-                let from = start.map_or_else(|| self.today(), Zoned::timestamp);
-                written.instant(&zone, Some(zone.to_datetime(from).date()))
-            }
-            None if named.is_some() => {
-                let reason = "is in an unknown time zone: write a heading such as Start (UTC+8)";
-                Err(CellError::new("unknown_zone", reason))
-            }
-            None => {
+        let Some(named) = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some())
+        else {
+            return default.map(Some).ok_or_else(|| {
                 let at = self.table.column(field).map_or(0, |column| column.at);
-                let (cell, text) = (cell_name(at, self.row.number), shortened(self.cells.at(at)));
-                return Err(SheetError::ZoneNeeded { cell, text });
-            }
+                let cell = cell_name(at, self.row.number);
+                let text = shortened(self.cells.at(at));
+                SheetError::ZoneNeeded { cell, text }
+            });
         };
+        let name = named.unknown_name.as_deref().unwrap_or_default();
+        let zone = (named.zone.clone()).or(default.filter(|zone| has_abbreviation(zone, name)));
+        if zone.is_none() {
+            let reason = "is in an unknown time zone: write a heading such as Start (UTC+8)";
+            self.refuse(field, &CellError::new("unknown_zone", reason));
+        }
+        Ok(zone)
+    }
+
+    /// Converts a written time to an instant. A date without a year means its next occurrence,
+    /// counted from `start` if that is given, and otherwise from `today`.
+    pub(super) fn instant(
+        &mut self,
+        field: Field,
+        written: &Written,
+        zone: &TimeZone,
+        start: Option<&Zoned>,
+    ) -> Option<Zoned> {
         if let Some((None, ..)) = written.day {
             self.row.warn(Warning::YearAssumed);
         }
-        Ok(at.map_err(|error| self.refuse(field, &error)).ok())
+        let from = start.map_or(self.today, Zoned::timestamp);
+        let at = written.instant(zone, Some(zone.to_datetime(from).date()));
+        at.map_err(|error| self.refuse(field, &error)).ok()
     }
+}
+
+/// Whether `name`, such as PST, is the zone's abbreviation in January or in July. An abbreviation
+/// alone is ambiguous, but it can confirm the user's zone.
+fn has_abbreviation(zone: &TimeZone, name: &str) -> bool {
+    let instants = [1_800_000_000, 1_815_000_000].map(|at| Timestamp::constant(at, 0));
+    let is_named = |at| {
+        zone.to_offset_info(at)
+            .abbreviation()
+            .eq_ignore_ascii_case(name)
+    };
+    instants.into_iter().any(is_named)
 }

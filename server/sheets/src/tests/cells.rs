@@ -172,7 +172,13 @@ fn times() {
             "2127-11-10T08:00:00.000Z",
         ),
         ("Start (JST)", "unknown_zone"),
-        ("开始时间（美东时间）", "unknown_zone"),
+        ("开始时间（美国时间）", "unknown_zone"),
+        ("开始时间（欧洲）", "unknown_zone"),
+        ("Start (Australian Eastern)", "unknown_zone"),
+        ("开始时间（美东）", "2127-11-10T21:00:00.000Z"),
+        ("开始时间（美东时间）", "2127-11-10T21:00:00.000Z"),
+        ("Start (London)", MIDNIGHT),
+        ("Start (CST)", "2127-11-10T08:00:00.000Z"),
     ] {
         let cases = [("2127-11-10 16:00", json!(expected))];
         check(heading, "/starts_at", &cases);
@@ -227,7 +233,7 @@ fn start_and_end_may_share_a_cell_or_a_day() {
             "D2 other_day",
         ),
         (
-            "开始时间（美东时间）",
+            "开始时间（站点时间）",
             "2127/10/30 10:00",
             "C2 unknown_zone",
         ),

@@ -5,6 +5,8 @@ mod cells;
 mod formatting;
 mod mappings;
 mod notes;
+mod schedules;
+mod suggestions;
 
 use std::cell::Cell;
 
@@ -47,6 +49,7 @@ fn options(flags: &[&str]) -> SheetOptions {
         sheet,
         mapping,
         saved: Mapping::default(),
+        accept_suggestions: false,
         strict: false,
         update: false,
         now: "2127-06-01T04:00:00Z".parse().unwrap(),
@@ -491,4 +494,42 @@ fn the_columns_of_an_export_keep_their_positions_and_are_read_in_both_languages(
         let read: Vec<&str> = columns.iter().filter_map(|column| column.field).collect();
         assert_eq!(read, terms);
     }
+}
+
+#[test]
+fn exported_text_is_no_formula_after_any_separator() {
+    for text in [
+        "x;=1+1;y", "a\t=2\tb", "a\n@b", "x;\"=1\"", "x; -1", "x;'=1", "=1;=2",
+    ] {
+        let guarded = cell::guarded(text);
+        let mut cells = guarded.split([';', '\t', '\n']);
+        let is_formula = |cell: &str| {
+            cell.trim_start_matches(['"', ' '])
+                .starts_with(['=', '-', '@'])
+        };
+        assert!(!cells.any(is_formula), "{guarded}");
+        assert_eq!(cell::title(&guarded).unwrap(), text);
+    }
+    assert_eq!(cell::guarded("a;b=1"), "a;b=1");
+    assert_eq!(cell::title("a;'=1").unwrap(), "a;'=1");
+}
+
+#[test]
+fn the_report_on_a_wide_table_is_bounded_but_names_every_column() {
+    let mut options = options(&[]);
+    options.strict = true;
+    options.bounds.bytes = 1 << 20;
+    let headings: Vec<String> = (0..30).map(|at| format!(",attribute {at}")).collect();
+    let rows = (0..500).map(|at| format!("i{at},1{},\n", ",no".repeat(30)));
+    let rows = rows.collect::<Vec<_>>().concat();
+    let file = format!(
+        "id,qty{},last\n{rows}z,1{},yes",
+        headings.concat(),
+        ",no".repeat(30)
+    );
+    let read = sheet_with(file, &options).unwrap();
+    let samples: usize = read.rows.iter().map(|row| row.unread.len()).sum();
+    assert!(samples <= 1024 + 502, "{samples}");
+    assert!(read.rows.iter().all(|row| row.outcome == Outcome::Refused));
+    assert_eq!(unread_of(&read)[500], "C502 no, AG502 yes");
 }

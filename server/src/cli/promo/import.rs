@@ -3,7 +3,7 @@
 //! Invariant: all rows of a spreadsheet are checked and shown before any promotion is created. If a
 //! row is refused, no row is imported, unless `--skip-bad` is given. JSON lines are independent.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::PathBuf;
@@ -23,9 +23,12 @@ use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
 use serde_json::{Value, json};
 
-use super::import_report::{explain, print_left_out, print_table};
+use super::import_report::{
+    explain, print_advice, print_left_out, print_missed_terms, print_table,
+};
 use super::lines::{self, LineResult, Mode, Tally};
 use super::mapping::MappingArgs;
+use super::mapping_step;
 use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
@@ -83,17 +86,27 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     } = session;
     let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
     let (start, rest) = args.open().map_err(unreadable)?;
-    let (options, mode) = (args.options()?, args.mode(args.dry_run));
+    let mut options = args.options()?;
+    let mode = Mode {
+        dry_run: args.dry_run,
+        update: args.update,
+        current_stock: options.mapping.current_stock,
+        match_sku_and_start: false,
+    };
     out.outlive_reader();
     let tally = if start.len() > FILE_BYTES_MAX {
         let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
-        if !has_json_lines(&start) || has_filter {
+        let builds_ids = options.mapping.id_from.len() + options.saved.id_from.len() > 0;
+        if !has_json_lines(&start) || has_filter || builds_ids {
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
             return Err(args.refusal(&SheetError::TooLarge(size)));
         }
         let whole = BufReader::new(start.as_slice().chain(rest));
         lines::import(whole, mode, client, out).await?
     } else {
+        if prompt.has_person() && !out.is_json() {
+            mapping_step::run(&start, &mut options, out)?;
+        }
         match read_file(&start, &options, client).await {
             Ok(Content::Sheet(sheet)) => {
                 let zone = options.time_zone.unwrap_or_else(TimeZone::system);
@@ -150,7 +163,8 @@ async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
 /// first failed request, because the later dry run reports the failure.
 async fn existing(rows: &[Row], client: &Client) -> HashMap<String, Value> {
     let mut existing = HashMap::new();
-    for id in rows.iter().filter_map(Row::id_if_year_is_assumed) {
+    let ids: BTreeSet<&str> = rows.iter().filter_map(Row::id_if_year_is_assumed).collect();
+    for id in ids {
         let path = format!("/v1/promotions/{}", url_encode(id));
         match client.get(&path).await.and_then(|found| found.json()) {
             Ok(promotion) => _ = existing.insert(id.to_owned(), promotion),
@@ -211,17 +225,13 @@ impl ImportArgs {
             channels: Some(Vec::new()),
             mapping: self.mapping.flags(),
             saved,
+            accept_suggestions: self.mapping.accept_suggestions,
             strict: self.strict,
             update: self.update,
             now: Timestamp::now(),
             existing: HashMap::new(),
             bounds: BOUNDS,
         })
-    }
-
-    fn mode(&self, dry_run: bool) -> Mode {
-        let update = self.update;
-        Mode { dry_run, update }
     }
 
     /// Saves the mapping of a sheet if `--save-mapping` asks for it.
@@ -244,17 +254,21 @@ async fn import_sheet(
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
-    let mut tally = send(&mut sheet.rows, args.mode(true), client).await?;
+    let preview = Mode {
+        dry_run: true,
+        update: args.update,
+        current_stock: sheet.current_stock,
+        match_sku_and_start: sheet.is_identified_by_sku_and_start,
+    };
+    let mut tally = send(&mut sheet.rows, preview, client).await?;
+    print_missed_terms(&sheet.layout);
     // Print the table only if the cluster checked every row. Rows that failed with a server error
     // would wrongly appear as refused.
     if !out.is_json() && tally.failed == 0 {
         print_table(&sheet.rows, zone, out)?;
     }
-    let has_unread = print_left_out(&sheet);
-    let mut problems = sheet.rows.iter().flat_map(|row| &row.problems);
-    if !args.update && problems.any(|problem| problem.code == "promotion_exists") {
-        print_stderr("to change the promotions that exist, add --update");
-    }
+    let has_unread = print_left_out(&sheet, prompt.has_person() && !out.is_json());
+    print_advice(&sheet.rows);
     let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     let sends = !args.dry_run && !is_held_back && tally.created + tally.updated > 0;
     if sends && prompt.has_person() {
@@ -266,7 +280,13 @@ async fn import_sheet(
         args.save_mapping(sheet.mapping)?;
     }
     if sends {
-        tally = send(&mut sheet.rows, args.mode(false), client).await?;
+        // The preview has given each row its final id.
+        let mode = Mode {
+            dry_run: false,
+            match_sku_and_start: false,
+            ..preview
+        };
+        tally = send(&mut sheet.rows, mode, client).await?;
     } else if !args.dry_run && is_held_back {
         // The preview may have been redirected to a file, or have scrolled off the screen.
         if let Some(first) = sheet.rows.iter().find_map(|row| row.problems.first()) {
@@ -287,7 +307,7 @@ async fn import_sheet(
     Ok(tally)
 }
 
-/// The confirmation prompt for a sheet. An interactive import asks nothing else.
+/// The confirmation prompt for a sheet.
 fn question(tally: &Tally, rows: usize, has_unread: bool) -> String {
     let action = match (tally.created, tally.updated) {
         (created, 0) => format!("Create {created}"),
@@ -328,6 +348,9 @@ async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Fa
             if !mode.dry_run {
                 print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
             }
+        }
+        if let Some(id) = &result.promotion_id {
+            row.relate(id, result.overlaps.clone());
         }
         Ok(())
     };

@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
+use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Layout, Row, Sheet, SheetError};
 use serde_json::{Value, json};
 
@@ -16,6 +17,84 @@ use crate::cli::output::Output;
 
 /// The number of columns, sheets or rows that one line lists.
 const LISTED_MAX: usize = 20;
+
+const ACCEPT_ADVICE: &str =
+    "To read the columns as suggested, add --accept-suggestions or --column FIELD=COLUMN.";
+
+/// Warns of the columns that look like terms of the sale but are not read, on stderr.
+pub(super) fn print_missed_terms(layout: &Layout) {
+    for sentence in layout.missed_terms() {
+        print_stderr(printable(&format!("warning: {sentence}")));
+    }
+    for line in suggestion_advice(layout) {
+        print_stderr(line);
+    }
+}
+
+/// How to accept the suggestions for the columns that are not read.
+fn suggestion_advice(layout: &Layout) -> Vec<String> {
+    let mut advice = Vec::new();
+    for column in layout.columns.iter().filter(|own| own.field.is_none()) {
+        let line = match column.suggestion {
+            None => continue,
+            Some(own) if own.needs_review => {
+                let letters = &column.letters;
+                format!("If that is right, add --column {}={letters}.", own.field)
+            }
+            Some(_) => ACCEPT_ADVICE.to_owned(),
+        };
+        if !advice.contains(&line) {
+            advice.push(line);
+        }
+    }
+    advice
+}
+
+/// Names the flags that resolve the problems of the rows, on stderr.
+pub(super) fn print_advice(rows: &[Row]) {
+    let has =
+        |row: &Row, codes: &[&str]| row.problems.iter().any(|own| codes.contains(&&*own.code));
+    let any = |code| rows.iter().any(|row| has(row, &[code]));
+    let has_start = |row: &&Row| {
+        row.promotion
+            .as_ref()
+            .is_some_and(|own| own["starts_at"].is_string())
+    };
+    let dated = || rows.iter().filter(has_start);
+    let moves = |row: &Row| row.changes.iter().any(|own| own["field"] == "starts_at");
+    let exists = dated().any(|row| has(row, &["promotion_exists"]));
+    let advice = [
+        (
+            any("duplicate_id"),
+            "to sell one SKU at several times, add --id-from sku,start",
+        ),
+        (
+            exists,
+            "to move or correct the sales that exist, add --update; to add other sales of the same \
+             SKUs, add --id-from sku,start",
+        ),
+        (
+            !exists && any("promotion_exists"),
+            "to change the promotions that exist, add --update",
+        ),
+        (
+            dated().any(|row| moves(row) || has(row, &["already_started", "ended"])),
+            "--update moves the sale that exists; to add another sale, add --id-from sku,start",
+        ),
+        (
+            any("slots_needed"),
+            "for one promotion per day and slot, add --slots each, or --slots shared if the slots \
+             share the quantity",
+        ),
+        (
+            any("unclear_time"),
+            "if the order of day and month is unclear, add --date-order mdy or --date-order dmy",
+        ),
+    ];
+    for (_, line) in advice.iter().filter(|(applies, _)| *applies) {
+        print_stderr(line);
+    }
+}
 
 /// Prints the rows as a table, followed by their warnings and problems.
 pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
@@ -54,6 +133,8 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         .iana_name()
         .map_or_else(|| format!("UTC{}", offset()), str::to_owned);
     out.text(&format!("times are in {name}"))?;
+    // The time slots of one row have the same warnings.
+    let mut previous = String::new();
     for row in rows {
         let number = row.number;
         if let Some(promotion) = row.promotion.as_ref().filter(|_| !row.changes.is_empty()) {
@@ -61,12 +142,19 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             out.text(&format!("row {number}, changed: {}", printable(&changes)))?;
         }
         // Unread content is listed once for the whole sheet.
-        let is_unread = |warning| row.unread.iter().any(|unread| unread.code == warning);
+        let is_unread = |warning| {
+            warning == Warning::UnreadTerm || row.unread.iter().any(|own| own.code == warning)
+        };
         let warnings = row.warnings.iter().filter(|own| !is_unread(**own));
-        let words: Vec<String> = warnings.map(ToString::to_string).collect();
-        if !words.is_empty() {
-            let words = words.join(", and ");
-            out.text(&format!("row {number}, warning: it {words}"))?;
+        let describe = |warning: &Warning| match warning {
+            Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
+            _ => warning.to_string(),
+        };
+        let words: Vec<String> = warnings.map(describe).collect();
+        let line = format!("row {number}, warning: it {}", words.join(", and "));
+        if !words.is_empty() && line != previous {
+            out.text(&line)?;
+            previous = line;
         }
     }
     for row in rows {
@@ -110,9 +198,26 @@ pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone
 }
 
 /// Lists the parts of the file that are not imported, on stderr. Returns whether any content was
-/// left out without the user asking for it.
-pub(super) fn print_left_out(sheet: &Sheet) -> bool {
-    let columns = sheet.ignored.iter();
+/// left out without the user asking for it. Each column is named once, so none is named if the user
+/// `has_seen_columns`.
+pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
+    let letters = |cell: &str| cell.trim_end_matches(char::is_numeric).to_owned();
+    let suggested = sheet
+        .layout
+        .columns
+        .iter()
+        .filter(|own| own.suggestion.is_some());
+    let mut named: HashSet<String> = suggested.map(|own| own.letters.clone()).collect();
+    let mut warnings = Vec::new();
+    for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
+        let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());
+        let is_first = named.insert(column.map_or_else(|| unread.to_string(), letters));
+        if is_first && !(has_seen_columns && column.is_some()) {
+            warnings.push(format!("warning: {unread} is not read"));
+        }
+    }
+    let is_named = |own: &Value| has_seen_columns || named.contains(&letters(&cell(&own["cell"])));
+    let columns = sheet.ignored.iter().filter(|own| !is_named(own));
     let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));
     let numbers = |rows: &[u32]| rows.iter().map(u32::to_string).collect();
     for (label, mut items) in [
@@ -132,22 +237,22 @@ pub(super) fn print_left_out(sheet: &Sheet) -> bool {
     if sheet.rows.is_empty() && !sheet.filtered_rows.is_empty() {
         print_stderr("warning: no row matches the filter, so nothing is imported");
     }
-    // Warn only once about each unread column, and show its first value.
-    let mut seen = HashSet::new();
-    for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
-        let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());
-        let column = column.map(|cell| cell.trim_end_matches(char::is_numeric).to_owned());
-        if seen.insert(column.unwrap_or_else(|| unread.to_string())) {
-            print_stderr(printable(&format!("warning: {unread} is not read")));
-        }
+    if let Some(count) = sheet.past_slots {
+        print_stderr(format_args!(
+            "time slots that are over and left out: {count}"
+        ));
     }
-    if !seen.is_empty() {
+    for warning in &warnings {
+        print_stderr(printable(warning));
+    }
+    let has_unread = sheet.rows.iter().any(|row| !row.unread.is_empty());
+    if has_unread {
         print_stderr(
-            "If such content matters, add --column FIELD=COLUMN or --where COLUMN=VALUE. If not, \
-             --save-mapping FILE keeps it from warning again.",
+            "If content that is not read matters, add --column FIELD=COLUMN or --where \
+             COLUMN=VALUE. If not, --save-mapping FILE keeps it from warning again.",
         );
     }
-    !seen.is_empty()
+    has_unread
 }
 
 /// The message for a file that cannot be imported, with the flags that resolve the error.
@@ -166,6 +271,8 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
     let mut lines = vec![format!("cannot import {file}: {summary}")];
     if let Some(layout) = error.layout() {
         lines.extend(layout.problems().iter().map(|line| format!("  {line}")));
+        lines.extend(layout.missed_terms().iter().map(|line| format!("  {line}")));
+        lines.extend(suggestion_advice(layout));
         lines.extend(advice(layout));
     }
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();

@@ -21,10 +21,16 @@ use crate::cli::output::Output;
 
 /// What a node does with the lines.
 #[derive(Debug, Clone, Copy, Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is a parameter of the route"
+)]
 pub(super) struct Mode {
     pub(super) dry_run: bool,
     /// Whether existing promotions are updated.
     pub(super) update: bool,
+    pub(super) current_stock: bool,
+    pub(super) match_sku_and_start: bool,
 }
 
 /// Imports the lines, and prints the result of each.
@@ -51,10 +57,13 @@ pub(super) async fn send(
     let mut parts = Parts::of(lines);
     let mut tally = Tally::default();
     while let Some(part) = parts.next()? {
+        let flag = |is_set: bool| is_set.then(|| "true".to_owned());
         let parameters = [
             ("first_line", Some(part.first_line.to_string())),
-            ("dry_run", mode.dry_run.then(|| "true".to_owned())),
-            ("update", mode.update.then(|| "true".to_owned())),
+            ("dry_run", flag(mode.dry_run)),
+            ("update", flag(mode.update)),
+            ("current_stock", flag(mode.current_stock && mode.update)),
+            ("match_sku_and_start", flag(mode.match_sku_and_start)),
         ];
         let path = with_query("/v1/promotions/import", &parameters);
         let answer = client.post_lines(&path, part.text).await?;
@@ -132,7 +141,9 @@ impl<R: BufRead> Parts<R> {
 pub(super) struct LineResult {
     line: u64,
     status: u16,
-    promotion_id: Option<String>,
+    pub(super) promotion_id: Option<String>,
+    #[serde(default)]
+    pub(super) overlaps: Vec<String>,
     pub(super) outcome: Option<Outcome>,
     #[serde(default)]
     pub(super) changes: Vec<Value>,

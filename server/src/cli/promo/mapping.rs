@@ -6,8 +6,9 @@ use clap::Args;
 use qiang_api::fields::Field;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
+use qiang_sheets::cell::time::DateOrder;
 use qiang_sheets::file::decode;
-use qiang_sheets::{Assignment, Mapping};
+use qiang_sheets::{Assignment, Mapping, SlotQuantity};
 
 const COLUMN_HELP: &str =
     "Read a column as a field, such as quantity=促销库存 or quantity=C; can be repeated";
@@ -17,7 +18,8 @@ fn column_long_help() -> String {
     format!(
         "{COLUMN_HELP}\n\nCOLUMN is a heading or a column letter. The fields are {}.\n\n\
          A field can state the unit of the column: `promotion_price(cents)=D`, `quantity(万)=B`, \
-         `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded.",
+         `starts_at(UTC)=E`. Words in the heading that are not understood are then disregarded, \
+         unless they name a time zone.",
         names.join(", ")
     )
 }
@@ -40,6 +42,24 @@ pub(super) struct MappingArgs {
     /// `Status=Planned|Live` accepts either value, and `Status!=Draft` accepts all others.
     #[arg(long = "where", value_name = "COLUMN=VALUE")]
     filters: Vec<String>,
+    /// Read unknown headings as suggested, without asking; a price is never guessed from its values
+    #[arg(long)]
+    pub(super) accept_suggestions: bool,
+    /// Build each id from these fields or columns, such as sku,start, so that a SKU can sell again
+    ///
+    /// With sku,start, a row is the existing promotion that has its SKU and its start.
+    #[arg(long, value_name = "PARTS", value_delimiter = ',')]
+    id_from: Vec<String>,
+    /// Create a promotion for each day and time slot of a row; the quantity is for `each` slot, or
+    /// `shared` through a pool
+    #[arg(long, value_name = "each|shared")]
+    slots: Option<SlotQuantity>,
+    /// The quantity is the shop's current stock: with --update, a lower one only caps what remains
+    #[arg(long)]
+    current_stock: bool,
+    /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it
+    #[arg(long, value_name = "mdy|dmy")]
+    date_order: Option<DateOrder>,
     /// Read the table with a saved mapping, or with the built-in one for shopify or woocommerce
     #[arg(long, value_name = "FILE")]
     mapping: Option<PathBuf>,
@@ -55,6 +75,10 @@ impl MappingArgs {
             ignore_columns: self.ignore_columns.clone(),
             ignore_notes: self.ignore_notes.clone(),
             filters: self.filters.clone(),
+            id_from: self.id_from.clone(),
+            slots: self.slots,
+            current_stock: self.current_stock,
+            date_order: self.date_order,
             ..Mapping::default()
         }
     }

@@ -58,6 +58,7 @@ const TABLE: &[(&str, &str)] = &[
     ("PATCH /v1/promotions/{}", "merchandiser"),
     ("POST /v1/promotions/{}/stop", "merchandiser"),
     ("POST /v1/promotions/{}/resume", "merchandiser"),
+    ("POST /v1/promotions/{}/discard", "merchandiser"),
     ("POST /v1/promotions/{}/call-off", ""),
     ("DELETE /v1/promotions/{}", ""),
     ("GET /v1/timeline", "monitor merchandiser client"),

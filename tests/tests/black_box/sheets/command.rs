@@ -129,7 +129,7 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
     let asked = typed(&node, &unread, "n");
     shows(
         asked.exits(2),
-        &["\"OK\" with \"no\"", "that is not read? [y/N]"],
+        &["SAMPLE", "not read", "that is not read? [y/N]"],
     );
     assert_eq!(asked.stdout.matches("[y/N]").count(), 1);
     assert_eq!(node.promotion_by_id("A").response().status, 404);
@@ -146,6 +146,26 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
     ] {
         typed(&node, unasked, "n").ok();
     }
+}
+
+#[test]
+fn a_person_confirms_or_corrects_the_suggested_columns_first() {
+    let node = Node::start();
+    let sheet = "SKU,Qty,Price,Our price,Promo Start Date\nA,5,79,49,2127-11-11 0:00\n";
+    let import = format!("promo import '{}' --time-zone +08:00", saved(&node, sheet));
+    let declined = typed(&node, &import, "n");
+    shows(
+        declined.exits(2),
+        &["starts_at (suggested)", "enter promotion_price=D"],
+    );
+    assert_eq!(declined.stdout.matches("Promo Start Date").count(), 1);
+    let confirmed = typed(&node, &import, "'price=Z\nprice=D\ny\ny'");
+    shows(confirmed.ok(), &["no column \"Z\"", "1 created"]);
+    let sale = node.promotion_by_id("A").view();
+    assert_eq!(
+        json!([sale["starts_at"], sale["price"]["promotion_cents"]]),
+        json!([MIDNIGHT, 4900])
+    );
 }
 
 #[test]

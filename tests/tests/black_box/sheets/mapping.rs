@@ -29,7 +29,11 @@ fn the_command_names_what_it_does_not_understand_and_flags_resolve_it() {
 
     import("--column quantity=核定库存 --ignore-column 每日限购 --ignore-note A1").fails_naming(
         0,
-        &["1 created", "库存 (B2)", "total rows that are skipped: 4"],
+        &[
+            "1 created",
+            "\"库存\" with \"5000\" in B3",
+            "total rows that are skipped: 4",
+        ],
     );
     assert_eq!(node.promotion_by_id("a").view()["quantity"], 50);
 }

@@ -5,6 +5,7 @@ mod corrections;
 mod downloads;
 mod files;
 mod mapping;
+mod weekly;
 mod workbooks;
 
 use qiang_tests::{Node, Response};

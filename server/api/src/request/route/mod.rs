@@ -31,6 +31,7 @@ pub enum Route<'a> {
     PromotionStop(&'a str),
     PromotionResume(&'a str),
     PromotionCallOff(&'a str),
+    PromotionDiscard(&'a str),
     Availability,
     Changes,
     ChangesSnapshot,
@@ -105,6 +106,7 @@ impl<'a> Route<'a> {
                 (id, "/stop") => Some(Route::PromotionStop(id)),
                 (id, "/resume") => Some(Route::PromotionResume(id)),
                 (id, "/call-off") => Some(Route::PromotionCallOff(id)),
+                (id, "/discard") => Some(Route::PromotionDiscard(id)),
                 _ => None,
             };
         }
@@ -132,6 +134,7 @@ impl<'a> Route<'a> {
             Route::PromotionStop(_) => "promotion_stop",
             Route::PromotionResume(_) => "promotion_resume",
             Route::PromotionCallOff(_) => "promotion_call_off",
+            Route::PromotionDiscard(_) => "promotion_discard",
             Route::Availability => "availability",
             Route::Changes => "changes",
             Route::ChangesSnapshot => "changes_snapshot",
@@ -166,6 +169,7 @@ impl<'a> Route<'a> {
             | Route::PromotionStop(_)
             | Route::PromotionResume(_)
             | Route::PromotionCallOff(_)
+            | Route::PromotionDiscard(_)
             | Route::ConfigRollback => "POST",
             Route::Promotions => "GET, HEAD, POST",
             Route::Promotion(IMPORT) => "GET, HEAD, POST, PATCH, DELETE",

@@ -3,7 +3,9 @@
 //!
 //! Invariant: the time zone is never guessed.
 
+mod order;
 mod parse;
+mod place;
 mod shape;
 
 use jiff::Timestamp;
@@ -11,8 +13,11 @@ use jiff::tz::{Offset, TimeZone};
 use serde_json::Value;
 
 use super::{Parsed, normalized};
+pub use order::DateOrder;
+pub(crate) use order::DateOrders;
 pub(super) use parse::month_named;
-pub(crate) use shape::Written;
+pub(super) use place::Place;
+pub(crate) use shape::{Span, Written};
 
 /// Parses a time zone name such as `Asia/Shanghai`, or an offset such as `+08:00` or `UTC+8`.
 pub fn zone(text: &str) -> Result<TimeZone, String> {

@@ -9,6 +9,7 @@ use jiff::civil::Time;
 use jiff::tz::Offset;
 
 use super::offset;
+use super::order::{DateOrder, Evidence, ambiguous_date};
 use super::shape::{Day, Written};
 use crate::cell::{CellError, Parsed, is_digits, is_one_of, normalized};
 
@@ -60,11 +61,12 @@ impl Written {
         let text = text.trim_matches([',', ' ']);
         let text = with_numeric_date(text).unwrap_or(text.to_owned());
         let parts = parts(&text);
-        let (day, rest) = split_day(&parts)?;
+        let (day, evidence, rest) = split_day(&parts)?;
         let has_clock = !rest.is_empty() || hours.is_some() || day.is_none();
         let clock = has_clock.then(|| clock(rest, hours).ok_or_else(not_a_time));
         Ok(Written {
             day,
+            evidence,
             weekday: weekday.map(|number| number as i8),
             clock: clock.transpose()?,
             hours,
@@ -133,7 +135,7 @@ fn with_numeric_date(text: &str) -> Option<String> {
 }
 
 /// Takes the date from the start of the parts, if there is one.
-fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, &'a [Part<'a>])> {
+fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [Part<'a>])> {
     let starts_with = |marks: &[&str]| {
         let mut pairs = parts.iter().zip(marks);
         parts.len() >= marks.len() && pairs.all(|((_, mark), marks)| is_one_of(mark, marks))
@@ -143,25 +145,33 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, &'a [Part<'a>])>
     let short = parts.get(2).map_or("/|月", |_| "-|/|.|月");
     let has_year = starts_with(&["-|/|.|年", "-|/|.|月", "|t|,|日|号"]);
     if !has_year && !starts_with(&[short, "|,|日|号"]) {
-        return Ok((None, parts));
+        return Ok((None, Evidence::None, parts));
     }
     let (date, rest) = parts.split_at(2 + usize::from(has_year));
     let numbers: Result<Vec<i16>, _> = date.iter().map(|(digits, _)| digits.parse()).collect();
     let (year, first, second) = match numbers.map_err(|_| not_a_time())?[..] {
-        [year, month, day] if year >= 1000 => return Ok((Some((Some(year), month, day)), rest)),
+        [year, month, day] if year >= 1000 => {
+            return Ok((Some((Some(year), month, day)), Evidence::None, rest));
+        }
         [first, second, year] => (Some(year), first, second),
         [first, second] => (None, first, second),
         _ => return Err(not_a_time()),
     };
-    let has_century = year.is_none_or(|year| year >= 1000);
-    if has_century && (second > 12 || year.is_none() && date[0].1 == "月") {
-        Ok((Some((year, first, second)), rest))
-    } else if has_century && (first > 12 || first == second) {
-        Ok((Some((year, second, first)), rest))
-    } else {
-        let reason = "is an ambiguous date: write the four-digit year first, as in 2027-11-30";
-        Err(CellError::new("unclear_time", reason))
+    if year.is_some_and(|year| year < 1000) {
+        return Err(ambiguous_date());
     }
+    let separator = date[0].1.chars().next().unwrap_or_default();
+    let proves = |order| Evidence::Proves(separator, order);
+    let (month, day, evidence) = match (first, second) {
+        _ if first == second || year.is_none() && separator == '月' => {
+            (first, second, Evidence::None)
+        }
+        (..=12, 13..=31) => (first, second, proves(DateOrder::MonthFirst)),
+        (13..=31, ..=12) => (second, first, proves(DateOrder::DayFirst)),
+        (..=12, ..=12) => (first, second, Evidence::Open(separator)),
+        _ => return Err(not_a_time()),
+    };
+    Ok((Some((year, month, day)), evidence, rest))
 }
 
 /// Parses a time of day into the time since midnight, up to 24:00. If the cell names a part of the

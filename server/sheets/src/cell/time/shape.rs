@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Zoned};
+use jiff::{SignedDuration, SpanRelativeTo, Zoned};
 use qiang_engine::limits::TIME_MS_MAX;
 
+use super::order::{Evidence, ambiguous_date};
 use super::parse::{TIME_BYTES_MAX, in_part_of_day, not_a_time};
-use crate::cell::{CellError, Parsed, normalized};
+use crate::cell::{COMMAS, CellError, Parsed, normalized};
 
 /// The separators between the start and the end of a period.
 const UNTIL: [&str; 9] = ["~", "〜", "至", "到", "——", "—", "–", " to ", "-"];
@@ -20,10 +21,14 @@ const LEAP_YEARS_MAX: i16 = 8;
 /// A date as (optional year, month, day).
 pub(crate) type Day = (Option<i16>, i16, i16);
 
+/// A time, and the end of its period if it has one.
+pub(crate) type Span = (Written, Option<Written>);
+
 /// The parts of a time that a cell states.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Written {
     pub day: Option<Day>,
+    pub(super) evidence: Evidence,
     /// Monday is 0.
     pub(super) weekday: Option<i8>,
     /// The time since midnight.
@@ -39,6 +44,9 @@ impl Written {
         let text = normalized(cell);
         if text.len() > 2 * TIME_BYTES_MAX || Self::parse(&text).is_ok() {
             return None;
+        }
+        if let Some(interval) = Self::iso_interval(&text) {
+            return Some(interval);
         }
         let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
         marks.find_map(|(at, mark)| {
@@ -57,6 +65,73 @@ impl Written {
             let is_pm_once = end.contains("pm") && !start.contains('m');
             (from.offset == until.offset && !is_pm_once).then_some((from, until))
         })
+    }
+
+    /// Splits an interval of ISO 8601: a start, a slash, and an end or a duration such as `PT2H`.
+    fn iso_interval(text: &str) -> Option<(Self, Self)> {
+        let (start, end) = text.split_once('/')?;
+        start.get(..10)?.parse::<Date>().ok()?;
+        let from = Self::parse(start).ok()?;
+        if let Ok(length) = end.parse::<jiff::Span>()
+            && end.starts_with('p')
+        {
+            let length = length.to_duration(SpanRelativeTo::days_are_24_hours());
+            let clock = from.clock.unwrap_or_default().checked_add(length.ok()?);
+            return Some((
+                from,
+                Written {
+                    clock: Some(clock?),
+                    ..from
+                },
+            ));
+        }
+        let mut until = Self::parse(end).ok()?;
+        // The start's offset applies to an end that has none.
+        until.offset = until.offset.or(from.offset);
+        (from.offset.is_some() == until.offset.is_some()).then_some((from, until))
+    }
+
+    /// Parses a time or a period.
+    pub(crate) fn time_or_period(cell: &str) -> Parsed<Span> {
+        match Self::period(cell) {
+            Some((from, until)) => Ok((from, Some(until))),
+            None => Ok((Self::parse(cell)?, None)),
+        }
+    }
+
+    /// Parses a date or a range of dates, without times of day.
+    pub(crate) fn days(cell: &str) -> Option<Span> {
+        let is_day = |own: &Self| own.clock.is_none();
+        let span = Self::time_or_period(cell).ok();
+        span.filter(|(from, until)| is_day(from) && until.iter().all(is_day))
+    }
+
+    /// Parses one or more time slots without a date, such as `10:00-12:00, 20:00-22:00`.
+    pub(crate) fn slots(cell: &str) -> Option<Vec<Span>> {
+        let is_clock = |own: &Self| own.day.is_none() && own.weekday.is_none();
+        let slot = |text: &str| {
+            let span = Self::time_or_period(text).ok();
+            span.filter(|(from, until)| is_clock(from) && until.iter().all(is_clock))
+        };
+        let text = cell.replace(['|', '&', '和'], ",").replace(" and ", ",");
+        let mut slots = Vec::new();
+        for part in text.split(COMMAS).filter(|part| !part.trim().is_empty()) {
+            match slot(part) {
+                Some(one) => slots.push(one),
+                None => {
+                    for word in part.split([' ', '/']).filter(|word| !word.is_empty()) {
+                        slots.push(slot(word)?);
+                    }
+                }
+            }
+        }
+        (!slots.is_empty()).then_some(slots)
+    }
+
+    /// The same time of day on `date`.
+    pub(crate) fn on(mut self, date: Date) -> Self {
+        self.day = Some((Some(date.year()), date.month().into(), date.day().into()));
+        self
     }
 
     /// Detects an ambiguous cell such as `2027-11-11 10:00:00-12:00`. Its `-12:00` could be the end
@@ -81,9 +156,8 @@ impl Written {
         start.is_ok_and(|start| start.day.is_none())
     }
 
-    /// Adds the date from a separate `cell`.
-    pub(crate) fn on_day(mut self, cell: &str) -> Parsed<Self> {
-        let other = Self::parse(cell);
+    /// Adds the date from a separate cell, which was parsed into `other`.
+    pub(crate) fn on_day(mut self, other: Parsed<Self>) -> Parsed<Self> {
         let Some((year, month, day)) = self.day else {
             let other = Some(other?).filter(|own| own.clock.is_none());
             let other = other.ok_or_else(not_a_time)?;
@@ -107,7 +181,7 @@ impl Written {
         let (None, Some(clock), true) = (self.day, self.clock, self.offset == start.offset) else {
             return;
         };
-        self.day = Some((Some(date.year()), date.month().into(), date.day().into()));
+        *self = self.on(date);
         // A start at 24:00 is already on the next day.
         let from = start.clock.filter(|from| from.as_hours() < 24);
         if let Some(hours) = start.hours.filter(|_| Some(clock) <= from) {
@@ -122,6 +196,9 @@ impl Written {
     /// Converts the time to an instant in `zone`. The time of day defaults to 0:00. A date without
     /// a year means its next occurrence on or after `today`, and is an error if `today` is `None`.
     pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<Zoned> {
+        if matches!(self.evidence, Evidence::Open(_)) {
+            return Err(ambiguous_date());
+        }
         let date = self.date(today).ok_or_else(not_a_time)?;
         if (self.weekday).is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {
             let reason = format!("is a {:?}, not the weekday that it names", date.weekday());

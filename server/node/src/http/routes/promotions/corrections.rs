@@ -23,16 +23,24 @@ use crate::frontend::audit_json::diff;
 /// Maximum number of attempts to correct a promotion while other requests keep changing it.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Returns one result for each offer. `bodies` has each offer's JSON, which shows the fields that
-/// were given. The ids must be distinct.
+/// The lines of an import. Their ids must be distinct.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lines<'a> {
+    pub offers: &'a [Offer],
+    /// Each offer's JSON, which shows the fields that were given.
+    pub bodies: &'a [Value],
+    pub is_current_stock: bool,
+}
+
+/// Returns one result for each line.
 pub(super) async fn import(
     context: &ServerContext,
-    offers: &[Offer],
-    bodies: &[Value],
+    lines: Lines<'_>,
     dry_run: bool,
     by: Option<&str>,
 ) -> Vec<LineResult> {
     let service = &context.service;
+    let offers = lines.offers;
     let mut results: Vec<LineResult> = offers.iter().map(|_| Ok(LineOutcome::Exists)).collect();
     let mut pending: Vec<usize> = (0..offers.len()).collect();
     for _ in 0..ATTEMPTS_MAX {
@@ -41,7 +49,7 @@ pub(super) async fn import(
         let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
         for (at, found) in pending.drain(..).zip(found) {
             let correction = match found {
-                Ok(Some(known)) => compare(context, &known, &offers[at], &bodies[at]),
+                Ok(Some(known)) => compare(context, &known, lines, at),
                 Ok(None) => {
                     new.push(at);
                     continue;
@@ -80,14 +88,16 @@ pub(super) async fn import(
     results
 }
 
-/// Builds the command that updates `known` to the values in `body`, and lists the changed fields.
-/// Returns `None` if nothing differs.
+/// Builds the command that updates `known` to the values of line `at`, and lists the changed
+/// fields. Returns `None` if nothing differs.
 fn compare(
     context: &ServerContext,
     known: &Promotion,
-    offer: &Offer,
-    body: &Value,
+    lines: Lines<'_>,
+    at: usize,
 ) -> Result<Option<(Command, Vec<FieldChange>)>, Problem> {
+    let offer = &lines.offers[at];
+    let body = &lines.bodies[at];
     let now = context.service.now();
     let rejected = |code| Problem::from(offer.rejected(code));
     if known.state(now) == PromotionState::Deleted {
@@ -120,7 +130,9 @@ fn compare(
     if fields.get("draw").is_some_and(Value::is_null) {
         return Err(Problem::invalid("draw", "cannot be removed"));
     }
+    let is_cap = lines.is_current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
+        caps_remaining: Since(is_cap.then_some(())),
         quantity: fields.remove("quantity").map(|_| wanted.quantity),
         kind: fields.remove("kind").map(|_| wanted.terms.kind),
         sku_ids: fields.remove("sku_ids").map(|_| wanted.terms.sku_ids),

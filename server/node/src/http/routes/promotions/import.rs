@@ -4,7 +4,7 @@
 //! Invariant: every non-blank line gets one result, in order and with its line number. An invalid
 //! line does not affect the others.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use qiang_api::Problem;
 use qiang_api::limits::IMPORT_LINES_MAX;
@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::corrections;
+use super::{corrections, same_sku};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
 
@@ -46,39 +46,52 @@ pub(super) type LineResult = Result<LineOutcome, Problem>;
 /// `dry_run=true`, it only predicts the results.
 pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     let query = parse_query(request.query)?;
-    let mut batch = Batch::new(query.update);
+    let mut batch = Batch::new(query.rules);
     let parsed = parse_lines(request.body, &mut batch, &context.service)?;
     let needed = (batch.offers.iter()).map(|offer| offer.terms.min_protocol_version());
     context.require_protocol(needed.max().unwrap_or_default())?;
+    let overlaps = batch.relate(context, query.dry_run).await?;
     let results = batch.run(context, query.dry_run, request.by()).await;
     let mut out = Vec::with_capacity(RESULT_BYTES * parsed.len());
-    let mut results = batch.offers.iter().zip(results);
+    let mut results = batch.ids().zip(&overlaps).zip(results);
     for (at, parsed) in parsed {
         let result = parsed.and_then(|()| {
-            let (offer, result) = results.next().expect("every offer has its result");
-            let id = &offer.promotion_id;
+            let ((id, overlaps), result) = results.next().expect("every offer has its result");
             let about = |problem: Problem| problem.about(Some(id.clone()));
-            result.map(|outcome| (id, outcome)).map_err(about)
+            result
+                .map(|outcome| (id, outcome, &overlaps[..]))
+                .map_err(about)
         });
         write_result(query.first_line + at, &result, &mut out);
     }
     Ok(Reply::new(200, Media::Ndjson, out))
 }
 
+/// How an import treats the promotions that exist.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Rules {
+    /// Existing promotions are corrected.
+    pub update: bool,
+    /// Each quantity is the shop's current stock, so a lower one only caps the remaining units.
+    pub current_stock: bool,
+    /// A line is the existing promotion that has its SKUs and its start, whatever id that has.
+    pub match_sku_and_start: bool,
+}
+
 /// The promotions of the valid lines, in order.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     offers: Vec<Offer>,
-    /// Whether existing promotions are corrected. Only then are `bodies` and `ids` filled.
-    is_update: bool,
+    rules: Rules,
+    /// This and `ids` are filled only for an update.
     bodies: Vec<Value>,
     ids: HashSet<PromotionId>,
 }
 
 impl Batch {
-    pub(super) fn new(is_update: bool) -> Self {
+    pub(super) fn new(rules: Rules) -> Self {
         Batch {
-            is_update,
+            rules,
             ..Self::default()
         }
     }
@@ -90,7 +103,7 @@ impl Batch {
         declared: &dyn DeclaredChannels,
     ) -> Result<(), Problem> {
         let offer = parse_offer(line, declared)?;
-        if self.is_update {
+        if self.rules.update {
             // Reject a repeated id. Otherwise each run of the import would change the promotion to
             // one line's values and then to the other's.
             if !self.ids.insert(offer.promotion_id.clone()) {
@@ -103,6 +116,41 @@ impl Batch {
         Ok(())
     }
 
+    /// The id of each promotion.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &PromotionId> {
+        self.offers.iter().map(|offer| &offer.promotion_id)
+    }
+
+    /// Gives the promotions the ids of their existing matches, if the rules ask for that. Returns
+    /// the ids of the sales that each one overlaps. Only a dry run looks for those.
+    pub(super) async fn relate(
+        &mut self,
+        context: &ServerContext,
+        dry_run: bool,
+    ) -> Result<Vec<Vec<String>>, Problem> {
+        let must_match = self.rules.match_sku_and_start;
+        let skus = self.offers.iter().flat_map(|offer| &offer.terms.sku_ids);
+        let skus: BTreeSet<&str> = skus
+            .filter(|_| dry_run || must_match)
+            .map(|sku| &**sku)
+            .collect();
+        let known = match context.service.promotions_of_skus(&skus).await {
+            Ok(known) => known,
+            Err(refusal) if must_match => return Err(refusal.into()),
+            // The dry run then reports the same failure for each line.
+            Err(_) => Vec::new(),
+        };
+        let now = context.service.now();
+        if must_match {
+            same_sku::adopt_ids(&mut self.offers, &known, now);
+        }
+        Ok(if dry_run {
+            same_sku::overlaps(&self.offers, &known, now)
+        } else {
+            vec![Vec::new(); self.offers.len()]
+        })
+    }
+
     /// Returns one result for each promotion.
     pub(super) async fn run(
         &self,
@@ -110,8 +158,13 @@ impl Batch {
         dry_run: bool,
         by: Option<&str>,
     ) -> Vec<LineResult> {
-        if self.is_update {
-            corrections::import(context, &self.offers, &self.bodies, dry_run, by).await
+        if self.rules.update {
+            let lines = corrections::Lines {
+                offers: &self.offers,
+                bodies: &self.bodies,
+                is_current_stock: self.rules.current_stock,
+            };
+            corrections::import(context, lines, dry_run, by).await
         } else {
             create(context, &self.offers, dry_run, by).await
         }
@@ -141,7 +194,7 @@ pub(super) async fn create(
 #[derive(Debug, PartialEq, Eq)]
 struct ImportQuery {
     dry_run: bool,
-    update: bool,
+    rules: Rules,
     /// The number of the first line, for a file that is sent in parts.
     first_line: u64,
 }
@@ -149,12 +202,16 @@ struct ImportQuery {
 fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
     let mut query = Query::parse(query)?;
     let dry_run = query.take_flag("dry_run")?;
-    let update = query.take_flag("update")?;
+    let rules = Rules {
+        update: query.take_flag("update")?,
+        current_stock: query.take_flag("current_stock")?,
+        match_sku_and_start: query.take_flag("match_sku_and_start")?,
+    };
     let first_line = query.take_number("first_line", 1, u64::from(u32::MAX), 1)?;
     query.finish()?;
     Ok(ImportQuery {
         dry_run,
-        update,
+        rules,
         first_line,
     })
 }
@@ -207,15 +264,17 @@ pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Resul
     })
 }
 
+/// The promotion of a line, what happened to it, and the sales that it overlaps.
+type Accepted<'a> = (&'a PromotionId, LineOutcome, &'a [String]);
+
 /// Appends the result of one line.
-fn write_result(
-    line: u64,
-    result: &Result<(&PromotionId, LineOutcome), Problem>,
-    out: &mut Vec<u8>,
-) {
+fn write_result(line: u64, result: &Result<Accepted<'_>, Problem>, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("{{\"line\":{line},").as_bytes());
     match result {
-        Ok((id, outcome)) => {
+        Ok((id, outcome, overlaps)) => {
+            if !overlaps.is_empty() {
+                out.extend_from_slice(format!("\"overlaps\":{},", json!(overlaps)).as_bytes());
+            }
             let is_created = *outcome == LineOutcome::Created;
             let status = if is_created { 201 } else { 200 };
             let outcome = serde_json::to_string(outcome).unwrap_or_default();
@@ -233,13 +292,13 @@ mod tests {
     use super::*;
 
     fn parse_lines(body: &[u8]) -> Result<Vec<ParsedLine>, Problem> {
-        super::parse_lines(body, &mut Batch::new(false), &Vec::new())
+        super::parse_lines(body, &mut Batch::default(), &Vec::new())
     }
 
     #[test]
     fn lines_keep_their_numbers_after_blank_and_invalid_lines() {
         let body = b"{\"promotion_id\":\"A\",\"quantity\":1}\r\n\n{\"promotion_id\":\"B\"}\n  \n{\"promotion_id\":\"C\",\"quantity\":1}";
-        let mut batch = Batch::new(false);
+        let mut batch = Batch::default();
         let lines = super::parse_lines(body, &mut batch, &Vec::new()).unwrap();
         let ids: Vec<&str> = batch
             .offers
@@ -285,14 +344,14 @@ mod tests {
     #[test]
     fn a_result_is_a_line_of_json_with_its_number_and_status() {
         let id = PromotionId::new("A").unwrap();
-        let written = |result: &Result<(&PromotionId, LineOutcome), Problem>| -> Value {
+        let written = |result: &Result<Accepted<'_>, Problem>| -> Value {
             let mut out = Vec::new();
             write_result(7, result, &mut out);
             assert_eq!(out.pop(), Some(b'\n'));
             serde_json::from_slice(&out).unwrap()
         };
         let created = serde_json::json!({"line": 7, "status": 201, "promotion_id": "A", "outcome": "created"});
-        assert_eq!(written(&Ok((&id, LineOutcome::Created))), created);
+        assert_eq!(written(&Ok((&id, LineOutcome::Created, &[]))), created);
         let refused = written(&Err(Problem::invalid("quantity", "is missing")));
         let fields = ["line", "status", "code", "field"].map(|field| refused[field].to_string());
         assert_eq!(fields, ["7", "400", "\"invalid_request\"", "\"quantity\""]);
@@ -302,7 +361,7 @@ mod tests {
     fn by_default_an_import_is_not_a_dry_run_and_starts_at_line_1() {
         let query = |dry_run, first_line| ImportQuery {
             dry_run,
-            update: false,
+            rules: Rules::default(),
             first_line,
         };
         assert_eq!(parse_query(None), Ok(query(false, 1)));

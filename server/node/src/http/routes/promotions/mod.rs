@@ -1,10 +1,11 @@
-//! `/v1/promotions`: create, list, read, change, stop, resume, call off, delete.
+//! `/v1/promotions`: create, list, read, change, stop, resume, call off, delete, discard.
 //!
 //! Invariant: a promotion's state is computed at the time of the response.
 
 mod corrections;
 pub(crate) mod import;
 mod merge_patch;
+mod same_sku;
 pub(crate) mod sheets;
 
 use hyper::header::CONTENT_TYPE;
@@ -211,6 +212,21 @@ pub(crate) async fn delete(
         Command::DeletePromotion { promotion_id }.audited(request.by()),
     )
     .await
+}
+
+/// Discards a promotion that never had an order, which frees its id.
+pub(crate) async fn discard(
+    context: &ServerContext,
+    id: &str,
+    request: ApiRequest<'_>,
+) -> ApiResult {
+    let promotion_id = parse_target(id, request.query)?;
+    check_no_body(request.body)?;
+    let command = Command::DiscardPromotion {
+        promotion_id: promotion_id.clone(),
+    };
+    context.check_protocol(&command)?;
+    run(context, &promotion_id, command.audited(request.by())).await
 }
 
 /// Lists promotions in the order of their ids.

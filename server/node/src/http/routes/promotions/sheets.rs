@@ -4,6 +4,7 @@
 //! thread that serves no connections.
 
 use std::collections::HashMap;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use super::import::{Batch, LineOutcome, numbered_lines, parse_offer};
+use super::import::{Batch, LineOutcome, Rules, numbered_lines, parse_offer};
 use crate::frontend::ServerContext;
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
@@ -56,11 +57,13 @@ pub(crate) async fn preview(
     let (mut sheet, mut batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     options.existing = existing(context, &sheet).await?;
     if !options.existing.is_empty() {
+        drop((sheet, batch));
         (sheet, batch) = read_on_thread(body, options, permit.clone()).await?;
     }
+    let overlaps = batch.relate(context, true).await?;
     let results = batch.run(context, true, None).await;
     let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
-    for (row, result) in offered.zip(results) {
+    for ((row, result), (id, overlaps)) in offered.zip(results).zip(batch.ids().zip(overlaps)) {
         match result {
             Ok(LineOutcome::Exists) => row.outcome = Outcome::Exists,
             Ok(LineOutcome::Changed(changes)) => {
@@ -73,7 +76,9 @@ pub(crate) async fn preview(
             Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
+        row.relate(id.as_str(), overlaps);
     }
+    drop(batch);
     Ok(Reply::json(200, &sheet))
 }
 
@@ -119,6 +124,7 @@ fn parse_query(
     let currency = query.take("currency");
     let currency = currency.map(|text| money::currency(&text)).transpose();
     let currency = currency.map_err(|error| Problem::invalid("currency", &error.to_string()))?;
+    let id_from = query.take("id_from").unwrap_or_default();
     let options = SheetOptions {
         time_zone: take_zone(&mut query)?,
         saved: take_built_in(&mut query, currency.is_some())?,
@@ -129,8 +135,13 @@ fn parse_query(
             ignore_columns: query.take_all("ignore_column"),
             ignore_notes: query.take_all("ignore_note"),
             filters: query.take_all("where"),
+            id_from: id_from.split_terminator(',').map(str::to_owned).collect(),
+            slots: take_parsed(&mut query, "slots")?,
+            current_stock: query.take_flag("current_stock")?,
+            date_order: take_parsed(&mut query, "date_order")?,
             ..Mapping::default()
         },
+        accept_suggestions: query.take_flag("accept_suggestions")?,
         strict: query.take_flag("strict")?,
         update: query.take_flag("update")?,
         now,
@@ -140,6 +151,14 @@ fn parse_query(
     };
     query.finish()?;
     Ok(options)
+}
+
+fn take_parsed<T: FromStr<Err = String>>(
+    query: &mut Query<'_>,
+    name: &'static str,
+) -> Result<Option<T>, Problem> {
+    let parsed = query.take(name).map(|text| text.parse()).transpose();
+    parsed.map_err(|reason: String| Problem::invalid(name, &reason))
 }
 
 /// Takes the `mapping` parameter, which names a built-in mapping.
@@ -175,11 +194,16 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
                 rows: numbered_lines(&lines)
                     .map(|line| row_of_line(line, &declared))
                     .collect(),
+                current_stock: options.mapping.current_stock,
                 ..Sheet::default()
             }
         }
     };
-    let mut batch = Batch::new(options.update);
+    let mut batch = Batch::new(Rules {
+        update: options.update,
+        current_stock: sheet.current_stock,
+        match_sku_and_start: sheet.is_identified_by_sku_and_start,
+    });
     for row in sheet.rows.iter_mut().filter(|row| row.problems.is_empty()) {
         let line = json!(row.promotion).to_string();
         if let Err(problem) = batch.push(line.as_bytes(), &declared) {

@@ -66,6 +66,7 @@ public final class Codes {
     public static final String KEY_LIMIT = "key_limit";
     public static final String ORDER_WAITING = "order_waiting";
     public static final String POOLS_FIXED = "pools_fixed";
+    public static final String PROMOTION_IN_USE = "promotion_in_use";
 
     private Codes() {}
 }

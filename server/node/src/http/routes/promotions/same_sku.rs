@@ -1,0 +1,159 @@
+//! Relates the lines of an import to the other promotions of their SKUs.
+//!
+//! Invariant: the work grows with the import and with the promotions of its SKUs, and no line is
+//! compared with more than [`COMPARED_MAX`] others for each SKU.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use qiang_api::request::offer::Offer;
+use qiang_engine::promotion::{Promotion, PromotionState, Terms};
+use qiang_engine::{PromotionId, UnixMs};
+
+/// The most overlapping promotions that one line lists.
+const LISTED_MAX: usize = 3;
+
+/// The most sales of a SKU that are tracked as running at the same time.
+const COMPARED_MAX: usize = 32;
+
+/// Gives each offer the id of the existing promotion that has its SKUs and its start. An offer
+/// keeps its id if that exists, or if several promotions match.
+pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) {
+    let identity = |terms: &Terms| {
+        let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
+        (skus, terms.starts_at)
+    };
+    let own_ids: HashSet<PromotionId> = offers.iter().map(|own| own.promotion_id.clone()).collect();
+    let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
+    let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
+    for promotion in known {
+        if promotion.state(now) != PromotionState::Deleted && !own_ids.contains(&promotion.id) {
+            let ids = matches.entry(identity(&promotion.terms)).or_default();
+            ids.push(&promotion.id);
+        }
+    }
+    for offer in offers {
+        if !known_ids.contains(&offer.promotion_id)
+            && let Some([id]) = matches.remove(&identity(&offer.terms)).as_deref()
+        {
+            offer.promotion_id = (*id).clone();
+        }
+    }
+}
+
+/// The time in which a promotion sells.
+#[derive(Debug, Clone, Copy)]
+struct Sale<'a> {
+    id: &'a PromotionId,
+    pools: &'a [PromotionId],
+    start: UnixMs,
+    end: UnixMs,
+    /// The position of its offer, unless it only exists.
+    line: Option<usize>,
+}
+
+impl Sale<'_> {
+    fn competes_with(&self, other: &Sale<'_>) -> bool {
+        let shares_stock = |pool| pool == other.id || other.pools.contains(pool);
+        let mut own = self.pools.iter().chain([self.id]);
+        !own.any(shares_stock)
+    }
+}
+
+/// For each offer, some of the promotions that sell one of its SKUs at the same time from separate
+/// stock. An offer for an existing promotion keeps the terms that it does not have.
+pub(super) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
+    let is_open = |own: &&Promotion| own.closed.is_none();
+    let mut open: HashMap<_, _> = known
+        .iter()
+        .filter(is_open)
+        .map(|own| (&own.id, own))
+        .collect();
+    let mut all = Vec::new();
+    for (line, offer) in offers.iter().enumerate() {
+        let old = open.remove(&offer.promotion_id).map(|own| &*own.terms);
+        all.push((&offer.promotion_id, &*offer.terms, old, Some(line)));
+    }
+    all.extend(open.values().map(|own| (&own.id, &*own.terms, None, None)));
+    let mut by_sku: HashMap<&str, Vec<Sale<'_>>> = HashMap::new();
+    for (id, terms, old, line) in all {
+        let old = old.unwrap_or(terms);
+        let sale = Sale {
+            id,
+            pools: if terms.pools.is_empty() {
+                &old.pools
+            } else {
+                &terms.pools
+            },
+            start: terms.starts_at.or(old.starts_at).unwrap_or(now).max(now),
+            end: terms.ends_at.or(old.ends_at).unwrap_or(UnixMs(u64::MAX)),
+            line,
+        };
+        for sku in terms.sku_ids.iter().filter(|_| sale.start < sale.end) {
+            by_sku.entry(sku).or_default().push(sale);
+        }
+    }
+    let mut found = vec![BTreeSet::new(); offers.len()];
+    for sales in by_sku.into_values() {
+        for_each_overlap(sales, |sale, other| {
+            if let Some(line) = sale.line {
+                found[line].insert(other.id);
+                if found[line].len() > LISTED_MAX {
+                    found[line].pop_last();
+                }
+            }
+        });
+    }
+    let names = |ids: BTreeSet<&PromotionId>| ids.iter().map(ToString::to_string).collect();
+    found.into_iter().map(names).collect()
+}
+
+/// Visits the competing pairs among the sales of one SKU, each in both orders.
+fn for_each_overlap<'a>(mut sales: Vec<Sale<'a>>, mut visit: impl FnMut(&Sale<'a>, &Sale<'a>)) {
+    sales.sort_by_key(|sale| (sale.start, sale.id));
+    let mut running: Vec<Sale<'a>> = Vec::new();
+    for sale in sales {
+        running.retain(|other| other.end > sale.start);
+        for other in running.iter().filter(|other| sale.competes_with(other)) {
+            visit(&sale, other);
+            visit(other, &sale);
+        }
+        if running.len() < COMPARED_MAX {
+            running.push(sale);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(id: &str, sku: &str, hours: std::ops::Range<u64>, pool: Option<&str>) -> Offer {
+        Offer {
+            promotion_id: id.parse().unwrap(),
+            quantity: 1,
+            terms: Box::new(Terms {
+                sku_ids: vec![sku.to_owned()],
+                starts_at: Some(UnixMs(hours.start)),
+                ends_at: Some(UnixMs(hours.end)),
+                pools: pool.iter().map(|id| id.parse().unwrap()).collect(),
+                ..Terms::default()
+            }),
+        }
+    }
+
+    #[test]
+    fn sales_of_one_sku_overlap_unless_they_follow_each_other_or_share_stock() {
+        let offers = [
+            offer("a", "milk", 10..12, None),
+            offer("b", "milk", 12..14, None),
+            offer("c", "milk", 11..13, None),
+            offer("over", "milk", 0..5, None),
+            offer("pool", "tea", 0..24, None),
+            offer("d", "tea", 10..12, Some("pool")),
+            offer("e", "tea", 10..12, Some("pool")),
+        ];
+        let found = overlaps(&offers, &[], UnixMs(5));
+        let found: Vec<String> = found.iter().map(|ids| ids.join(" ")).collect();
+        assert_eq!(found, ["c", "c", "a b", "", "", "", ""]);
+    }
+}

@@ -1,0 +1,300 @@
+//! Suggests fields for the columns that are not read, from [`SHOP_HEADINGS`] and from the values.
+//!
+//! Invariant: a suggestion changes nothing until the user accepts it. A price that is suggested
+//! only by its values always needs a review, because the column may hold the shop's cost.
+
+use std::collections::HashSet;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use qiang_api::fields::Field;
+
+use super::meaning::{BRACKETS, GENERIC, Meaning, PRODUCT_FACTS};
+use super::shop_headings::{CURRENT_STOCK, SHOP_HEADINGS, ShopHeadings};
+use super::{Heading, Table};
+use crate::cell::time::{DateOrder, DateOrders};
+use crate::cell::{Written, mentions, money, normalized, number};
+
+/// The number of rows whose values are examined.
+const SAMPLE_ROWS: usize = 200;
+
+/// Headings that identify a product and not one of its variants.
+const PRODUCT_IDS: &str = "productid|商品id|商品编号";
+
+/// Words in the headings of dates that are not those of a sale.
+const OTHER_DATES: &str = "expiry|expiration|expire|best before|delivery|ship|shipping|arrival|eta|\
+    created|updated|modified|event|restock|availability|保质|有效期|到期|过期|发货|到货|送达|创建|更新|修改|\
+    生产|演出|出发|入住|结算";
+
+const END_WORDS: &str = "end|ending|until|till|close|deadline|bis|fin|结束|截止|下架|下线|停";
+
+const PRICE_WORDS: &str = "price|preis|prix|precio|价|価格";
+
+/// Words in the headings of amounts that no buyer pays for the goods.
+const OTHER_AMOUNTS: &str = "cost|wholesale|supply|purchase|commission|shipping|tax|fee|margin|\
+    weight|length|width|height|成本|进价|进货|采购|供货|结算|批发|佣金|运费|税|毛利|重量";
+
+/// A field for a column.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Suggestion {
+    pub at: u32,
+    pub field: Field,
+    /// Only a person may accept it.
+    pub needs_review: bool,
+}
+
+impl Table<'_> {
+    /// Makes the suggestions that need no review the meanings of their headings.
+    pub(super) fn accept_suggestions(&mut self) {
+        for heading in &mut self.headings {
+            let mut accepted = self.suggestions.iter().filter(|own| !own.needs_review);
+            if let Some(Suggestion { field, .. }) = accepted.find(|own| own.at == heading.at) {
+                heading.meaning = Some(Meaning::suggested(*field, &heading.text));
+                let mut stock = CURRENT_STOCK.split('|');
+                self.is_current_stock |= stock.any(|name| key(name) == key(&heading.text));
+            }
+        }
+    }
+}
+
+/// The suggestions for a table whose known headings have been assigned.
+pub(super) fn suggestions(table: &Table<'_>) -> Vec<Suggestion> {
+    let unread = table.headings.iter().filter(|own| table.is_unread(own.at));
+    let filled =
+        unread.filter(|own| own.meaning.is_none() && table.values(own.at).next().is_some());
+    let mut search = Search {
+        table,
+        free: filled
+            .map(|heading| (heading, key(&heading.text)))
+            .collect(),
+        found: Vec::new(),
+    };
+    for headings in &SHOP_HEADINGS {
+        search.by_heading(headings);
+    }
+    search.by_dates();
+    search.by_prices();
+    search.found
+}
+
+/// The part of a heading that is looked up.
+pub(super) fn key(heading: &str) -> String {
+    let text = normalized(heading);
+    let name = text.split(BRACKETS).next().unwrap_or_default();
+    name.chars().filter(|c| c.is_alphanumeric()).collect()
+}
+
+struct Search<'a> {
+    table: &'a Table<'a>,
+    /// The columns without a field or a suggestion, each with the key of its heading.
+    free: Vec<(&'a Heading, String)>,
+    found: Vec<Suggestion>,
+}
+
+impl<'a> Search<'a> {
+    fn by_heading(&mut self, headings: &ShopHeadings) {
+        for (names, is_specific) in [(headings.specific, true), (headings.general, false)] {
+            for name in names.split_terminator('|').map(key) {
+                let Some((heading, _)) = self.free.iter().find(|(_, own)| *own == name) else {
+                    continue;
+                };
+                let at = heading.at;
+                let Some(field) = self.fitting_field(headings.field, at) else {
+                    continue;
+                };
+                if self.column(field).is_none() || is_specific && self.is_general(field) {
+                    self.suggest(at, field, false);
+                }
+            }
+        }
+    }
+
+    /// The field that a column can have, given its values and the other columns. A column of dates
+    /// without times is the date of the start or the end.
+    fn fitting_field(&self, field: Field, at: u32) -> Option<Field> {
+        let is_amount = |cell: &str| amount(cell).is_some();
+        let fits = match field {
+            Field::Start | Field::End if self.mostly(at, is_slots) => true,
+            Field::Start | Field::End => {
+                // A general column such as 上架时间 gives way only to a column of its own kind.
+                let is_day = self.mostly(at, |cell| Written::days(cell).is_some());
+                let own = if is_day { field.day() } else { field };
+                let other = self
+                    .date_column(field)
+                    .filter(|at| Some(*at) != self.column(own));
+                return other.is_none().then_some(own);
+            }
+            Field::Id => {
+                let mut seen = HashSet::new();
+                self.column(Field::Skus).is_none() && self.sample(at).all(|id| seen.insert(id))
+            }
+            Field::Quantity => self.sample(at).any(number::is_numeric),
+            Field::OriginalPrice => {
+                self.column(Field::Price).is_some() && self.sample(at).any(is_amount)
+            }
+            _ => true,
+        };
+        fits.then_some(field)
+    }
+
+    /// Future dates suggest the start, and later ones the end.
+    fn by_dates(&mut self) {
+        let headings = self.free.iter().map(|(heading, _)| *heading);
+        let headings = headings.filter(|own| !mentions(&normalized(&own.text), OTHER_DATES));
+        let mut dates: Vec<(Timestamp, &Heading)> = headings
+            .filter_map(|heading| Some((self.latest_time(heading.at)?, heading)))
+            .collect();
+        dates.sort_by_key(|(time, _)| *time);
+        let now = self.table.options.now;
+        if dates.last().is_none_or(|(time, _)| *time <= now) {
+            return;
+        }
+        // A third column of dates leaves open which two belong to the sale.
+        let roles = [Field::Start, Field::End].into_iter();
+        let open = roles
+            .filter(|role| self.date_column(*role).is_none())
+            .count();
+        dates.retain(|(time, _)| *time > now);
+        let needs_review = dates.len() > open;
+        for (time, heading) in dates {
+            let [start, end] = [Field::Start, Field::End].map(|role| self.date_column(role));
+            let [start_time, end_time] = [start, end].map(|at| self.latest_time(at?));
+            let is_end = mentions(&normalized(&heading.text), END_WORDS);
+            let has_period = start.is_some_and(|at| self.mostly(at, is_period));
+            let role = match (start, end) {
+                (None, _) if !is_end && end_time.is_none_or(|end| time < end) => Field::Start,
+                (_, None) if !has_period && start_time < Some(time) => Field::End,
+                _ => continue,
+            };
+            let field = self.fitting_field(role, heading.at);
+            if let Some(field) = field.filter(|field| self.column(*field).is_none()) {
+                self.suggest(heading.at, field, needs_review);
+            }
+        }
+    }
+
+    /// The lower of two prices is the sale price, and the higher one is the original price.
+    fn by_prices(&mut self) {
+        let prices = self
+            .free
+            .iter()
+            .filter(|(heading, _)| self.is_price(heading));
+        let prices: Vec<u32> = prices.map(|(heading, _)| heading.at).collect();
+        for &at in &prices {
+            let original = self.column(Field::OriginalPrice);
+            let is_sale_price = match self.column(Field::Price) {
+                None => !(prices.iter().chain(&original)).any(|other| self.is_lower(*other, at)),
+                Some(price) => self.is_general(Field::Price) && self.is_lower(at, price),
+            };
+            if is_sale_price {
+                self.suggest(at, Field::Price, true);
+                break;
+            }
+        }
+        let price = self.column(Field::Price);
+        let is_higher = |at: &u32| price.is_some_and(|price| self.is_lower(price, *at));
+        let higher = prices.into_iter().find(is_higher);
+        if let Some(at) = higher.filter(|_| self.column(Field::OriginalPrice).is_none()) {
+            self.suggest(at, Field::OriginalPrice, true);
+        }
+    }
+
+    fn is_price(&self, heading: &Heading) -> bool {
+        let name = normalized(&heading.text);
+        let has_form = |cell: &str| {
+            let decimals = cell.trim().rsplit_once(['.', ',']);
+            money::codes_in(cell).is_some() || decimals.is_some_and(|(_, own)| own.len() == 2)
+        };
+        !mentions(&name, OTHER_AMOUNTS)
+            && self.mostly(heading.at, |cell| amount(cell).is_some())
+            && (mentions(&name, PRICE_WORDS) || self.mostly(heading.at, has_form))
+    }
+
+    /// Whether column `at` has a lower amount than `other` in some row, and a higher one in none.
+    fn is_lower(&self, at: u32, other: u32) -> bool {
+        let amount_in = |row: &u32, at| amount(self.table.grid.at(*row, at));
+        let rows = self.table.rows.iter().take(SAMPLE_ROWS);
+        let pairs = rows.filter_map(|row| amount_in(row, at).zip(amount_in(row, other)));
+        let mut different = pairs.filter(|(own, other)| own != other).peekable();
+        different.peek().is_some() && different.all(|(own, other)| own < other)
+    }
+
+    /// The latest time in a column of dates. The zone does not matter for a comparison of columns.
+    fn latest_time(&self, at: u32) -> Option<Timestamp> {
+        // Eight digits alone are more likely a code than a date.
+        let parse = |cell: &str| match Written::time_or_period(cell) {
+            Ok((from, _)) if from.day.is_some() && !number::is_numeric(cell) => Some(from),
+            _ => None,
+        };
+        if !self.mostly(at, |cell| parse(cell).is_some()) {
+            return None;
+        }
+        let options = self.table.options;
+        // An ambiguous date may be a future start in either order. The import itself refuses it.
+        let known = DateOrders::of(options.date_order(), self.sample(at)).known();
+        let orders = [DateOrder::MonthFirst, DateOrder::DayFirst]
+            .map(|order| DateOrders::of(known.or(Some(order)), std::iter::empty()));
+        let zone = options.time_zone.clone().unwrap_or(TimeZone::UTC);
+        let today = zone.to_datetime(options.now).date();
+        let readings = |time| orders.iter().filter_map(move |own| own.resolve(time).ok());
+        let times = self.sample(at).filter_map(parse).flat_map(readings);
+        let times = times.filter_map(|time| time.instant(&zone, Some(today)).ok());
+        times.map(|time| time.timestamp()).max()
+    }
+
+    fn suggest(&mut self, at: u32, field: Field, needs_review: bool) {
+        self.free.retain(|(heading, _)| heading.at != at);
+        self.found.push(Suggestion {
+            at,
+            field,
+            needs_review,
+        });
+    }
+
+    /// The column that is suggested for a field, or else the one that is read.
+    fn column(&self, field: Field) -> Option<u32> {
+        let suggested = self.found.iter().find(|own| own.field == field);
+        let read = || Some(self.table.column(field)?.at);
+        suggested.map(|own| own.at).or_else(read)
+    }
+
+    /// The column that has the date of the start or the end.
+    fn date_column(&self, role: Field) -> Option<u32> {
+        let with_date = self.column(role).filter(|at| !self.mostly(*at, is_slots));
+        self.column(role.day()).or(with_date)
+    }
+
+    /// Whether a field is read only because of a heading that may also mean something else.
+    fn is_general(&self, field: Field) -> bool {
+        let read = self.table.column(field).map(|column| &column.meaning);
+        let is_general = |own: &Meaning| {
+            let mut lists = [GENERIC, PRODUCT_FACTS, PRODUCT_IDS].into_iter();
+            own.assigned.is_none() && lists.any(|names| own.is_among(names))
+        };
+        self.found.iter().all(|own| own.field != field) && read.is_some_and(is_general)
+    }
+
+    fn sample(&self, at: u32) -> impl Iterator<Item = &'a str> {
+        self.table.values(at).take(SAMPLE_ROWS)
+    }
+
+    /// Whether more than half of a column's values pass a test. The others may be notes or totals.
+    fn mostly(&self, at: u32, test: impl Fn(&str) -> bool) -> bool {
+        2 * self.sample(at).filter(|cell| test(cell)).count() > self.sample(at).count()
+    }
+}
+
+fn is_slots(cell: &str) -> bool {
+    Written::slots(cell).is_some()
+}
+
+fn is_period(cell: &str) -> bool {
+    Written::period(cell).is_some()
+}
+
+/// An amount in minor units of whichever currency it names.
+fn amount(cell: &str) -> Option<u64> {
+    let mut codes = money::codes_in(cell).unwrap_or_default().split('|');
+    let currency = codes.find(|code| !code.is_empty());
+    money::cents(cell, currency.unwrap_or(money::CURRENCY_DEFAULT)).ok()
+}

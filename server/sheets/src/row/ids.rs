@@ -1,0 +1,119 @@
+//! Builds a promotion's id from parts of its row, such as `MILK-20271111-2000`, and refuses an id
+//! that an earlier row has.
+//!
+//! Invariant: importing the same row again gives the same id.
+
+use std::collections::HashMap;
+
+use jiff::{SignedDuration, Zoned};
+use qiang_api::fields::Field;
+
+use super::RowReader;
+use crate::Row;
+use crate::cell::time::time_of;
+use crate::cell::{self, CellError, trimmed};
+use crate::headings::{IdPart, Table};
+
+/// A date without a year may be this far in the past, if its row was imported before. Anything
+/// older is last year's sale.
+const LOOK_BACK: SignedDuration = SignedDuration::from_hours(183 * 24);
+
+impl RowReader<'_> {
+    /// Replaces the id with one that is built from its parts, if the table has any.
+    pub(super) fn build_id(&mut self, start: Option<&Zoned>) {
+        if let Some(id) = self.id_at(start, "") {
+            self.promotion["promotion_id"] = id.clone().into();
+            self.row.promotion_id = Some(id);
+        }
+    }
+
+    /// The id of the row's sale that starts at `start`, followed by `suffix`. `None` if ids are not
+    /// built, or if the row has a problem.
+    pub(super) fn id_at(&mut self, start: Option<&Zoned>, suffix: &str) -> Option<String> {
+        let table = self.table;
+        if table.id_parts.is_empty() || !self.row.problems.is_empty() {
+            return None;
+        }
+        let missing = || CellError::new("missing", "lacks a part of its id");
+        let mut parts = Vec::new();
+        for part in &table.id_parts {
+            parts.push(match (*part, start) {
+                (IdPart::Start, Some(start)) => start_in_id(start),
+                (IdPart::Start, None) => {
+                    let error =
+                        CellError::new("missing", "lacks the start, which is part of its id");
+                    self.refuse(Field::Start, &error);
+                    return None;
+                }
+                (IdPart::Column(at), _) => {
+                    let text = table.text(self.row.number, at);
+                    let given = Some(text).filter(|text| !trimmed(text).is_empty());
+                    let parsed = given.ok_or_else(missing).and_then(cell::id);
+                    let refuse = |error| self.row.refuse_cell(table.heading(at), text, &error);
+                    parsed.map_err(refuse).ok()?
+                }
+            });
+        }
+        let id = cell::checked_id(&(parts.join("-") + suffix));
+        id.map_err(|error| self.refuse(Field::Id, &error)).ok()
+    }
+
+    /// Makes a date without a year mean what it meant when the row was first imported. For an
+    /// existing promotion, dates count from its creation. An update counts from the promotion's
+    /// current start instead, or from now if that start is in the future.
+    pub(super) fn recall_year(&mut self) {
+        let options = self.table.options;
+        self.row.earlier_id = if self.table.id_parts.is_empty() {
+            self.row.promotion_id.clone()
+        } else {
+            self.recent_id()
+        };
+        let known = (self.row.earlier_id.as_ref()).and_then(|id| options.existing.get(id));
+        let time = |name| time_of(&known?[name]);
+        let start = time("starts_at").filter(|_| options.update);
+        let from = start.or(time("created_at")).unwrap_or(options.now);
+        self.today = from.min(options.now);
+    }
+
+    /// The id of the row's first sale, if a date without a year may lie in the recent past.
+    fn recent_id(&self) -> Option<String> {
+        let mut reader = RowReader::new(self.table, self.row.number);
+        reader.today = self.today.checked_sub(LOOK_BACK).ok()?;
+        let schedule = reader.times().ok()?;
+        reader.id_at(schedule.first_start(), "")
+    }
+}
+
+/// The local time of the start: `20271111-2000`. Seconds are added only if there are any.
+fn start_in_id(start: &Zoned) -> String {
+    let format = match start.second() {
+        0 => "%Y%m%d-%H%M",
+        _ => "%Y%m%d-%H%M%S",
+    };
+    start.strftime(format).to_string()
+}
+
+/// The number of the first row that has each id.
+#[derive(Debug, Default)]
+pub(super) struct UsedIds(HashMap<String, u32>);
+
+impl UsedIds {
+    /// Refuses the row if an earlier row has its id.
+    pub(super) fn claim(&mut self, row: &mut Row, table: &Table<'_>) {
+        // A refused row has only the first part of an id that is built.
+        let is_whole = table.id_parts.is_empty() || row.problems.is_empty();
+        let id = row.promotion_id.as_ref().filter(|_| is_whole);
+        let (Some(id), Some(column)) = (id, table.column(Field::Id)) else {
+            return;
+        };
+        let Some(first) = self.0.get(id) else {
+            self.0.insert(id.clone(), row.number);
+            return;
+        };
+        let error = CellError::new("duplicate_id", format!("is also in row {first}"));
+        let text = table.text(row.number, column.at);
+        row.refuse_cell(table.heading(column.at), text, &error);
+        row.problems.rotate_right(1);
+        row.promotion = None;
+    }
+}

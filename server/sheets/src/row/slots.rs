@@ -1,0 +1,211 @@
+//! Turns a row with a range of dates and daily time slots into one promotion for each day and slot.
+//!
+//! Invariant: a row is repeated only if the user asks for it. Otherwise a row that has no other
+//! meaning is refused.
+
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Span as Days, Zoned};
+use qiang_api::fields::Field;
+use serde_json::{Value, json};
+
+use super::RowReader;
+use super::times::api_time;
+use crate::cell::time::{Span, Written};
+use crate::cell::{CellError, Parsed};
+use crate::{Result, Row, SlotQuantity};
+
+/// The most days that one row covers. A longer range is probably a mistyped year.
+const DAYS_MAX: usize = 366;
+
+/// The most slots of one day: one for each quarter of an hour.
+const SLOTS_MAX: usize = 96;
+
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+
+/// One time slot on one day.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub start: Zoned,
+    pub end: Zoned,
+}
+
+impl RowReader<'_> {
+    /// The slots of each day, if the start is one or more times of day and the date has its own
+    /// column.
+    pub(super) fn daily_slots(&self) -> Option<Vec<Span>> {
+        self.given(Field::StartDay)?;
+        Written::slots(self.given(Field::Start)?.0)
+    }
+
+    /// Whether the row's times can only mean several sales.
+    pub(super) fn needs_slots(&self, daily: &[Span]) -> bool {
+        let days = |field| Written::days(self.given(field)?.0);
+        let has_range = days(Field::StartDay).is_some_and(|(_, last)| last.is_some());
+        let has_period = daily[0].1.is_some() && self.given(Field::End).is_none();
+        let has_last_day = days(Field::EndDay).is_some() && !self.has_equal_dates();
+        daily.len() > 1 || has_range || has_period && has_last_day
+    }
+
+    /// Lists the slots of all days, sorted by their start. The list is empty if the row is refused.
+    pub(super) fn slots(&mut self, daily: Vec<Span>) -> Result<Vec<Slot>> {
+        let zone = self.zone_of(Field::Start, None)?;
+        let daily = self.with_ends(daily);
+        let slots = zone.zip(daily).and_then(|(zone, daily)| {
+            let mut slots = Vec::new();
+            for date in self.dates(&zone)? {
+                for (start, end) in &daily {
+                    let slot = slot_on(date, start, *end, &zone);
+                    slots.push(
+                        slot.map_err(|error| self.refuse(Field::Start, &error))
+                            .ok()?,
+                    );
+                }
+            }
+            Some(slots)
+        });
+        Ok(slots.unwrap_or_default())
+    }
+
+    /// Sorts the slots, and gives each its end. That comes from the slot itself or from the column
+    /// of end times. A slot without an end lasts until the next one starts, or until midnight.
+    fn with_ends(&mut self, mut daily: Vec<Span>) -> Option<Vec<(Written, Written)>> {
+        if daily.len() > SLOTS_MAX {
+            let error = CellError::new("too_long", format!("has more than {SLOTS_MAX} slots"));
+            self.refuse(Field::Start, &error);
+            return None;
+        }
+        if self.given(Field::End).is_some() {
+            let ends = self.read(Field::End, |cell, _| {
+                let is_single = |(_, until): &Span| until.is_none();
+                let fits = |ends: &Vec<Span>| {
+                    ends.len() == daily.len() && ends.iter().chain(&daily).all(is_single)
+                };
+                let reason = "does not have one time of day for the end of each slot";
+                let ends = Written::slots(cell).filter(fits);
+                ends.ok_or_else(|| CellError::new("not_a_time", reason))
+            })?;
+            for (slot, (end, _)) in daily.iter_mut().zip(ends) {
+                slot.1 = Some(end);
+            }
+        }
+        daily.sort_by_key(|(start, _)| start.clock);
+        let with_end = |(at, (start, end)): (usize, &Span)| {
+            let mut next = *start;
+            next.clock = daily.get(at + 1).map_or(Some(DAY), |(next, _)| next.clock);
+            (*start, end.unwrap_or(next))
+        };
+        Some(daily.iter().enumerate().map(with_end).collect())
+    }
+
+    /// Every date from the first to the last.
+    fn dates(&mut self, zone: &TimeZone) -> Option<Vec<Date>> {
+        let orders = &self.table.date_orders;
+        let parse = |cell: &str, _: &_| -> Parsed<Span> {
+            let reason = "is not a date such as 2027-11-11, or a range of dates";
+            let days = Written::days(cell).ok_or_else(|| CellError::new("not_a_time", reason))?;
+            let last = days.1.map(|last| orders.resolve(last)).transpose()?;
+            Ok((orders.resolve(days.0)?, last))
+        };
+        let (first, last) = self.read(Field::StartDay, parse)?;
+        let (field, last) = match self.given(Field::EndDay) {
+            Some(_) => (Field::EndDay, self.read(Field::EndDay, parse)?.0),
+            None => (Field::StartDay, last.unwrap_or(first)),
+        };
+        // Some zones skip midnight when the clocks change, but none skips noon.
+        let at_noon = |mut day: Written| {
+            day.clock = Some(DAY / 2);
+            day
+        };
+        let first = self.instant(Field::StartDay, &at_noon(first), zone, None)?;
+        let last = self.instant(field, &at_noon(last), zone, Some(&first))?;
+        let series = first.date().series(Days::new().days(1));
+        let dates = series.take_while(|date| *date <= last.date());
+        let dates: Vec<Date> = dates.take(DAYS_MAX + 1).collect();
+        let error = match dates.len() {
+            0 => CellError::new("ends_before_start", "is before the first day"),
+            1..=DAYS_MAX => return Some(dates),
+            _ => CellError::new("out_of_range", format!("covers more than {DAYS_MAX} days")),
+        };
+        self.refuse(field, &error);
+        None
+    }
+
+    /// One row for each slot, after the row of their pool if they share one. Slots that are over
+    /// are left out and counted in `past`, so that a sheet can be corrected in the middle of its
+    /// week. If all are over, they are kept, and get the usual warning.
+    pub(super) fn into_slot_rows(mut self, slots: Vec<Slot>, past: &mut usize) -> Vec<Row> {
+        let is_shared = self.table.slots() == Some(SlotQuantity::Shared);
+        let first = slots.first().filter(|_| is_shared);
+        let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), "-pool"));
+        let pool = pool_id.as_ref().map(|id| self.pool_row(id, &slots));
+        let ids = slots.iter().map(|slot| self.id_at(Some(&slot.start), ""));
+        let ids: Vec<String> = ids.flatten().collect();
+        let now = self.table.options.now;
+        let mut model = self.finish();
+        let Some(promotion) = &mut model.promotion else {
+            return vec![model];
+        };
+        if let Some(id) = pool_id {
+            let own = promotion["pools"].as_array().cloned().unwrap_or_default();
+            promotion["pools"] = own.into_iter().chain([id.into()]).collect();
+        }
+        let is_over = |slot: &Slot| slot.end.timestamp() <= now;
+        let keeps_all = slots.iter().all(is_over);
+        let mut rows = Vec::from_iter(pool);
+        for (slot, id) in slots.into_iter().zip(ids) {
+            if is_over(&slot) && !keeps_all {
+                *past += 1;
+                continue;
+            }
+            let mut row = model.clone();
+            row.rename(&id);
+            if let Some(promotion) = &mut row.promotion {
+                Field::Start.set(promotion, api_time(&slot.start).into());
+                Field::End.set(promotion, api_time(&slot.end).into());
+            }
+            rows.push(row);
+            // One slot is enough to show the samples of the row.
+            model.unread.dedup_by_key(|unread| unread.code);
+        }
+        rows
+    }
+
+    /// The pool has no SKU, so a product page finds only the slots.
+    fn pool_row(&self, id: &str, slots: &[Slot]) -> Row {
+        let mut pool = json!({
+            "promotion_id": id,
+            "quantity": self.promotion["quantity"],
+            "starts_at": slots.first().map(|slot| api_time(&slot.start)),
+            "ends_at": slots.iter().map(|slot| &slot.end).max().map(api_time),
+        });
+        if let Some(title @ Value::String(_)) = self.promotion.get("title") {
+            pool["title"] = title.clone();
+        }
+        Row {
+            number: self.row.number,
+            promotion_id: Some(id.to_owned()),
+            promotion: Some(pool),
+            // A strict import refuses the pool together with its slots.
+            unread: self.row.unread.first().cloned().into_iter().collect(),
+            is_pool: true,
+            ..Row::default()
+        }
+    }
+}
+
+/// A slot that does not end later than it starts, such as 22:00-2:00, ends on the next day.
+fn slot_on(date: Date, start: &Written, mut end: Written, zone: &TimeZone) -> Parsed<Slot> {
+    if start.offset.is_some() || end.offset.is_some() {
+        let reason = "has a time with an offset: write a slot as 10:00-12:00";
+        return Err(CellError::new("unclear_time", reason));
+    }
+    end.follow(start, date);
+    if end.clock <= start.clock {
+        end.clock = end.clock.map(|clock| clock + DAY);
+    }
+    Ok(Slot {
+        start: start.on(date).instant(zone, None)?,
+        end: end.instant(zone, None)?,
+    })
+}
