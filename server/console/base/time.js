@@ -36,6 +36,16 @@ export const dateOf = (at) => time(at).slice(0, 10);
 export const clockOf = (at) => time(at).slice(11);
 
 /**
+ * The beginning of a day, or of one so many days later. Not every day has 24 hours.
+ * @type {(date: string, later?: number) => string}
+ */
+export function midnight(date, later = 0) {
+  const day = new Date(`${date}T00:00`);
+  day.setDate(day.getDate() + later);
+  return day.toJSON();
+}
+
+/**
  * How far the reader's zone is ahead of UTC at a moment, in milliseconds.
  * @param {Moment} at
  */

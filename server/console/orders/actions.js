@@ -2,6 +2,7 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
+import { element } from "../base/dom.js";
 import { sum } from "../base/format.js";
 import { fromField, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
@@ -9,6 +10,7 @@ import { pairsIn, timeField } from "../parts/fields.js";
 import { button } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
+import { amountOf } from "./cells.js";
 
 const UNITS_MAX = 2 ** 31;
 
@@ -139,11 +141,16 @@ function changesOf({ state, items, pin, pay_by }, values) {
 }
 
 /** @type {(order: Order, among: Query, deed: "cancel" | "refund") => void} */
-function giveBack({ order_id: id, state }, among, deed) {
+function giveBack(order, among, deed) {
+  const { order_id: id, state } = order;
+  const amount = deed === "refund" && amountOf(order);
   const options = { user: t("reason.user"), stock: t("reason.stock"), downstream: t("reason.downstream") };
   openDialog({
     title: t(`${deed}.title`, { id }),
-    about: state === "waiting" ? [t("order.leaves_list")] : [t("order.goes_back"), t(`${deed}.about`)],
+    about:
+      state === "waiting"
+        ? [t("order.leaves_list")]
+        : [amount && element("strong", {}, t("refund.amount", { amount })), t(`${deed}.about`), t("order.goes_back")],
     fields: [{ name: "reason", label: t("order.reason"), options, value: "user" }],
     action: t(`${deed}.action`),
     danger: true,
@@ -151,7 +158,7 @@ function giveBack({ order_id: id, state }, among, deed) {
       const reason = /** @type {keyof typeof options} */ (values.reason);
       return api.cancelOrder(id, among, { reason, refund: deed === "refund" });
     },
-    done: () => t("order.returned", { id }),
+    done: () => t(`${deed}.done`, { id }),
   });
 }
 

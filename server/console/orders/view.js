@@ -3,12 +3,13 @@
 import { may } from "../base/access.js";
 import { api, Problem } from "../base/api.js";
 import { element, valuesOf } from "../base/dom.js";
-import { count, money, sum } from "../base/format.js";
+import { count, money } from "../base/format.js";
 import { linkTo } from "../base/place.js";
-import { fromField } from "../base/time.js";
+import { dateOf, fromField } from "../base/time.js";
 import { downloadButton } from "../parts/download.js";
 import {
   badge,
+  choice,
   facts,
   heading,
   link,
@@ -25,13 +26,46 @@ import {
 } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
 import { auditTrail, loadAudit } from "../promotions/audit.js";
+import { named } from "../promotions/cells.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
+import { amountOf, byPrice, loadTitles, statusOf, totalsOf } from "./cells.js";
 
 /** Orders on one page. */
 const ROWS = 100;
 
-const STATES = ["waiting", "held", "confirmed", "returned"];
+/** Orders that are loaded at once to sort or filter them, which the node does not do. */
+const ROWS_REFINED = 1000;
+
+/** The API has the one state `returned` for these. */
+const CLOSED = ["expired", "cancelled", "refunded"];
+
+const STATES = ["waiting", "held", "confirmed", "returned", ...CLOSED];
+
+/** @param {Order} order */
+const timeOf = ({ granted_at, joined_at, closed_at }) => granted_at ?? joined_at ?? closed_at ?? "";
+
+/** @param {Order} order */
+const centsOf = (order) => totalsOf(order)[0]?.[1] ?? 0;
+
+/** @type {Partial<Record<string, (one: Order, other: Order) => number>>} */
+const SORTS = {
+  newest: (one, other) => timeOf(other).localeCompare(timeOf(one)),
+  oldest: (one, other) => timeOf(one).localeCompare(timeOf(other)),
+  amount: (one, other) => centsOf(other) - centsOf(one),
+};
+
+/** @param {Place} place */
+const isRefined = ({ sort, from, to, state = "" }) => Boolean(sort || from || to) || CLOSED.includes(state);
+
+/** @type {(orders: Order[], place: Place) => Order[]} */
+function refined(orders, { sort = "", from, to, state = "" }) {
+  const kept = orders.filter((order) => {
+    const date = dateOf(timeOf(order));
+    return (!from || date >= from) && (!to || date <= to) && (!CLOSED.includes(state) || statusOf(order) === state);
+  });
+  return SORTS[sort] ? kept.sort(SORTS[sort]) : kept;
+}
 
 export const needs = "read_order";
 
@@ -45,7 +79,11 @@ export const title = ({ order }) => order ?? t("orders.title");
 const among = ({ promotion }) => ({ promotion_id: promotion });
 
 /** @param {Place} place */
-const filterOf = ({ promotion, pin, state }) => ({ promotion_id: promotion, pin, state });
+const filterOf = ({ promotion, pin, state = "" }) => ({
+  promotion_id: promotion,
+  pin,
+  state: CLOSED.includes(state) ? "returned" : state,
+});
 
 /**
  * The list, or the order, or the problem with what was asked for: that leaves room to ask again.
@@ -58,13 +96,12 @@ export async function load(place, signal) {
     if (asked) {
       const order = await api.order(asked, among(place), signal);
       const audit = may("read_order_audit") && (await loadAudit({ order_id: asked }, order, place, signal));
-      return { asked, order, audit };
+      return { asked, order, audit, titles: await loadTitles([order], signal) };
     }
     if (!may("find_orders")) return { asked };
-    return {
-      asked,
-      list: await api.orders({ ...filterOf(place), pay_before: fromField(place.due), after, limit: ROWS }, signal),
-    };
+    const limit = isRefined(place) ? ROWS_REFINED : ROWS;
+    const list = await api.orders({ ...filterOf(place), pay_before: fromField(place.due), after, limit }, signal);
+    return { asked, list, titles: await loadTitles(list.orders, signal) };
   } catch (thrown) {
     const problem = Problem.of(thrown);
     if (![400, 404, 409, 410].includes(problem.status)) throw problem;
@@ -73,20 +110,25 @@ export async function load(place, signal) {
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export const show = ({ asked, list, order, audit, problem }, place) => [
+export const show = ({ asked, list, order, audit, titles = new Map(), problem }, place) => [
   heading(t("orders.title"), list && [downloadButton("orders", filterOf(place)), eraseButton(place.pin)]),
   search(place),
   asked === place.order && [
-    list && listed(list, place),
-    order && found(order, place),
+    list &&
+      isRefined(place) &&
+      (list.next || place.after) &&
+      paragraph("notice", t("orders.partial", { count: list.orders.length })),
+    list && listed(list, titles, place),
+    order && found(order, titles, place),
     audit && audit.entries.length > 0 && auditTrail(audit, place),
     problem && explain(problem),
   ],
   pages(place, list?.next),
 ];
 
-/** @type {(page: Schemas["Orders"], place: Place) => Child} */
-function listed({ orders, next }, place) {
+/** @type {(page: Schemas["Orders"], titles: Map<string, string>, place: Place) => Child} */
+function listed({ orders: loaded, next }, titles, place) {
+  const orders = refined(loaded, place);
   if (orders.length === 0) return paragraph("empty", t(next ? "orders.none_so_far" : "orders.none"));
   if (place.promotion && place.state === "waiting") return waitingList(orders, place);
   const rows = orders.map((order) => ({
@@ -94,13 +136,17 @@ function listed({ orders, next }, place) {
     cells: [
       link(order.order_id, "orders", { order: order.order_id }),
       [
-        badge(order.state),
-        order.reason && small(t(`reason.${order.reason}`)),
+        badge(statusOf(order)),
+        order.reason && order.reason !== "expired" && small(t(`reason.${order.reason}`)),
         order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
       order.pin ?? "–",
-      order.items.map((item) => `${item.promotion_id} × ${count(item.quantity)}`).join(", "),
+      order.items.map(({ promotion_id: id, quantity }) => [
+        element("span", {}, `${titles.get(id) || id} × ${count(quantity)}`),
+        small(titles.get(id) && id),
+      ]),
+      amountOf(order) || "–",
       moment(order.granted_at),
       order.state === "held" && moment(order.pay_by),
     ],
@@ -110,6 +156,7 @@ function listed({ orders, next }, place) {
     t("word.state"),
     t("order.pin"),
     t("order.items"),
+    numbers(t("order.amount")),
     t("order.granted"),
     t("order.pay_by"),
   ];
@@ -150,24 +197,15 @@ const positionOf = ({ position }) => (position ? t("order.position", { position 
 const refunded = ({ refunds = [] }) =>
   refunds.map((refund) => `${money(refund.refunded_cents, refund.currency)} (${refund.promotion_id})`).join(", ");
 
-/**
- * The units of an item by price: those of the grab, then those of each exchange.
- * @param {Schemas["Item"]} item
- */
-function byPrice(item) {
-  const added = item.added ?? [];
-  const first = { ...item, quantity: item.quantity - sum(added.map(({ quantity }) => quantity)) };
-  return [first, ...added].filter(({ quantity }) => quantity > 0).map((units) => ({ ...units, id: item.promotion_id }));
-}
-
 /** @param {Place} place */
-function search({ order, promotion, pin, state, due }) {
+function search({ order, promotion, pin, state, due, from, to, sort }) {
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
     const { order, promotion, ...others } = valuesOf(event.currentTarget);
     location.hash = linkTo("orders", { order, promotion, ...(!order && others) });
   };
+  const sorts = { "": t("sort.default"), newest: t("sort.newest"), oldest: t("sort.oldest"), amount: t("sort.amount") };
   return element(
     "form",
     { class: "filters", role: "search", onsubmit },
@@ -176,22 +214,32 @@ function search({ order, promotion, pin, state, due }) {
     may("find_orders") && [
       searchField("pin", t("order.pin"), pin),
       stateChoice(STATES, state),
+      choice("sort", t("sort.label"), sorts, sort),
+      element("span", { class: "break" }),
+      element("label", {}, t("orders.from"), element("input", { name: "from", type: "date", value: from })),
+      element("label", {}, t("orders.to"), element("input", { name: "to", type: "date", value: to })),
       element("label", {}, t("orders.due"), element("input", { name: "due", type: "datetime-local", value: due })),
     ],
     element("button", { class: "main" }, t("orders.look_up")),
   );
 }
 
-/** @type {(order: Order, place: Place) => Child} */
-function found(order, place) {
+/** @type {(order: Order, titles: Map<string, string>, place: Place) => Child} */
+function found(order, titles, place) {
   const { order_id, state, pin, pay_by } = order;
   const rows = order.items.flatMap(byPrice).map(({ id, quantity, price_cents = 0, currency }) => ({
-    cells: [link(id, "promotion", { id }), count(quantity), currency ? money(price_cents, currency) : "–"],
+    cells: [
+      named({ promotion_id: id, title: titles.get(id) ?? "" }),
+      count(quantity),
+      ...[price_cents, price_cents * quantity].map((cents) => (currency ? money(cents, currency) : "–")),
+    ],
   }));
+  const figures = [t("field.quantity"), t("order.price"), t("order.amount")].map(numbers);
   return [
-    subheading([order_id, " ", badge(state)], actions(order, among(place))),
+    subheading([order_id, " ", badge(statusOf(order))], actions(order, among(place))),
     facts([
       [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
+      [t("order.total"), amountOf(order)],
       [t("order.ip"), order.ip],
       [t("order.channel"), order.channel && (textIfKnown(`channel.${order.channel}`) ?? order.channel)],
       [t("order.waiting_list"), state === "waiting" && positionOf(order)],
@@ -203,7 +251,6 @@ function found(order, place) {
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
     ]),
-    rows.length > 0 &&
-      table(t("order.items"), [t("word.promotion"), numbers(t("field.quantity")), numbers(t("order.price"))], rows),
+    rows.length > 0 && table(t("order.items"), [t("word.promotion"), ...figures], rows),
   ];
 }

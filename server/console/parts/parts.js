@@ -65,10 +65,10 @@ export const choice = (name, label, options, value = "") =>
     Object.entries(options).map(([value, text]) => element("option", { value }, text)),
   );
 
-/** @type {(states: string[], chosen?: string) => Node} */
-export function stateChoice(states, chosen) {
+/** @type {(states: string[], chosen?: string, all?: string) => Node} */
+export function stateChoice(states, chosen, all = t("word.all_states")) {
   const options = Object.fromEntries(states.map((state) => [state, stateName(state)]));
-  return choice("state", t("word.state"), { "": t("word.all_states"), ...options }, chosen);
+  return choice("state", t("word.state"), { "": all, ...options }, chosen);
 }
 
 /** @param {string} state */

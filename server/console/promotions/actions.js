@@ -2,11 +2,13 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
+import { linkTo } from "../base/place.js";
 import { fromField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { button, link } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { isUnused } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 
 /** @param {Promotion} promotion */
@@ -16,6 +18,7 @@ export const actions = (promotion) => [
     promotion.waiting_list &&
     link(t("order.waiting_list"), "orders", { promotion: promotion.promotion_id, state: "waiting" }, "button"),
   may("change_promotions") && changes(promotion),
+  may("change_promotions") && isUnused(promotion) && button(t("discard.button"), () => discard(promotion), "danger"),
   may("administer") &&
     promotion.state !== "deleted" && [
       button(t("call_off.button"), () => callOff(promotion), "danger"),
@@ -47,6 +50,20 @@ const confirm = ({ promotion_id: id, remaining, held }, deed) =>
     danger: deed !== "resume",
     send: () => api[`${deed}Promotion`](id),
     done: () => t(`${deed}.done`, { id }),
+  });
+
+/** @param {Promotion} promotion */
+const discard = ({ promotion_id: id }) =>
+  openDialog({
+    title: t("discard.title", { id }),
+    about: [t("discard.about")],
+    action: t("discard.action"),
+    danger: true,
+    send: () => api.discardPromotion(id),
+    done: () => {
+      location.hash = linkTo("promotions");
+      return t("discard.done", { id });
+    },
   });
 
 /**

@@ -12,6 +12,7 @@ import { button, list } from "../parts/parts.js";
 import { mistake, refusalText } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { questionsAboutChanges } from "./doubts.js";
+import { mayMove } from "./find.js";
 import { checkEnd } from "./form.js";
 
 /** @type {Set<string>} */
@@ -102,16 +103,17 @@ const reschedule = (promotions) =>
  * A new start moves the draw by the same amount, and the end too unless one is entered.
  * @type {(promotion: Promotion, values: Values) => { starts_at?: string, ends_at?: string, draw?: { at: string } }}
  */
-function newSchedule({ promotion_id: id, starts_at, ends_at, draw }, values) {
+function newSchedule(promotion, values) {
+  const { promotion_id: id, starts_at, created_at, ends_at, draw } = promotion;
   const [start, end] = [values.starts_at, values.ends_at].map((typed) => fromField(typed) ?? undefined);
   if (!start) {
     if (!end) throw mistake("starts_at", t("reschedule.empty"));
     checkEnd({ starts_at, ends_at: end });
     return { ends_at: end };
   }
-  if (!starts_at || Date.parse(starts_at) <= now()) throw mistake("starts_at", t("reschedule.started", { id }));
+  if (!mayMove(promotion)) throw mistake("starts_at", t("reschedule.started", { id }));
   /** @param {string} at */
-  const moved = (at) => new Date(Date.parse(at) + Date.parse(start) - Date.parse(starts_at)).toJSON();
+  const moved = (at) => new Date(Date.parse(at) + Date.parse(start) - Date.parse(starts_at ?? created_at)).toJSON();
   const newDraw = draw && !draw.seed ? { at: moved(draw.at) } : undefined;
   if (newDraw && Date.parse(newDraw.at) <= now()) throw mistake("starts_at", t("reschedule.draw_past", { id }));
   const newEnd = end ?? (ends_at && moved(ends_at));

@@ -8,7 +8,7 @@ import { t } from "../texts/language.js";
 
 /**
  * The title with the id below it, or only the id if there is no title.
- * @param {Promotion} promotion
+ * @param {Pick<Promotion, "promotion_id" | "title">} promotion
  */
 export const named = ({ promotion_id: id, title }) =>
   title.trim() ? [link(title, "promotion", { id }), small(id)] : link(id, "promotion", { id });

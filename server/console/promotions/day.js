@@ -1,9 +1,9 @@
-// One day: its sales in the order in which they start, and the picture of all of them together.
+// The calendar: a week by time slot, and below it the sales and the charts of one day.
 
 import { may } from "../base/access.js";
 import { element } from "../base/dom.js";
 import { linkTo } from "../base/place.js";
-import { clockOf, dateOf, howFar, now } from "../base/time.js";
+import { clockOf, dateOf, howFar, midnight, now } from "../base/time.js";
 import {
   badge,
   heading,
@@ -20,29 +20,27 @@ import {
 import { loadPicture, picture } from "../picture/picture.js";
 import { t } from "../texts/language.js";
 import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
-import { doubtsOf } from "./doubts.js";
+import { doubtsOfSales } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
 import { revenueCells, revenueTiles } from "./revenue.js";
+import { weekGrid, weekOf } from "./week.js";
 
 export const needs = "read_promotions";
 
 export const title = () => t("day.title");
 
 /**
- * The beginning of a day, or of one so many days later. Not every day has 24 hours.
- * @type {(date: string, later?: number) => string}
- */
-function midnight(date, later = 0) {
-  const day = new Date(`${date}T00:00`);
-  day.setDate(day.getDate() + later);
-  return day.toJSON();
-}
-
-/**
  * A short sale would be one thin bar in a chart of the whole day.
  * @type {(place: Place) => Place}
  */
 const withRange = (place) => ({ range: "sales", ...place });
+
+/** @type {(from: string, to: string) => (promotion: Promotion) => boolean} */
+const sellsBetween = (from, to) => (promotion) => {
+  const { state, ends_at } = promotion;
+  const goesOn = ends_at ? ends_at > from : state !== "ended";
+  return state !== "deleted" && startOf(promotion) < to && (goesOn || startOf(promotion) >= from);
+};
 
 /**
  * @param {Place} place
@@ -51,25 +49,20 @@ const withRange = (place) => ({ range: "sales", ...place });
 export async function load(place, signal) {
   const date = place.date && midnight(place.date) ? place.date : dateOf(now());
   const [from, to] = [midnight(date), midnight(date, 1)];
-  /** @param {Promotion} promotion */
-  const isOfTheDay = (promotion) => {
-    const { state, ends_at } = promotion;
-    const goesOn = ends_at ? ends_at > from : state !== "ended";
-    return state !== "deleted" && startOf(promotion) < to && (goesOn || startOf(promotion) >= from);
-  };
+  const [monday] = weekOf(date);
   const soFar = { from, to: new Date(Math.min(Date.parse(to), now())).toJSON() };
   const [found, timeline] = await Promise.all([
-    findPromotions({}, isOfTheDay, signal),
+    findPromotions({}, sellsBetween(midnight(monday), midnight(monday, 7)), signal),
     may("read_timeline") && from < soFar.to && loadPicture(soFar, withRange(place), signal),
   ]);
-  const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart), (one) =>
+  const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>
     startOf(one) < from ? "earlier" : "own",
   );
-  return { date, own, earlier, timeline };
+  return { date, week: found, doubts: doubtsOfSales(found), own, earlier, timeline };
 }
 
 /** @type {(loaded: Loaded<typeof load>, place: Place) => Child} */
-export function show({ date, own, earlier, timeline }, place) {
+export function show({ date, week, doubts, own, earlier, timeline }, place) {
   const { rows, next } = pageOf([...own, ...earlier], place.after);
   const figures = [
     t("counter.remaining"),
@@ -80,7 +73,12 @@ export function show({ date, own, earlier, timeline }, place) {
   ];
   const columns = [t("word.promotion"), t("word.state"), t("terms.starts"), ...figures.map(numbers), t("terms.ends")];
   return [
-    heading(new Date(midnight(date)).toLocaleDateString(t("language.tag"), { dateStyle: "full" }), otherDays(date)),
+    heading(weekName(date), otherWeeks(date)),
+    weekGrid(week, doubts, date),
+    subheading(new Date(midnight(date)).toLocaleDateString(t("language.tag"), { dateStyle: "full" }), [
+      link(t("day.before"), "day", { date: dateOf(midnight(date, -1)) }, "button"),
+      link(t("day.after"), "day", { date: dateOf(midnight(date, 1)) }, "button"),
+    ]),
     timeline &&
       picture(
         timeline,
@@ -97,7 +95,7 @@ export function show({ date, own, earlier, timeline }, place) {
       ? table(
           title(),
           columns,
-          rows.map((promotion) => row(promotion, date)),
+          rows.map((promotion) => row(promotion, date, doubts.get(promotion.promotion_id) ?? [])),
         )
       : paragraph("empty", t("day.none")),
     pages(place, next),
@@ -105,24 +103,31 @@ export function show({ date, own, earlier, timeline }, place) {
 }
 
 /** @param {string} date */
-function otherDays(date) {
+function weekName(date) {
+  const [monday] = weekOf(date);
+  const format = new Intl.DateTimeFormat(t("language.tag"), { dateStyle: "medium" });
+  return format.formatRange(new Date(midnight(monday)), new Date(midnight(monday, 6)));
+}
+
+/** @param {string} date */
+function otherWeeks(date) {
   /** @param {{ target: HTMLInputElement }} event */
   const onchange = ({ target }) => location.replace(linkTo("day", { date: target.value }));
   return [
-    link(t("day.before"), "day", { date: dateOf(midnight(date, -1)) }, "button"),
+    link(t("week.before"), "day", { date: dateOf(midnight(date, -7)) }, "button"),
     element("input", { name: "date", type: "date", value: date, "aria-label": title(), onchange }),
-    link(t("day.after"), "day", { date: dateOf(midnight(date, 1)) }, "button"),
+    link(t("week.after"), "day", { date: dateOf(midnight(date, 7)) }, "button"),
   ];
 }
 
-/** @type {(promotion: Promotion, date: string) => { key: string, cells: Child[] }} */
-function row(promotion, date) {
-  const { state, price, limits, ends_at } = promotion;
+/** @type {(promotion: Promotion, date: string, doubts: Doubt[]) => { key: string, cells: Child[] }} */
+function row(promotion, date, doubts) {
+  const { state, limits, ends_at } = promotion;
   /** @param {string} at */
   const when = (at) => [dateOf(at) === date ? element("strong", {}, clockOf(at)) : moment(at), " ", small(howFar(at))];
   const cells = [
     named(promotion),
-    [badge(state), state === "scheduled" && flags(doubtsOf({ price, limits }))],
+    [badge(state), flags(doubts)],
     when(startOf(promotion)),
     [stock(promotion), stockNotes(promotion)],
     ...revenueCells(promotion),

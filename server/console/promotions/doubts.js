@@ -6,8 +6,12 @@ import { api, Problem } from "../base/api.js";
 import { money } from "../base/format.js";
 import { howFar, now, time } from "../base/time.js";
 import { t, textIfKnown } from "../texts/language.js";
+import { byStart, startOf } from "./find.js";
 
 const PREVIEW_WITHIN_MS = 4000;
+
+/** A sale price is implausible if the original price is more than this many times as high. */
+const DISCOUNT_FACTOR_MAX = 20;
 
 /** With these codes, the node has not checked a promotion. */
 const UNCHECKED = ["unavailable", "overloaded"];
@@ -24,6 +28,49 @@ export function doubtsOf({ starts_at, price, limits }) {
   if (price && price.promotion_cents > (price.original_cents ?? Infinity)) doubts.push("price_above_original");
   if (limits?.per_pin === null) doubts.push("no_limit_per_pin");
   return doubts;
+}
+
+/**
+ * The likely mistakes of the scheduled and running sales, by ID. A pool has none, and its limit
+ * protects its members.
+ * @type {(promotions: Promotion[]) => Map<string, Doubt[]>}
+ */
+export function doubtsOfSales(promotions) {
+  const pools = new Set(promotions.flatMap(({ pools = [] }) => pools));
+  const limited = new Set(promotions.filter(({ limits }) => limits.per_pin).map(({ promotion_id }) => promotion_id));
+  const sales = promotions.filter(({ state, promotion_id }) => state !== "ended" && !pools.has(promotion_id));
+  const overlapping = overlappingAmong(sales);
+  /** @param {Promotion} sale */
+  const doubtsOfSale = (sale) => {
+    const { price, limits } = sale;
+    /** @type {Doubt[]} */
+    const doubts = doubtsOf({ price, limits: sale.pools?.some((id) => limited.has(id)) ? undefined : limits });
+    if (price && price.promotion_cents * DISCOUNT_FACTOR_MAX < Math.max(price.original_cents, 1))
+      doubts.push("price_near_zero");
+    if (overlapping.has(sale)) doubts.push("overlaps");
+    return doubts;
+  };
+  return new Map(sales.map((sale) => [sale.promotion_id, doubtsOfSale(sale)]));
+}
+
+/**
+ * The sales that offer a SKU at the same time as another one, without sharing a pool.
+ * @param {Promotion[]} sales
+ */
+function overlappingAmong(sales) {
+  const offers = sales.toSorted(byStart).flatMap((sale) => sale.sku_ids.map((sku) => ({ sku, sale })));
+  const found = new Set();
+  for (const own of Map.groupBy(offers, ({ sku }) => sku).values()) {
+    /** @type {Promotion[]} */
+    let running = [];
+    for (const { sale } of own) {
+      running = running.filter(({ ends_at }) => !ends_at || ends_at > startOf(sale));
+      const rivals = running.filter((other) => !other.pools?.some((id) => sale.pools?.includes(id)));
+      for (const rival of rivals) found.add(rival).add(sale);
+      running.push(sale);
+    }
+  }
+  return found;
 }
 
 /**
@@ -55,12 +102,16 @@ function question(doubt, { starts_at, price }) {
 }
 
 /**
- * The warnings about a new promotion, as sentences.
- * @param {NewPromotion} promotion
+ * The warnings about new promotions, as sentences.
+ * @param {NewPromotion[]} promotions
  */
-export async function questionsAboutNew(promotion) {
-  const warnings = await previewWarnings([promotion]);
-  return warnings ? warnings[0].map((doubt) => question(doubt, promotion)) : [t("question.unchecked")];
+export async function questionsAboutNew(promotions) {
+  // A pool may not exist yet, and the node would refuse its members without checking them.
+  const warnings = await previewWarnings(
+    promotions.length > 1 ? promotions.map((one) => ({ ...one, pools: [] })) : promotions,
+  );
+  if (!warnings) return [t("question.unchecked")];
+  return [...new Set(warnings.flatMap((doubts, at) => doubts.map((doubt) => question(doubt, promotions[at]))))];
 }
 
 /**

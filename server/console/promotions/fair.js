@@ -8,6 +8,7 @@ import { timeField } from "../parts/fields.js";
 import { link, momentAndHowFar } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
+import { isUnused } from "./find.js";
 import { limitFacts, limitFields, listOptionFacts, listOptionFields, listOptionsOf, OTHER_LIMITS } from "./limits.js";
 
 /** Every new promotion gets an IPv6 prefix, so the form shows it with the technical settings. */
@@ -19,7 +20,7 @@ const FAIR_LIMITS = OTHER_LIMITS.filter((name) => name !== "ipv6_prefix");
  */
 export function fairFields({ waiting_list, draw, pools, limits }, existing) {
   const mayDraw = !existing || (existing.draw && !existing.draw.seed);
-  const mayPool = !existing || (existing.granted === 0 && !existing.waiting);
+  const mayPool = !existing || isUnused(existing);
   const fields = [
     {
       name: "waiting_list",

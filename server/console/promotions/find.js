@@ -1,6 +1,7 @@
 // Searching and sorting promotions, which the API leaves to its callers.
 
 import { api } from "../base/api.js";
+import { now } from "../base/time.js";
 
 /** Promotions on one page. */
 export const ROWS = 100;
@@ -31,6 +32,19 @@ export async function findPromotions({ state, after, enough = Infinity }, matche
  * @param {Promotion} promotion
  */
 export const startOf = ({ starts_at, created_at }) => (starts_at && starts_at > created_at ? starts_at : created_at);
+
+/**
+ * Whether it never had an order, as far as its counters show. The node has the last word.
+ * @param {Promotion} promotion
+ */
+export const isUnused = ({ granted, waiting }) => granted === 0 && !waiting;
+
+/**
+ * The start can move until the sale has started and has had an order or its draw.
+ * @param {Promotion} promotion
+ */
+export const mayMove = (promotion) =>
+  Date.parse(promotion.starts_at ?? "") > now() || (isUnused(promotion) && !promotion.draw?.seed);
 
 /** @type {(one: Promotion, other: Promotion) => number} */
 export const byStart = (one, other) => Date.parse(startOf(one)) - Date.parse(startOf(other));

@@ -7,7 +7,7 @@ import { api } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
 import { digits, money, namesIn, toAmount, toCents } from "../base/format.js";
 import { linkTo } from "../base/place.js";
-import { DAY_MS, fromField, MINUTE_MS, now, toField } from "../base/time.js";
+import { DAY_MS, dateOf, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js";
@@ -16,7 +16,9 @@ import { t } from "../texts/language.js";
 import { hasTwoPrices } from "./cells.js";
 import { questionsAboutChanges, questionsAboutNew } from "./doubts.js";
 import { fairFields, fairTermsOf } from "./fair.js";
+import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
+import { createAll, isRepeated, repeated, repeatFields } from "./repeat.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
@@ -49,6 +51,8 @@ export function createPromotion(model) {
       { name: "quantity", label: t("field.quantity"), value: terms.quantity, required: true, ...UNITS },
       skuField(terms),
       startField(terms),
+      endField(terms),
+      ...(model ? [repeatFields()] : []),
       ...laterFields(terms, {
         name: "kind",
         label: t("field.kind"),
@@ -60,17 +64,33 @@ export function createPromotion(model) {
       fairFields(terms),
     ],
     action: t("create.action"),
-    doubts: (values) => questionsAboutNew(promotionOf(values)),
-    send: (values) => api.createPromotion(promotionOf(values)),
-    done: ({ promotion_id: id }) => {
-      location.hash = linkTo("promotion", { id });
-      return t("create.done", { id });
-    },
+    doubts: async (values) =>
+      questionsAboutNew(
+        isRepeated(values) ? (await repeated(promotionOf(values), values)).slots : [promotionOf(values)],
+      ),
+    send: (values) =>
+      isRepeated(values) ? createRepeated(promotionOf(values), values) : createOne(promotionOf(values)),
+    done: (text) => text,
   });
   if (!model) return;
   const start = Date.parse(model.starts_at ?? model.created_at);
   if (model.ends_at) keepDistance(dialog, "ends_at", Date.parse(model.ends_at) - start);
   if (model.draw) keepDistance(dialog, "draw.at", Date.parse(model.draw.at) - start);
+}
+
+/** @param {NewPromotion} promotion */
+async function createOne(promotion) {
+  const { promotion_id: id } = await api.createPromotion(promotion);
+  location.hash = linkTo("promotion", { id });
+  return t("create.done", { id });
+}
+
+/** @type {(promotion: NewPromotion, values: Values) => Promise<string>} */
+async function createRepeated(promotion, values) {
+  const { pools, slots } = await repeated(promotion, values);
+  await createAll([...pools, ...slots]);
+  location.hash = linkTo("day", { date: dateOf(slots[0].starts_at ?? now()) });
+  return t("sheet.created", { count: slots.length });
 }
 
 /**
@@ -102,9 +122,7 @@ function keepDistance(dialog, name, distanceMs) {
 
 /** @param {Promotion} promotion */
 export function changePromotion(promotion) {
-  const { promotion_id: id, starts_at } = promotion;
-  // Once it has started its start stays.
-  const mayMove = starts_at && Date.parse(starts_at) > now();
+  const id = promotion.promotion_id;
   /** @type {(values: Values) => Terms} */
   const changed = (values) => {
     const after = checkEnd(termsOf(values));
@@ -122,7 +140,8 @@ export function changePromotion(promotion) {
     fields: [
       titleField(promotion),
       skuField(promotion),
-      ...(mayMove ? [startField(promotion)] : []),
+      ...(mayMove(promotion) ? [startField(promotion)] : []),
+      endField(promotion),
       ...laterFields(promotion),
       fairFields(promotion, promotion),
     ],
@@ -206,11 +225,11 @@ const skuField = ({ sku_ids }) => ({
 /** @param {Terms} terms */
 const startField = ({ starts_at }) => timeField("starts_at", t("terms.starts"), starts_at, t("hint.at_once"));
 
+/** @param {Terms} terms */
+const endField = ({ ends_at }) => timeField("ends_at", t("terms.ends"), ends_at, t("hint.never"));
+
 /** @type {(terms: Terms, ...seldom: Field[]) => (Field | Fieldset)[]} */
-function laterFields(
-  { ends_at, limits, rate, price, channels = CHANNELS, payment_timeout_ms = 20 * MINUTE_MS },
-  ...seldom
-) {
+function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout_ms = 20 * MINUTE_MS }, ...seldom) {
   /** @type {(name: "promotion_cents" | "original_cents", label: string) => Field} */
   const amount = (name, label) => ({
     name: `price.${name}`,
@@ -220,7 +239,6 @@ function laterFields(
     ...AMOUNT,
   });
   return [
-    timeField("ends_at", t("terms.ends"), ends_at, t("hint.never")),
     { legend: t("form.limits"), fields: limitFields(BASIC_LIMITS, limits) },
     {
       legend: t("form.price"),

@@ -43,9 +43,10 @@ export async function load(place, signal) {
 }
 
 /** @type {(place: Place) => (promotion: Promotion) => boolean} */
-function matching({ search = "" }) {
+function matching({ search = "", state: wanted }) {
   const text = search.toLowerCase();
-  return ({ promotion_id, title, sku_ids }) =>
+  return ({ promotion_id, title, sku_ids, state }) =>
+    (state !== "deleted" || wanted === "deleted") &&
     [promotion_id, title, ...sku_ids].join("\n").toLowerCase().includes(text);
 }
 
@@ -129,7 +130,7 @@ function filters({ state, search, sort }, isSearching) {
     "form",
     { class: "filters", role: "search", oninput: refine, onsubmit: refine },
     searchField("search", t("promotions.search"), search),
-    stateChoice(STATES, state),
+    stateChoice(STATES, state, t("promotions.not_deleted")),
     choice("sort", t("sort.label"), orders, sort),
     isSearching && paragraph("note", t("promotions.searching")),
   );

@@ -2,7 +2,7 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
-import { element } from "../base/dom.js";
+import { element, redraw } from "../base/dom.js";
 import { count, money } from "../base/format.js";
 import { span } from "../base/time.js";
 import { badge, facts, heading, moment, momentAndHowFar, paragraph, subheading, tiles } from "../parts/parts.js";
@@ -53,6 +53,7 @@ export const show = ({ promotion, timeline, audit }, place) => [
   timeline && picture(timeline, place, ["whole", "rush", "hour", "minutes"]),
   subheading(t("terms.terms")),
   terms(promotion),
+  technicalDetails(promotion),
   audit && auditTrail(audit, place, promotion.price?.currency),
 ];
 
@@ -77,10 +78,33 @@ function terms(promotion) {
     [t("terms.price_now"), price && money(promotion.current_price_cents ?? 0, price.currency)],
     [t("field.sku_ids"), promotion.sku_ids.join(", ")],
     [t("terms.rate"), rate ? rateText(rate) : t("terms.rate_of_the_cluster")],
-    [t("counter.attempts"), count(promotion.attempts)],
-    [t("field.kind"), String(promotion.kind)],
     [t("terms.created"), moment(promotion.created_at)],
-    [t("terms.shard"), String(promotion.shard)],
-    [t("word.version"), String(promotion.version)],
   ]);
+}
+
+/** The page is drawn again every second, and would fold the details each time. */
+let showsDetails = false;
+
+/**
+ * What only engineers ask for.
+ * @param {Promotion} promotion
+ */
+function technicalDetails({ attempts, kind, shard, version }) {
+  /** @param {Event} event */
+  const onclick = (event) => {
+    event.preventDefault();
+    showsDetails = !showsDetails;
+    redraw();
+  };
+  return element(
+    "details",
+    { open: showsDetails },
+    element("summary", { onclick }, t("terms.technical")),
+    facts([
+      [t("counter.attempts"), count(attempts)],
+      [t("field.kind"), String(kind)],
+      [t("terms.shard"), String(shard)],
+      [t("word.version"), String(version)],
+    ]),
+  );
 }

@@ -1,7 +1,8 @@
 // Imports promotions from a spreadsheet. A node reads the file, and the page previews each row.
 //
 // Invariant: the page imports exactly what the preview showed. While a row is invalid, it imports
-// nothing unless the user chooses to skip the invalid rows.
+// nothing unless the user chooses to skip the invalid rows. A new layout has no preview until the
+// user has confirmed its mapping.
 
 import { api, Problem } from "../base/api.js";
 import { element, redraw, valuesOf } from "../base/dom.js";
@@ -13,7 +14,8 @@ import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
-import { doubtsOfRow, rowTable, unreadOf } from "./sheet_rows.js";
+import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
+import { doubtsOfRow, lettersOf, missedTerms, rowTable, unreadColumns, unreadOf } from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 
@@ -29,7 +31,7 @@ let settings = { time_zone: ZONE, currency: "" };
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
-/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], problem?: Problem }} */
+/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, problem?: Problem }} */
 let read = {};
 
 let mapping = new Mapping(readFile);
@@ -67,9 +69,15 @@ export const show = (_, place) => [
     chosen.sheets && sheetChoice(chosen.sheets),
   ),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
+  missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
-  read.rows ? preview(read.rows, place) : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
+  read.repeats
+    ? !mapping.needsConfirmation && [read.repeats.show(), preview(read.repeats.rows, place)]
+    : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
+
+/** The columns that look like terms of the sale, but are not imported. */
+const missed = () => missedTerms(read.columns ?? []);
 
 /** @param {Problem} problem */
 function whyUnread(problem) {
@@ -126,8 +134,13 @@ async function readFile() {
   try {
     if (chosen.file.size > BYTES_MAX) throw new Problem({ code: "file_too_large" });
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
-    read = await api.previewSheet({ ...settings, ...mapping.query, update: true }, new Blob([bytes]), signal);
-    if (mapping.update(read, false)) return readFile();
+    const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
+    const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
+    if (mapping.update(sheet, false)) return readFile();
+    const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
+    const other =
+      mayRepeat && (await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal));
+    read = { ...sheet, repeats: new Repeats(sheet.rows, other ? other.rows : []) };
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
@@ -146,12 +159,16 @@ function preview(rows, place) {
     (name) => outcomes.get(name) ?? [],
   );
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
-  const ignored = read.ignored?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
+  // Each column is named once: as a missed term, with a sample, or in this list.
+  const named = unreadColumns(rows);
+  const unnamed = read.ignored?.filter(({ cell }) => !named.has(lettersOf(cell)));
+  const ignored = unnamed?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
-  const [unread, filtered] = [unreadOf(rows), read.filtered_rows?.length ?? 0];
+  const [unread, filtered] = [unreadOf(rows, read.columns), read.filtered_rows?.length ?? 0];
   // Invalid rows come first, so that they are visible in a long file too.
   const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
   return [
+    mapping.offers(rows),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
@@ -163,6 +180,7 @@ function preview(rows, place) {
     sheets && paragraph("notice", t("sheet.ignored_sheets", { sheets })),
     totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
     filtered > 0 && paragraph("notice", t("sheet.filtered_rows", { count: filtered })),
+    Boolean(read.past_slots) && paragraph("notice", t("sheet.past_slots", { count: read.past_slots })),
     rowTable(page.rows),
     pages(place, page.next),
   ];
@@ -176,16 +194,19 @@ function ask(rows, bad, update) {
   const done = update ? "updated" : "created";
   return openDialog({
     title: t(update ? "sheet.update" : "sheet.create", { count: rows.length }),
-    about: [t(update ? "sheet.as_changed" : "sheet.as_shown")],
+    about: update
+      ? [t("sheet.as_changed"), t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference")]
+      : [t("sheet.as_shown")],
     fields: bad
       ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
       : [],
     action: t(update ? "sheet.update_action" : "create.action"),
     doubts: () => [
+      ...missed(),
       ...[...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
         t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),
       ),
-      ...unreadOf(rows),
+      ...unreadOf(rows, read.columns),
     ],
     send: async (_, tell) => {
       for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) {
@@ -207,7 +228,9 @@ async function send(rows, update) {
     for (const row of rows) await send([row], update);
     return;
   }
-  for (const [at, result] of (await api.importPromotions(lines, { update })).entries()) {
+  for (const [at, result] of (
+    await api.importPromotions(lines, { update, current_stock: update && read.current_stock })
+  ).entries()) {
     if ("outcome" in result) Object.assign(rows[at], { outcome: result.outcome, changes: result.changes });
     // The row stays valid, because it is safe to retry an import.
     else if (result.status >= 429) throw new Problem(result);

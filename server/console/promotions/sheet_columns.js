@@ -1,17 +1,20 @@
 // The column mapping step: shows how each column of a spreadsheet is read, and lets the user change it.
 //
-// Invariant: only the user's own choices are sent. The node decides about all other columns, so a
-// column that a remembered mapping does not know warns again.
+// Invariant: only what the user has chosen or confirmed is sent. The node decides about all other
+// columns, so a column that a remembered mapping does not know warns again.
 
-import { element } from "../base/dom.js";
-import { button, choice, paragraph, small, table } from "../parts/parts.js";
+import { element, valuesOf } from "../base/dom.js";
+import { button, choice, paragraph, small, subheading, table } from "../parts/parts.js";
 import { FIELDS } from "../texts/fields.js";
 import { t } from "../texts/language.js";
+import { ID_WITH_START } from "./sheet_repeats.js";
+import { lettersOf, unreadColumns } from "./sheet_rows.js";
 
 /** @typedef {Schemas["SheetColumn"]} Column */
 /** @typedef {Schemas["SheetUnread"]} Note */
+/** @typedef {import("./sheet_rows.js").Row} Row */
 /** @typedef {{ field?: string, unit?: string, filter?: string }} Choice */
-/** @typedef {{ headings: string[], choices: [string, Choice][], notes: Note[] }} Remembered */
+/** @typedef {{ headings: string[], choices: [string, Choice][], notes: Note[], rules?: Values }} Remembered */
 
 /** The browser keeps the mappings under this key, newest first. */
 const STORAGE_KEY = "sheet_mappings";
@@ -19,6 +22,13 @@ const REMEMBERED_MAX = 20;
 
 /** The choice that leaves a column out. */
 const IGNORE = "ignore";
+
+/** The rules that resolve a problem of the rows: its code, then the parameter and its values. */
+const OFFERS = /** @type {const} */ ([
+  ["duplicate_id", "id_from", { [ID_WITH_START]: "rule.id_with_start" }],
+  ["slots_needed", "slots", { each: "rule.each", shared: "rule.shared" }],
+  ["unclear_time", "date_order", { mdy: "rule.mdy", dmy: "rule.dmy" }],
+]);
 
 /** The columns of one table, and what the user has decided about them. */
 export class Mapping {
@@ -32,6 +42,12 @@ export class Mapping {
   #ignoredNotes = new Map();
   /** @type {Remembered | undefined} The mapping from an earlier file that is applied. */
   #recalled;
+  /** @type {Values} How the rows become promotions, as parameters of the preview route. */
+  #rules = {};
+  /** @type {Column[]} The columns that the user has to confirm before the preview is shown. */
+  #unconfirmed = [];
+  #isCurrentStock = false;
+  #isConfirmed = false;
   #isOpen = false;
   #onChange;
 
@@ -43,24 +59,88 @@ export class Mapping {
   /**
    * Takes the columns and notes from a node's response. A response without columns changes nothing,
    * so that the user can correct the choice that caused it.
-   * @param {{ columns?: Column[], notes?: Note[], skipped_notes?: Note[] }} response
+   * @param {{ columns?: Column[], notes?: Note[], skipped_notes?: Note[], rows?: Row[],
+   *   current_stock?: boolean }} response
    * @param {boolean} isRefusal
    * @returns {boolean} Whether a remembered mapping now applies, so that the file must be read again.
    */
-  update({ columns, notes = [], skipped_notes = [] }, isRefusal) {
+  update({ columns, notes = [], skipped_notes = [], rows = [], current_stock = false }, isRefusal) {
     if (!columns) return false;
     const isFirst = this.#columns.length === 0;
     this.#columns = columns;
     this.#notes = [...this.#ignoredNotes.values(), ...notes, ...skipped_notes];
     if (isFirst && this.#recall()) return true;
-    this.#isOpen ||= isRefusal;
+    const unread = this.#recalled || this.#isConfirmed ? new Set() : unreadColumns(rows);
+    /** @param {Column} column */
+    const isOpenQuestion = ({ cell, field, suggestion }) => (suggestion && field) || unread.has(lettersOf(cell));
+    this.#unconfirmed = isRefusal ? [] : columns.filter(isOpenQuestion);
+    this.#isCurrentStock = current_stock;
+    this.#isOpen ||= isRefusal || this.needsConfirmation;
     return false;
+  }
+
+  get needsConfirmation() {
+    return this.#unconfirmed.length > 0;
+  }
+
+  /** Keeps the suggestions, and leaves out the other columns. A mere guess keeps its warning. */
+  #confirm() {
+    for (const { cell, field, suggestion } of this.#unconfirmed) {
+      if (field || !suggestion) this.#choices.set(cell, { ...this.#choices.get(cell), field: field ?? IGNORE });
+      if (field === "quantity" && this.#isCurrentStock) this.#rules.current_stock = "true";
+    }
+    this.#unconfirmed = [];
+    this.#isConfirmed = true;
+    this.#isOpen = false;
+    this.#remember();
+  }
+
+  /**
+   * Buttons for the rules that would resolve the problems of these rows.
+   * @param {Row[]} rows
+   */
+  offers(rows) {
+    const codes = new Set(rows.flatMap(({ problems }) => problems.map(({ code }) => code)));
+    return OFFERS.filter(([code, rule]) => codes.has(code) && !this.#rules[rule]).map(([code, rule, labels]) => {
+      const buttons = Object.entries(labels).map(([value, label]) =>
+        button(t(label), () => this.#setRules({ ...this.#rules, [rule]: value })),
+      );
+      const actions = element("div", { class: "actions" }, buttons);
+      return element("section", { class: "notice warning" }, paragraph(null, t(`offer.${code}`)), actions);
+    });
+  }
+
+  /** @param {Values} rules */
+  #setRules(rules) {
+    this.#rules = rules;
+    this.#remember();
+  }
+
+  #ruleChoices() {
+    const quantities = { "": t("rule.offered"), true: t("rule.current") };
+    const choices = OFFERS.map(([, rule, labels]) => {
+      const options = Object.fromEntries(Object.entries(labels).map(([value, label]) => [value, t(label)]));
+      return { rule, options: { "": t(`default.${rule}`), ...options } };
+    });
+    /** @param {Event} event */
+    const onchange = (event) => this.#setRules(valuesOf(event.currentTarget));
+    return element(
+      "form",
+      { class: "filters", onchange },
+      [...choices, { rule: /** @type {const} */ ("current_stock"), options: quantities }].map(({ rule, options }) =>
+        element("label", {}, t(`rule.${rule}`), choice(rule, t(`rule.${rule}`), options, this.#rules[rule])),
+      ),
+    );
   }
 
   /** The decisions as parameters of the preview route. */
   get query() {
     const choices = [...this.#choices];
     return {
+      id_from: this.#rules.id_from,
+      slots: this.#rules.slots,
+      date_order: this.#rules.date_order,
+      current_stock: this.#rules.current_stock,
       column: choices.flatMap(([cell, { field, unit }]) =>
         field && field !== IGNORE ? `${field}${unit ? `(${unit})` : ""}=${cell}` : [],
       ),
@@ -81,24 +161,32 @@ export class Mapping {
     return (
       rows.length > 0 && [
         this.#recalled && element("p", { class: "notice" }, t("mapping.remembered"), " ", forget),
+        this.needsConfirmation && [
+          subheading(
+            t("mapping.step"),
+            button(t("mapping.confirm"), () => this.#confirm(), "main"),
+          ),
+          paragraph("note", t("mapping.about_step")),
+        ],
         element(
           "details",
           { class: "mapping", open: this.#isOpen, "data-key": "mapping" },
           element("summary", { onclick: toggle }, t("mapping.title")),
+          table(t("mapping.title"), headings, rows),
+          this.#ruleChoices(),
           this.#notes.length > 0 && paragraph(null, t("mapping.about_notes")),
           this.#notes.map((note) => this.#noteBox(note)),
-          table(t("mapping.title"), headings, rows),
         ),
       ]
     );
   }
 
   /** @param {Column} column */
-  #row({ cell, heading, example, field: detected, problem, unknown_words: words }) {
+  #row({ cell, heading, example, field: detected, problem, unknown_words: words, suggestion }) {
     const name = heading || cell;
     const { field = problem ? "" : (detected ?? ""), unit = "", filter = "" } = this.#choices.get(cell) ?? {};
     const options = {
-      ...(!field && { "": t("mapping.choose") }),
+      ...(!field && { "": t(problem ? "mapping.choose" : "mapping.not_read") }),
       [IGNORE]: t("mapping.ignore"),
       ...Object.fromEntries(FIELDS.map(({ name }) => [name, t(`field.${name}`)])),
     };
@@ -119,7 +207,7 @@ export class Mapping {
         problem && element("div", { class: "problem" }, t(`column.${problem}`, { words })),
       ],
       example ?? "–",
-      select,
+      [select, suggestion && this.#suggestion(cell, field, suggestion.field)],
       FIELDS.some(({ name, hasUnit }) => hasUnit && name === field)
         ? [
             input(unit, t("mapping.unit_of", { column: name }), (unit) => ({ field, unit })),
@@ -129,6 +217,13 @@ export class Mapping {
       input(filter, t("mapping.filter_of", { column: name }), (filter) => ({ filter })),
     ];
     return { key: cell, cells };
+  }
+
+  /** @type {(cell: string, field: string, suggested: Schemas["SheetField"]) => Node} */
+  #suggestion(cell, field, suggested) {
+    if (field === suggested) return element("small", { class: "suggested" }, t("mapping.suggested"));
+    const label = t("mapping.use", { field: t(`field.${suggested}`) });
+    return small(button(label, () => this.#choose(cell, { field: suggested })));
   }
 
   /** @type {(cell: string, change: Choice) => void} */
@@ -169,6 +264,7 @@ export class Mapping {
     if (!this.#recalled) return false;
     this.#choices = new Map(this.#recalled.choices.map(([name, choice]) => [cells.get(name) ?? "", choice]));
     this.#ignoredNotes = new Map(this.#recalled.notes.map((note) => [note.text, note]));
+    this.#rules = this.#recalled.rules ?? {};
     return true;
   }
 
@@ -177,7 +273,8 @@ export class Mapping {
     const headings = [...names.values()];
     /** @type {Remembered["choices"]} */
     const choices = [...this.#choices].map(([cell, choice]) => [names.get(cell) ?? "", choice]);
-    store([{ headings, choices, notes: [...this.#ignoredNotes.values()] }, ...rememberedExcept(headings)]);
+    const notes = [...this.#ignoredNotes.values()];
+    store([{ headings, choices, notes, rules: this.#rules }, ...rememberedExcept(headings)]);
     this.#onChange();
   }
 
@@ -185,6 +282,8 @@ export class Mapping {
     const headings = [...this.#names.values()];
     store(remembered().filter((one) => !one.headings.every((name) => headings.includes(name))));
     this.#recalled = undefined;
+    this.#isConfirmed = false;
+    this.#rules = {};
     this.#choices.clear();
     this.#ignoredNotes.clear();
     this.#onChange();

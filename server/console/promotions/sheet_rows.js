@@ -15,21 +15,57 @@ import { doubtsOf } from "./doubts.js";
  * The node's warnings plus the page's own, because a start may have passed since the file was read.
  * @param {Row} row
  */
-export function doubtsOfRow({ warnings, promotion, outcome, unread }) {
-  const own = outcome === "valid" ? doubtsOf(promotion ?? {}) : [];
+export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool }) {
+  const own = outcome === "valid" && !is_pool ? doubtsOf(promotion ?? {}) : [];
   // Unread content is shown with its text instead.
-  return [...new Set([...warnings, ...own])].filter((doubt) => !unread?.some(({ code }) => code === doubt));
+  const shown = ["unread_term", ...(unread ?? []).map(({ code }) => code)];
+  return [...new Set([...warnings, ...own])].filter((doubt) => !shown.includes(doubt));
+}
+
+/** @param {Maybe<string>} cell */
+export const lettersOf = (cell) => cell?.replace(/\d+$/, "") ?? "";
+
+/**
+ * The letters of the columns that have values but are neither imported nor left out on purpose.
+ * @param {Row[]} rows
+ */
+export const unreadColumns = (rows) =>
+  new Set(
+    rows.flatMap(({ unread = [] }) =>
+      unread.filter(({ code }) => code === "unread_remark").map(({ cell }) => lettersOf(cell)),
+    ),
+  );
+
+/** @param {Maybe<string>} field */
+const isStart = (field) => field === "starts_at" || field === "start_date";
+
+/**
+ * One sentence for each column that looks like a term of the sale but is not imported. A missed
+ * start comes first, because it puts the goods on sale at once.
+ * @param {Schemas["SheetColumn"][]} columns
+ */
+export function missedTerms(columns) {
+  const hasStart = columns.some(({ field }) => isStart(field));
+  const missed = columns.flatMap(({ field, suggestion, ...column }) =>
+    !field && suggestion ? { ...column, ...suggestion } : [],
+  );
+  missed.sort((one, other) => Number(isStart(other.field)) - Number(isStart(one.field)));
+  return missed.map(({ field, cell, heading, example }) => {
+    const fillings = { column: lettersOf(cell), heading, example, field: t(`field.${field}`) };
+    return t(isStart(field) && !hasStart ? "sheet.missed_start" : "sheet.missed_term", fillings);
+  });
 }
 
 /**
- * The content of the rows that is not imported. A column appears once, with its first value.
- * @param {Row[]} rows
+ * The other content of the rows that is not imported. A column appears once, with its first value.
+ * @type {(rows: Row[], columns?: Schemas["SheetColumn"][]) => string[]}
  */
-export function unreadOf(rows) {
+export function unreadOf(rows, columns = []) {
   const all = rows.flatMap(({ unread }) => unread ?? []);
   const kinds = Map.groupBy(all, ({ code, cell, heading, text }) =>
-    heading === undefined ? `${code} ${cell ?? text}` : cell?.replace(/\d+$/, ""),
+    heading === undefined ? `${code} ${cell ?? text}` : lettersOf(cell),
   );
+  for (const { cell, suggestion } of columns) if (suggestion) kinds.delete(lettersOf(cell));
   return [...kinds.values()].map(([first]) => t("sheet.unread", { what: unreadText(first) }));
 }
 
@@ -77,7 +113,6 @@ function goodRow(row) {
   const isNew = row.outcome === "valid";
   const isPending = isNew || row.outcome === "changed";
   const changes = row.changes?.map((change) => element("div", {}, changeText(change, terms.price?.currency ?? "")));
-  const ownUnread = row.unread?.filter(({ cell }) => cell?.replace(/^\D+/, "") === String(row.row));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
   // An existing promotion keeps the terms that the file has no column for.
@@ -88,14 +123,12 @@ function goodRow(row) {
     [
       badge(row.outcome),
       changes,
-      isPending && [
-        flags(doubtsOfRow(row)),
-        ownUnread?.map((one) => element("small", { class: "doubt" }, unreadText(one))),
-      ],
+      row.is_pool && small(t("sheet.pool")),
+      isPending && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", "))],
     ],
     count(quantity),
     prices(terms),
-    !isKept(limits?.per_pin) && [limit(limits?.per_pin), otherLimits(limits)],
+    !isKept(limits?.per_pin) && !row.is_pool && [limit(limits?.per_pin), otherLimits(limits)],
     !isKept(starts_at) && (starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
     !isKept(ends_at) && (ends_at ? moment(ends_at) : t("word.never")),
   ];

@@ -110,7 +110,7 @@ fields! {
     RateWindow: field("rate_window", "rate.window_ms", Duration(WINDOW_MS_MAX), ["Rate limit window", "限流窗口"])
         .flag("rate-window-ms", "MS", "Length of the rate limit window: milliseconds, or a duration such as 1s")
         .column("限流窗口", "ratewindowms");
-    Kind: field("kind", "kind", Code(0, u32::MAX as u64), ["Category", "活动类型"])
+    Kind: field("kind", "kind", Code(0, u32::MAX as u64), ["Kind number", "类型编号"])
         .flag("kind", "KIND", "The shop's own number for the kind of promotion")
         .column("类型编号", "");
     WaitingList: field("waiting_list", "waiting_list.max", Count(1, WAITING_ENTRIES_MAX as u64),

@@ -22,6 +22,7 @@ fn selected_promotions_are_stopped_resumed_and_rescheduled() {
     };
     let select = |id: &str| page.until(&format!("field('Select {id}').click(); return true"));
 
+    node.grab("o-1", "alice").of("live", 1).granted();
     page.open(&node, "promotions");
     select("live");
     select("long");

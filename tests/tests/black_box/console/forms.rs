@@ -30,8 +30,8 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
         ),
         (
             "orders?pin=alice",
-            "Awaiting payment alice phone × 2",
-            "待支付 alice phone × 2",
+            "Awaiting payment alice <b>Phone</b> × 2 phone",
+            "待支付 alice <b>Phone</b> × 2 phone",
         ),
         (
             "orders?order=o-1",
@@ -112,6 +112,9 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.press("Create").sees("Choose another ID");
     page.fill("Promotion ID", "tea-2")
         .press("Create")
+        .sees("sells the same SKU at the same time")
+        .press(CONFIRMATION)
+        .press("Create")
         .sees("Starts 2099-11-11 00:00:00");
     let copy = node.promotion_by_id("tea-2").view();
     for field in ["quantity", "sku_ids", "price", "limits", "channels"] {
@@ -148,7 +151,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     page.press("Calendar")
         .fill("Calendar", "2099-11-11")
         .sees("2 promotions start")
-        .sees("Ends tea-2 Scheduled 00:00:00");
+        .sees("Ends tea-2 Scheduled Overlaps another sale of this SKU 00:00:00");
     page.press("‹ Previous day")
         .sees("No promotions on this day");
 }

@@ -23,8 +23,11 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .sees("A unit in the column mapping is not recognised");
     page.fill("Unit of List price", "cents")
         .fill("Unit of Sale price", "cents")
+        .sees("Check how the columns are imported")
+        .does_not_see("to create")
+        .press("Confirm and preview")
         .sees("50 CN¥49.00 CN¥99.00")
-        .sees("Not imported: Stock: 5000 (B3)");
+        .sees("Columns not imported: Stock (B2)");
     page.press("Create 1 promotion")
         .press("Create")
         .press("I have reviewed these warnings")

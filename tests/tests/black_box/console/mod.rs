@@ -8,6 +8,7 @@ mod files;
 mod forms;
 mod mapping;
 mod outages;
+mod planning;
 mod roles;
 mod sale;
 mod translations;

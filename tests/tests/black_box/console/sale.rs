@@ -19,6 +19,7 @@ fn a_sale_is_imported_from_a_spreadsheet_and_the_page_shows_when_it_sold_out() {
     page.upload("双11.pdf", b"%PDF-1.7\n")
         .sees("请另存为 XLSX 或 CSV");
     page.upload("双11.csv", SPREADSHEET)
+        .press("确认并预览")
         .sees("2 个待创建 · 1 行有误");
     page.sees("H6 SKU 1.00012E+11 数字已被表格软件截断")
         .sees("以下列不会导入：备注");

@@ -23,8 +23,9 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/audit.js" "promotions/bulk.js" "promotions/fair.js" "promotions/limits.js"
     "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
     "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
-    "promotions/sheet_columns.js" "promotions/sheet_rows.js"
-    "orders/actions.js" "orders/view.js"
+    "promotions/sheet_columns.js" "promotions/sheet_repeats.js" "promotions/sheet_rows.js"
+    "promotions/repeat.js" "promotions/week.js"
+    "orders/actions.js" "orders/cells.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
     "cluster/checks.js" "cluster/view.js"
 ];

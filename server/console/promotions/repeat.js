@@ -1,0 +1,97 @@
+// Repeats a duplicate on every day of a range, in one or more time slots.
+//
+// Invariant: the days, slots and IDs are those of a spreadsheet row, because the node reads them as one.
+
+import { api, Problem } from "../base/api.js";
+import { clockOf, DAY_MS, dateOf, ZONE } from "../base/time.js";
+import { mistake } from "../parts/refusal.js";
+import { t, textIfKnown } from "../texts/language.js";
+
+const PREVIEW_WITHIN_MS = 8000;
+
+/** The number of promotions in one request. */
+const AT_ONCE = 200;
+
+/** Stands for the ID in the row, so that no ID needs quoting. */
+const PLACEHOLDER = "x";
+
+/** The end of the ID that the pool of shared slots gets. */
+const POOL_OF_SLOTS = /-\d{8}-\d{4,6}-pool$/;
+
+/** @returns {Fieldset} */
+export const repeatFields = () => ({
+  legend: t("repeat.title"),
+  fields: [
+    { name: "repeat_until", label: t("repeat.until"), type: "date", max: "2499-12-30", hint: t("repeat.until_hint") },
+    {
+      name: "repeat_slots",
+      label: t("repeat.slots"),
+      placeholder: "10:00-12:00, 20:00-22:00",
+      hint: t("repeat.slots_hint"),
+    },
+    { name: "repeat_shared", label: t("repeat.shared"), type: "checkbox" },
+  ],
+});
+
+/** @param {Values} values */
+export const isRepeated = (values) => Boolean(values.repeat_until || values.repeat_slots);
+
+/**
+ * The slot of the promotion's own start and end.
+ * @type {(start: string, end: Maybe<string>) => string}
+ */
+function ownSlot(start, end) {
+  if (!end || Date.parse(end) - Date.parse(start) > DAY_MS) throw mistake("repeat_slots", t("repeat.needs_slots"));
+  return `${clockOf(start)}-${clockOf(end)}`;
+}
+
+/**
+ * One promotion for each day and slot, and their pool if they share one.
+ * @type {(promotion: NewPromotion, values: Values) => Promise<{ pools: NewPromotion[], slots: NewPromotion[] }>}
+ */
+export async function repeated(promotion, values) {
+  const { promotion_id: id, quantity, title, starts_at, ends_at, draw } = promotion;
+  if (!starts_at) throw mistake("starts_at", t("repeat.needs_start"));
+  if (draw) throw mistake("draw.at", t("repeat.no_draw"));
+  const times = (values.repeat_slots || ownSlot(starts_at, ends_at)).replaceAll('"', "");
+  const cells = [PLACEHOLDER, quantity, dateOf(starts_at), values.repeat_until, `"${times}"`];
+  const file = new Blob([`id,quantity,start_date,end_date,starts_at\n${cells.join(",")}\n`]);
+  const query = { time_zone: ZONE, slots: values.repeat_shared ? "shared" : "each" };
+  const { rows } = await api.previewSheet(query, file, AbortSignal.timeout(PREVIEW_WITHIN_MS));
+  /** @param {string} name */
+  const ownId = (name) => id + name.slice(PLACEHOLDER.length);
+  // The pool of earlier slots ends with them, and would keep the new slots from selling.
+  const ownPools = (promotion.pools ?? []).filter((pool) => !POOL_OF_SLOTS.test(pool));
+  const all = rows.map(({ promotion: read, problems: [problem], is_pool }) => {
+    if (!read) throw problemOf(problem);
+    const pools = [...ownPools, ...(read.pools ?? []).map(ownId)];
+    const own = { ...read, promotion_id: ownId(read.promotion_id) };
+    return is_pool ? { ...own, title } : { ...promotion, ...own, pools };
+  });
+  return { pools: all.filter((_, at) => rows[at].is_pool), slots: all.filter((_, at) => !rows[at].is_pool) };
+}
+
+/** @param {Schemas["SheetProblem"]} problem */
+const problemOf = ({ code, heading, detail }) =>
+  heading === "end_date"
+    ? mistake("repeat_until", t("repeat.invalid_until"))
+    : mistake(
+        "repeat_slots",
+        code === "not_a_time" ? t("repeat.invalid_slots") : (textIfKnown(`cell.${code}`) ?? detail),
+      );
+
+/**
+ * Creates the promotions in order, unless a dry run refuses one. It is safe to repeat this.
+ * @param {NewPromotion[]} promotions
+ */
+export async function createAll(promotions) {
+  for (const dry_run of [true, false]) {
+    for (let at = 0; at < promotions.length; at += AT_ONCE) {
+      // Each request also has the first promotion, which may be the pool that the others name.
+      const part = new Set([promotions[0], ...promotions.slice(at, at + AT_ONCE)]);
+      const lines = new Blob([...part].map((promotion) => `${JSON.stringify(promotion)}\n`));
+      const refused = (await api.importPromotions(lines, { dry_run })).find((result) => "code" in result);
+      if (refused) throw new Problem(refused);
+    }
+  }
+}

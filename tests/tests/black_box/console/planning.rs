@@ -1,0 +1,124 @@
+//! Planning week after week in a browser: a new layout, a repeated SKU, time slots and the calendar.
+
+use qiang_tests::{Browser, Node};
+use serde_json::json;
+
+#[test]
+fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |day: u8| {
+        let row = |sku| format!("{sku},5,1,79,49,2099-11-{day} 10:00,2099-11-{day} 12:00\n");
+        let headings = "SKU,Qty,Limit,Price,Our price,Promo Start Date,Promo End Date";
+        let sheet = format!("{headings}\n{}{}", row("tea"), row("rice"));
+        page.upload("week.csv", sheet.as_bytes());
+    };
+    page.open(&node, "sheet");
+    upload(11);
+    page.sees("Column E (Our price) looks like “Sale price”")
+        .does_not_see("to create")
+        .press("Import as Sale price")
+        .sees("Unit or time zone")
+        .until("return !front.innerText.includes('looks like') && front.innerText.includes('Optional: cents')");
+    page.press("Confirm and preview")
+        .sees("5 CN¥49.00 CN¥79.00 1 2099-11-11 10:00:00");
+    page.press("Create 2 promotions")
+        .press("Create")
+        .sees("2 created");
+
+    upload(18);
+    page.sees("New sale or correction?")
+        .does_not_see("Update 2");
+    page.fill("Meaning of tea", "new")
+        .fill("Meaning of rice", "correction");
+    page.press("Create 1 promotion")
+        .press("Create")
+        .sees("1 created");
+    page.press("Update 1 promotion")
+        .press("Update")
+        .sees("1 updated");
+    let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
+    assert_eq!(
+        ["tea", "tea-20991118-1000", "rice"].map(start),
+        [11, 18, 18].map(|day| json!(format!("2099-11-{day}T02:00:00.000Z")))
+    );
+    upload(18);
+    page.sees("2 unchanged")
+        .does_not_see("New sale or correction?");
+}
+
+#[test]
+fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discarded() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("tea")
+        .per_pin(1)
+        .with("title", "Tea")
+        .create();
+    page.open(&node, "promotion?id=tea").press("Duplicate");
+    page.fill("Promotion ID", "t")
+        .fill("Starts", "2099-11-11T10:00")
+        .fill("Every day until", "2099-11-12")
+        .fill("Time slots", "10:00-12:00, 20:00-22:00")
+        .press("All slots share the quantity")
+        .press("Create");
+    let sale = "Tea Scheduled · 100 left";
+    page.sees(&format!("10:00 {sale} {sale} 20:00 {sale} {sale}"));
+    let last = node.promotion_by_id("t-20991112-2000").view();
+    assert_eq!(
+        json!([last["ends_at"], last["pools"], last["limits"]["per_pin"]]),
+        json!(["2099-11-12T14:00:00.000Z", ["t-20991111-1000-pool"], 1])
+    );
+
+    node.promotion("oops").with("title", "Oops").create();
+    page.open(&node, "day")
+        .sees("Oops On sale · 100 left No limit per customer");
+    page.open(&node, "promotion?id=oops")
+        .sees("Details")
+        .does_not_see("Shard");
+    page.press("Discard")
+        .press("Discard promotion")
+        .sees("oops discarded");
+    assert_eq!(node.promotion_by_id("oops").response().status, 404);
+
+    node.cli(&["promo", "delete", "tea", "--yes"]).ok();
+    page.open(&node, "promotions?state=deleted")
+        .sees("Tea tea Deleted");
+    page.open(&node, "promotions")
+        .sees("t-20991112-2000")
+        .does_not_see("Tea tea");
+}
+
+#[test]
+fn orders_show_their_amounts_and_how_they_ended() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("tea")
+        .price(900, 500)
+        .with("title", "Tea")
+        .create();
+    for (order, units) in [("o-1", 1), ("o-2", 3)] {
+        node.grab(order, order).of("tea", units).granted();
+    }
+    node.order("o-1").cancel("user").expect(200);
+    node.order("o-2").confirm().expect(200);
+    page.open(&node, "orders?order=o-2")
+        .press("Refund")
+        .sees("Amount to refund: CN¥15.00")
+        .press("Refund and restock")
+        .sees("o-2 Refunded");
+    page.open(&node, "orders?sort=amount")
+        .sees("Payment due o-2 Refunded")
+        .sees("o-1 Cancelled Customer request o-1 Tea × 1 tea CN¥5.00");
+    page.open(&node, "orders?state=cancelled")
+        .sees("Payment due o-1 Cancelled")
+        .does_not_see("o-2");
+    page.open(&node, "orders?to=2020-01-01")
+        .sees("No orders found");
+}
