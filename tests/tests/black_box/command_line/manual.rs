@@ -125,7 +125,7 @@ fn the_api_examples_work_as_printed() {
         "reference/promotions.md",
         "reference/availability.md",
         "reference/timeline.md",
-        "guides/spreadsheets.md#HTTP routes",
+        "reference/spreadsheets.md",
         "reference/changes.md",
         "reference/flows.md",
         "reference/events.md",
