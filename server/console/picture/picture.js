@@ -56,7 +56,7 @@ async function timesOf(whole, { range, from, to }, signal) {
  */
 async function timesOfSales(whole, signal) {
   const { from, step_ms, steps } = await api.timeline({ ...whole, steps: STEPS.part }, signal);
-  const isBusy = steps.granted.map((units, at) => units > 0 || ENDINGS.some((name) => steps[name][at] > 0));
+  const isBusy = steps.granted.map((units, at) => units > 0 || ENDINGS.some((name) => (steps[name]?.[at] ?? 0) > 0));
   if (!from || !isBusy.includes(true)) return {};
   const [start, end] = [isBusy.indexOf(true), isBusy.lastIndexOf(true) + 1].map(
     (at) => Date.parse(from) + at * step_ms,
