@@ -32,6 +32,7 @@ use serde_json::{Value, json};
 pub use error::SheetError;
 pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
+pub use row::is_pool_of_slots;
 
 use cell::time::DateOrder;
 use error::{Result, check_count};

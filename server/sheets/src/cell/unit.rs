@@ -114,8 +114,38 @@ impl Unit {
         zone.is_some()
     }
 
+    /// Updates the unit from the name of an unknown column, which is its heading without remarks.
+    pub(crate) fn add_name(&mut self, measure: Measure, name: &str) {
+        if measure == Measure::Time && Place::named_in(name).is_some() {
+            for word in name.split(' ') {
+                self.add_zone(word);
+            }
+            self.add_zone_of_name(name);
+        } else {
+            self.add_phrase(measure, name);
+            // A name such as 上链接时间 only resembles the name of a time zone.
+            self.unknown_name = None;
+        }
+    }
+
+    /// Applies the time zone that the name of a column states, as `美东上线` does.
+    pub(crate) fn add_zone_of_name(&mut self, name: &str) {
+        if Place::is_time_in(name) {
+            self.add_place(name);
+        }
+    }
+
+    /// Forgets an unknown name, unless it is a place or an abbreviation such as PST. A remark such
+    /// as `launch time` only resembles the name of a time zone.
+    pub(crate) fn keep_only_zone_name(&mut self) {
+        self.unknown_name = self.unknown_name.take().filter(|name| {
+            let is_letters = name.bytes().all(|byte| byte.is_ascii_alphabetic());
+            is_letters && name.len() <= 4 || Place::named_in(name).is_some()
+        });
+    }
+
     /// Applies the time zone of a place in a normalized text. Returns whether it names a place.
-    pub(crate) fn add_place(&mut self, text: &str) -> bool {
+    fn add_place(&mut self, text: &str) -> bool {
         match Place::named_in(text) {
             Some(Place::In(zone)) => _ = self.zone.get_or_insert(zone),
             Some(Place::Unclear) => self.unknown_name = Some(text.to_owned()),
@@ -127,7 +157,10 @@ impl Unit {
     fn add_time(&mut self, word: &str) -> bool {
         let is_pattern = word.chars().all(|c| "ymdhs-:./ 年月日时分秒".contains(c));
         let is_local = is_one_of(word, "本地时间|当地时间|local|local time|time|24h|24小时制");
-        if is_pattern || is_local || self.add_zone(word) || self.add_place(word) {
+        if is_pattern || is_local || self.add_zone(word) {
+            return true;
+        }
+        if Place::may_be(word) && self.add_place(word) {
             return true;
         }
         // Detect the names of unsupported zones, such as PST, JST or 站点时间.

@@ -93,7 +93,7 @@ impl Meaning {
         let mut meaning = Meaning::named(name);
         meaning.add(&format!("{},{note}", symbols(start)));
         if field.measure() == Some(Measure::Time) {
-            meaning.unit.add_place(start);
+            meaning.unit.add_zone_of_name(start);
         }
         meaning
     }

@@ -283,7 +283,7 @@ impl<'a> Table<'a> {
         mapping.id_from = self.options.id_from().to_vec();
         mapping.slots = self.slots();
         mapping.current_stock = self.is_current_stock;
-        mapping.date_order = self.date_orders.known();
+        mapping.date_order = self.options.date_order();
         add_new(&mut mapping.ignore_columns, unread.map(|own| name(own.at)));
         add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());

@@ -34,8 +34,15 @@ impl Table<'_> {
             }
             self.columns.push(assigned(self.heading(at), assignment));
         }
-        // The saved mapping describes its own quantity column, not one that a flag has chosen.
-        self.is_current_stock |= saved.current_stock && self.column(Field::Quantity).is_none();
+        // The saved mapping describes its own quantity column, not another that a flag has chosen.
+        let is_saved = |column: &Column| {
+            others.iter().any(|other| {
+                let found = self.find(&other.column, |name, own| is_same(name, &own.text));
+                other.meaning.field == Field::Quantity && found == [column.at]
+            })
+        };
+        let is_saved_quantity = self.column(Field::Quantity).is_none_or(is_saved);
+        self.is_current_stock |= saved.current_stock && is_saved_quantity;
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
         for assignment in others {
             // Match the full heading, including its upper cells. A cell that was added above the
@@ -193,7 +200,9 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     }
     meaning.unknown.clear();
     // Times are never read in another zone than the one that their heading names.
-    if meaning.field.measure() != Some(Measure::Time) {
+    if meaning.field.measure() == Some(Measure::Time) {
+        meaning.unit.keep_only_zone_name();
+    } else {
         meaning.unit.unknown_name = None;
     }
     meaning.assigned.clone_from(&assignment.meaning.assigned);
@@ -207,12 +216,7 @@ fn unit_in(heading: &str, measure: Measure) -> Unit {
     let mut phrases = text.split(PUNCTUATION).map(str::trim);
     let name = phrases.next().unwrap_or_default();
     let mut unit = Unit::default();
-    unit.add_phrase(measure, name);
-    // A name such as 上链接时间 only resembles the name of a time zone.
-    unit.unknown_name = None;
-    if measure == Measure::Time {
-        unit.add_place(name);
-    }
+    unit.add_name(measure, name);
     for phrase in phrases {
         unit.add_phrase(measure, phrase);
     }

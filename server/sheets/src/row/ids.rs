@@ -9,6 +9,7 @@ use jiff::{SignedDuration, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
+use super::times::Schedule;
 use crate::Row;
 use crate::cell::time::time_of;
 use crate::cell::{self, CellError, trimmed};
@@ -60,27 +61,43 @@ impl RowReader<'_> {
 
     /// Makes a date without a year mean what it meant when the row was first imported. For an
     /// existing promotion, dates count from its creation. An update counts from the promotion's
-    /// current start instead, or from now if that start is in the future.
+    /// current start instead, or from now if that start is in the future. Slots count from their
+    /// first day if they exist or are not all over.
     pub(super) fn recall_year(&mut self) {
         let options = self.table.options;
-        self.row.earlier_id = if self.table.id_parts.is_empty() {
-            self.row.promotion_id.clone()
-        } else {
-            self.recent_id()
-        };
+        let mut slots = Vec::new();
+        self.row.earlier_id.clone_from(&self.row.promotion_id);
+        if !self.table.id_parts.is_empty() {
+            let (id, schedule) = self.recent_sale().unzip();
+            self.row.earlier_id = id;
+            if let Some(Schedule::Slots(own)) = schedule {
+                slots = own;
+            }
+        }
         let known = (self.row.earlier_id.as_ref()).and_then(|id| options.existing.get(id));
         let time = |name| time_of(&known?[name]);
         let start = time("starts_at").filter(|_| options.update);
-        let from = start.or(time("created_at")).unwrap_or(options.now);
-        self.today = from.min(options.now);
+        let from = match slots.first().zip(slots.last()) {
+            Some((first, last)) if known.is_some() || last.end.timestamp() > options.now => {
+                Some(first.start.timestamp())
+            }
+            _ => start.or(time("created_at")),
+        };
+        self.today = from.unwrap_or(options.now).min(options.now);
     }
 
-    /// The id of the row's first sale, if a date without a year may lie in the recent past.
-    fn recent_id(&self) -> Option<String> {
+    /// The id and the times of the row, if a date without a year may lie in the recent past. Of
+    /// several slots, the id is the last one's, because an import leaves out those that are over.
+    fn recent_sale(&self) -> Option<(String, Schedule)> {
         let mut reader = RowReader::new(self.table, self.row.number);
         reader.today = self.today.checked_sub(LOOK_BACK).ok()?;
         let schedule = reader.times().ok()?;
-        reader.id_at(schedule.first_start(), "")
+        let start = match &schedule {
+            Schedule::Once(start) => start.as_ref(),
+            Schedule::Slots(slots) => slots.last().map(|slot| &slot.start),
+        };
+        let id = reader.id_at(start, "")?;
+        Some((id, schedule))
     }
 }
 

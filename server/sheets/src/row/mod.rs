@@ -24,6 +24,7 @@ use super::headings::{Column, Table};
 use super::{Result, Row, SheetError, Unread, Warning, check_count};
 use ids::UsedIds;
 use samples::Samples;
+pub use slots::is_pool_of_slots;
 use times::Schedule;
 use totals::Totals;
 

@@ -23,6 +23,18 @@ const SLOTS_MAX: usize = 96;
 
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 
+/// The id of a row's pool is the id of its first slot with this suffix.
+const POOL_SUFFIX: &str = "-pool";
+
+/// Whether `id` has the form of the pool that the slots of a row share, such as
+/// `MILK-20271111-1000-pool`.
+pub fn is_pool_of_slots(id: &str) -> bool {
+    let digits = |part: &str| part.parse::<u32>().map_or(0, |_| part.len());
+    let parts = id.strip_suffix(POOL_SUFFIX).unwrap_or_default().split('-');
+    let lengths: Vec<usize> = parts.map(digits).collect();
+    lengths.windows(2).any(|pair| matches!(pair, [8, 4 | 6]))
+}
+
 /// One time slot on one day.
 #[derive(Debug)]
 pub(super) struct Slot {
@@ -74,6 +86,15 @@ impl RowReader<'_> {
             let error = CellError::new("too_long", format!("has more than {SLOTS_MAX} slots"));
             self.refuse(Field::Start, &error);
             return None;
+        }
+        for field in [Field::Start, Field::End] {
+            let slots = self.given(field).and_then(|(cell, _)| Written::slots(cell));
+            if slots.is_some_and(|slots| Written::lacks_part_of_day(&slots)) {
+                let reason = "has AM, PM or a part of the day for only some of its times: write \
+                    them all as 14:00, 16:00";
+                self.refuse(field, &CellError::new("unclear_time", reason));
+                return None;
+            }
         }
         if self.given(Field::End).is_some() {
             let ends = self.read(Field::End, |cell, _| {
@@ -137,7 +158,7 @@ impl RowReader<'_> {
     pub(super) fn into_slot_rows(mut self, slots: Vec<Slot>, past: &mut usize) -> Vec<Row> {
         let is_shared = self.table.slots() == Some(SlotQuantity::Shared);
         let first = slots.first().filter(|_| is_shared);
-        let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), "-pool"));
+        let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), POOL_SUFFIX));
         let pool = pool_id.as_ref().map(|id| self.pool_row(id, &slots));
         let ids = slots.iter().map(|slot| self.id_at(Some(&slot.start), ""));
         let ids: Vec<String> = ids.flatten().collect();

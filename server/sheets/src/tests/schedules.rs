@@ -81,6 +81,19 @@ fn a_built_id_keeps_its_year_after_the_day_has_passed() {
 }
 
 #[test]
+fn slots_without_a_year_stay_in_the_week_that_has_begun() {
+    // It is noon on 2127-06-01.
+    let file = |last| format!("SKU,qty,start date,end date,time\nM,1,5月30日,{last},20:00-22:00");
+    let mut options = slots(SlotQuantity::Each);
+    options.update = true;
+    assert_eq!(ids(&file("6月1日"), &options), json!(["M-21270601-2000"]));
+    assert_eq!(ids(&file("5月31日"), &options)[0], "M-21280530-2000");
+    let last = json!({"starts_at": "2127-05-31T12:00:00Z"});
+    options.existing.insert("M-21270531-2000".to_owned(), last);
+    assert_eq!(ids(&file("5月31日"), &options)[0], "M-21270530-2000");
+}
+
+#[test]
 fn a_row_becomes_one_promotion_for_each_day_and_slot_only_if_asked() {
     let expected = [
         "21271111-1000",
@@ -96,11 +109,11 @@ fn a_row_becomes_one_promotion_for_each_day_and_slot_only_if_asked() {
         ),
         (
             "日期,场次",
-            "2127/11/11-2127/11/12,晚上8点-10点 10:00-12:00",
+            "2127/11/11-2127/11/12,晚上8点-10点 上午10点-11点",
         ),
         (
             "Date,Start,End",
-            "11/11/2127 to 11/12/2127,10:00;8 PM,12:00;10 PM",
+            "11/11/2127 to 11/12/2127,10 AM;8 PM,11 AM;10 PM",
         ),
     ] {
         let file = format!("SKU,qty,{headings}\nM,5,{cells}");
@@ -157,6 +170,9 @@ fn a_row_with_invalid_slots_is_refused_once() {
         ("2127/11/11,2172/11/11,10:00,", "out_of_range"),
         ("2127/11/11,,10:00;20:00,12:00", "not_a_time"),
         ("2127/11/11,,10:00;soon,", "not_a_time"),
+        ("2127/11/11,,下午2:00、4:00,", "unclear_time"),
+        ("2127/11/11,,8:00;10:00 PM,", "unclear_time"),
+        ("2127/11/11,,13:00;20:00,2:00;10:00 PM", "unclear_time"),
     ] {
         let file = format!("id,qty,start date,end date,start,end\na,5,{cells}");
         assert_eq!(
@@ -220,6 +236,8 @@ fn the_order_of_day_and_month_is_proved_by_the_file_or_stated() {
     assert_eq!(read, json!([january, "unclear_time"]));
     let apart = rows("id,qty,date,time\na,5,2/1/2127,8:00\nb,5,1/15/2127,8:00");
     assert_eq!(apart[0][1]["starts_at"], february);
+    let proved = sheet_with(&file("b,5,1/15/2127"), &options(&[])).unwrap();
+    assert_eq!(proved.mapping.date_order, None);
 }
 
 #[test]
@@ -227,7 +245,13 @@ fn a_mapped_column_keeps_the_zone_of_its_heading() {
     for (heading, expected) in [
         ("开抢（美东）", "2127-11-12T01:00:00.000Z"),
         ("美东开抢时间", "2127-11-12T01:00:00.000Z"),
+        ("UK time", "2127-11-11T20:00:00.000Z"),
         ("上链接时间", EIGHT),
+        ("日本馆开抢", EIGHT),
+        ("开抢（美国馆）", EIGHT),
+        ("UK launch", EIGHT),
+        ("Go live (launch time)", EIGHT),
+        ("Opens (1st)", EIGHT),
         ("Go live (PST)", "unknown_zone"),
     ] {
         let file = format!("id,qty,{heading}\na,5,2127-11-11 20:00");

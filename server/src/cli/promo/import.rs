@@ -269,6 +269,11 @@ async fn import_sheet(
     }
     let has_unread = print_left_out(&sheet, prompt.has_person() && !out.is_json());
     print_advice(&sheet.rows);
+    if args.update && sheet.current_stock {
+        print_stderr(
+            "the quantity is read as the current stock: a lower one only caps what remains",
+        );
+    }
     let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     let sends = !args.dry_run && !is_held_back && tally.created + tally.updated > 0;
     if sends && prompt.has_person() {

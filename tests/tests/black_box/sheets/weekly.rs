@@ -53,6 +53,9 @@ fn a_sku_sells_again_and_a_row_with_its_sku_and_start_is_the_existing_promotion(
     assert_eq!(rows[0]["promotion"]["promotion_id"], "M");
     assert_eq!(rows[1]["overlaps"], json!(["M-21271118-1000"]));
     assert_eq!(rows[2]["warnings"], json!(["no_limit_per_pin"]));
+
+    node.cli(&["promo", "delete", "M", "--yes"]).ok();
+    import(&node, &sheet(&weeks, 8), &flags).fails_naming(1, &["deleted"]);
 }
 
 #[test]
@@ -63,6 +66,8 @@ fn the_slots_of_a_row_share_its_quantity_through_a_pool() {
     import(&node, sheet, "").fails_naming(1, &["add --slots each"]);
     import(&node, sheet, "--slots shared").fails_naming(0, &["5 created"]);
     import(&node, sheet, "--slots shared --update").fails_naming(0, &["5 there already"]);
+    let trimmed = sheet.replace("10:00-12:00;", "");
+    import(&node, &trimmed, "--slots shared --update").fails_naming(1, &["would get a new pool"]);
     let slots = ["M-21271111-1000", "M-21271112-2000"];
     for id in slots.into_iter().chain(["M-21271111-1000-pool"]) {
         let start_now = json!({"starts_at": null});
@@ -111,7 +116,8 @@ fn a_shops_export_does_not_subtract_the_sold_units_again() {
     let node = Node::start();
     let remaining_after = |stock: u8| {
         let sheet = format!("Variant SKU,Variant Inventory Qty,Status\nT,{stock},active\n");
-        import(&node, &sheet, "--mapping shopify --currency USD --update").ok();
+        let flags = "--mapping shopify --column quantity=B --currency USD --update";
+        import(&node, &sheet, flags).fails_naming(0, &["read as the current stock"]);
         node.promotion_by_id("T").remaining()
     };
     assert_eq!(remaining_after(45), 45);

@@ -38,7 +38,28 @@ pub(crate) enum Place {
     Unclear,
 }
 
+/// The names of all places.
+fn names() -> impl Iterator<Item = &'static str> {
+    let lists = PLACES.into_iter().map(|(names, _)| names).chain([UNCLEAR]);
+    lists.flat_map(|names| names.split('|'))
+}
+
 impl Place {
+    /// Whether a normalized text speaks of the time of a place, as `UK time` and `日本时间` do. In
+    /// `UK launch` and `日本馆`, the place may be a section of the shop.
+    pub(crate) fn is_time_in(text: &str) -> bool {
+        let mut starts = (["时间", "时区", " time"].into_iter())
+            .flat_map(|word| text.match_indices(word))
+            .map(|(at, _)| &text[..at]);
+        mentions(text, "美东|美西") || starts.any(|start| names().any(|name| start.ends_with(name)))
+    }
+
+    /// Whether a normalized word of a remark may state a time zone by a place. Chinese has no
+    /// spaces, so a longer word may only contain the name of a place.
+    pub(crate) fn may_be(word: &str) -> bool {
+        word.is_ascii() || names().any(|name| name == word) || Self::is_time_in(word)
+    }
+
     /// The place that a normalized text names, if any.
     pub(crate) fn named_in(text: &str) -> Option<Self> {
         let mut named = PLACES.iter().filter(|(names, _)| mentions(text, names));

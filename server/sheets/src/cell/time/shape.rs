@@ -128,6 +128,16 @@ impl Written {
         (!slots.is_empty()).then_some(slots)
     }
 
+    /// Whether one slot's part of the day may apply to another slot too, as in `8:00, 10:00 PM`.
+    pub(crate) fn lacks_part_of_day(slots: &[Span]) -> bool {
+        let has_part = |(from, _): &Span| from.hours.is_some();
+        let is_open = |(from, _): &Span| {
+            let hour = from.clock.unwrap_or_default().as_hours();
+            from.hours.is_none() && (1..=12).contains(&hour)
+        };
+        slots.iter().any(has_part) && slots.iter().any(is_open)
+    }
+
     /// The same time of day on `date`.
     pub(crate) fn on(mut self, date: Date) -> Self {
         self.day = Some((Some(date.year()), date.month().into(), date.day().into()));

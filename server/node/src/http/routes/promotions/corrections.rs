@@ -130,6 +130,11 @@ fn compare(
     if fields.get("draw").is_some_and(Value::is_null) {
         return Err(Problem::invalid("draw", "cannot be removed"));
     }
+    if changes_slot_pool(&known.terms, &wanted.terms) {
+        let reason = "would get a new pool with the whole quantity: keep the row's first day and \
+            first slot, or discard the slots and their pool";
+        return Err(Problem::invalid("pools", reason));
+    }
     let is_cap = lines.is_current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
         caps_remaining: Since(is_cap.then_some(())),
@@ -149,6 +154,16 @@ fn compare(
     };
     context.check_protocol(&command)?;
     Ok(Some((command, changes)))
+}
+
+/// Whether a time slot would move to the pool of another first slot. That pool would sell the
+/// row's quantity a second time.
+fn changes_slot_pool(old: &Terms, new: &Terms) -> bool {
+    let has_own = |terms: &Terms, other: &Terms| {
+        let mut own = terms.pools.iter().filter(|id| !other.pools.contains(id));
+        own.any(|id| qiang_sheets::is_pool_of_slots(&id.to_string()))
+    };
+    has_own(old, new) && has_own(new, old)
 }
 
 /// A promotion in the format of the request that creates it, without its id.

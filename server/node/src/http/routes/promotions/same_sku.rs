@@ -16,7 +16,8 @@ const LISTED_MAX: usize = 3;
 const COMPARED_MAX: usize = 32;
 
 /// Gives each offer the id of the existing promotion that has its SKUs and its start. An offer
-/// keeps its id if that exists, or if several promotions match.
+/// keeps its id if that exists, or if several promotions match. A deleted promotion matches if no
+/// other does, so that the same sheet cannot revive it.
 pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) {
     let identity = |terms: &Terms| {
         let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
@@ -25,16 +26,25 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) 
     let own_ids: HashSet<PromotionId> = offers.iter().map(|own| own.promotion_id.clone()).collect();
     let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
+    let mut deleted = HashMap::new();
     for promotion in known {
-        if promotion.state(now) != PromotionState::Deleted && !own_ids.contains(&promotion.id) {
-            let ids = matches.entry(identity(&promotion.terms)).or_default();
-            ids.push(&promotion.id);
+        if own_ids.contains(&promotion.id) {
+            continue;
+        }
+        let sale = identity(&promotion.terms);
+        if promotion.state(now) == PromotionState::Deleted {
+            deleted.insert(sale, &promotion.id);
+        } else {
+            matches.entry(sale).or_default().push(&promotion.id);
         }
     }
     for offer in offers {
-        if !known_ids.contains(&offer.promotion_id)
-            && let Some([id]) = matches.remove(&identity(&offer.terms)).as_deref()
-        {
+        if known_ids.contains(&offer.promotion_id) {
+            continue;
+        }
+        let sale = identity(&offer.terms);
+        let gone = Vec::from_iter(deleted.remove(&sale));
+        if let [id] = matches.remove(&sale).unwrap_or(gone).as_slice() {
             offer.promotion_id = (*id).clone();
         }
     }
