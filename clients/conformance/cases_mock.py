@@ -205,12 +205,12 @@ async def test_retry_after_is_honoured(t: Fixture) -> None:
     assert all(times[attempt + 1] - times[attempt] >= 1 for attempt in range(3)), times
 
 
-async def test_a_full_memory_is_retried_on_the_same_node_and_cancels_nothing(t: Fixture) -> None:
+async def test_a_full_memory_or_disk_is_retried_on_the_same_node_and_cancels_nothing(t: Fixture) -> None:
     mock, other = await t.mock(), await t.mock()
     c = await t.client(mock, other, cancel_abandoned=True)
     grab = c.grab("o")
     (await mock.next()).results(problem(429, "memory_full"))
-    (await mock.next()).reject(429, "memory_full", retry_after="3600")
+    (await mock.next()).reject(429, "disk_full", retry_after="3600")
     await grab.fails("unavailable")
     await assert_next_is_not_a_cancel(c, mock)
     assert not other.requests

@@ -54,6 +54,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no memory for more orders, so the cluster refuses new grabs"
 
+      - alert: QiangDisksFull
+        expr: max by (job) (qiang_disk_full) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "too few nodes of {{ $labels.job }} have disk space, so the cluster refuses new grabs"
+
       - alert: QiangConnectionsRefused
         expr: increase(qiang_connections_refused_total[1m]) > 0
         labels: {severity: critical}

@@ -147,6 +147,20 @@ tests:
       - {eval_time: 80s, alertname: QiangMemoryFull}
       - {eval_time: 80s, alertname: QiangMemoryFills}
 
+  - name: full disks are reported once for the cluster
+    interval: 5s
+    input_series:
+      - {series: 'qiang_disk_full{job="qiang", instance="n1"}', values: 0 1 1 0}
+      - {series: 'qiang_disk_full{job="qiang", instance="n2"}', values: 0 0 1 0}
+    alert_rule_test:
+      - {eval_time: 0s, alertname: QiangDisksFull}
+      - eval_time: 10s
+        alertname: QiangDisksFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "too few nodes of qiang have disk space, so the cluster refuses new grabs"}
+      - {eval_time: 15s, alertname: QiangDisksFull}
+
   - name: a long hold of expiry warns until it ends
     interval: 1m
     input_series:

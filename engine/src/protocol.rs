@@ -96,3 +96,6 @@ pub const DISCARDS: u16 = 16;
 
 /// An imported quantity can be the shop's current stock, which caps the remaining units.
 pub const CURRENT_STOCK: u16 = 16;
+
+/// Nodes report their disks. Grabs are refused with `disk_full` if too few nodes have room.
+pub const DISK_FULL: u16 = 16;

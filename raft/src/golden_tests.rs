@@ -187,6 +187,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         sinks: codec::Since(None),
         archivers: codec::Since(None),
         memory: codec::Since(None),
+        disk: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -203,6 +204,12 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         is_full: false,
     });
     golden_value("report_with_archivers", &with_archivers);
+    let mut with_disk = with_archivers;
+    with_disk.disk.0 = Some(crate::DiskStatus {
+        free_bytes: 70_000,
+        is_full: true,
+    });
+    golden_value("report_with_disk", &with_disk);
     let readiness = crate::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),
@@ -269,13 +276,14 @@ fn a_heartbeat_keeps_its_encoding_unless_the_memory_is_full() {
         is_memory_full: codec::Since(is_full),
         source_member: codec::Since(None),
         uptime: codec::Since(None),
+        is_disk_full: codec::Since(None),
     };
     assert_eq!(codec::encode(&heartbeat(None)), codec::encode(&200_u64));
     golden_value("heartbeat_memory_full", &heartbeat(Some(true)));
 }
 
 #[test]
-fn a_heartbeat_with_an_uptime_record_keeps_its_encoding() {
+fn a_heartbeat_with_an_uptime_record_or_a_full_disk_keeps_its_encoding() {
     let record = UptimeRecord {
         served_at: UnixMs(1_781_740_800_000),
         held_until: UnixMs(1_781_740_920_000),
@@ -285,8 +293,15 @@ fn a_heartbeat_with_an_uptime_record_keeps_its_encoding() {
         is_memory_full: codec::Since(None),
         source_member: codec::Since(None),
         uptime: codec::Since(Some(record)),
+        is_disk_full: codec::Since(None),
     };
     golden_value("heartbeat_uptime", &heartbeat);
+    let is_disk_full = codec::Since(Some(true));
+    let heartbeat = NodeHeartbeat {
+        is_disk_full,
+        ..heartbeat
+    };
+    golden_value("heartbeat_disk_full", &heartbeat);
 }
 
 #[test]
@@ -307,6 +322,7 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
         is_memory_full: codec::Since(None),
         source_member: codec::Since(Some(SourceMember { identity, address })),
         uptime: codec::Since(None),
+        is_disk_full: codec::Since(None),
     };
     golden_value("heartbeat_source_member", &heartbeat);
 }

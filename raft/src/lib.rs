@@ -14,6 +14,7 @@ mod cluster;
 mod commands;
 mod control;
 mod discovery;
+mod disk;
 mod flows;
 #[cfg(test)]
 mod golden_tests;
@@ -55,7 +56,7 @@ pub use control::audit::AuditTrails;
 pub use control::recover::{RecoverError, Recovered};
 pub use control::upgrade::UPGRADE_DELAY;
 pub use discovery::WaitingNode;
-pub use flows::compactor::LOG_RESERVE_BYTES;
+pub use disk::DiskStatus;
 pub use flows::error::FlowError;
 pub use flows::feed_entry::FeedEntry;
 pub use flows::reader::{FlowQuery, ScanLimit};

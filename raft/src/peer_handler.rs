@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::commands::messages::ForwardResponse;
-use crate::flows::compactor::LOG_RESERVE_BYTES;
+use crate::flows::compactor::disk_need;
 use crate::flows::reader::ScanLimit;
 use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
 use crate::lease::liveness::NodeHeartbeat;
@@ -226,14 +226,17 @@ async fn receive_chunk(
     if what.offset == 0 {
         node.check_snapshot_sender(GroupId(group), from).await?;
     }
-    let store = node.groups().store.clone();
+    let groups = node.groups().clone();
     let take = move || {
+        let store = &groups.store;
         // A snapshot must not use the disk space that is reserved for the log.
-        if store.disk_free_bytes()? < LOG_RESERVE_BYTES {
+        let needed_bytes = what.bytes.len() as u64 + disk_need(&groups).log_bytes;
+        if store.disk_free_bytes()? < needed_bytes {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
             transfers.remove(&(from, group));
             return Err(io::Error::other("no space for a snapshot"));
         }
+        let _claim = store.reserve().claim(needed_bytes);
         let dir = store.dir().join(INCOMING);
         write_chunk(&dir, &transfers, (from, group), &what)
     };

@@ -18,6 +18,7 @@
 //! - `operation`, `batch` and `writer` are the write path.
 //! - `database` wraps RocksDB and defines the keys. `directory` and `identity` manage the data
 //!   directory, and `snapshot` the snapshot files.
+//! - `reserve` keeps disk space for the time when the disk is full.
 //! - `recovery` detects and salvages damage. `legacy` handles older data formats.
 //!
 //! The `simulation` feature adds `Store::open_simulated` for tests. It runs the same code on an
@@ -34,6 +35,7 @@ mod node_id;
 mod operation;
 mod options;
 mod recovery;
+mod reserve;
 #[cfg(feature = "simulation")]
 mod simulation;
 mod snapshot;
@@ -56,6 +58,7 @@ pub use node_id::{new_node_id, node_number};
 pub use operation::WriteCallback;
 pub use options::Options;
 pub use recovery::salvage::Damage;
+pub use reserve::{Reserve, SpaceClaim};
 #[cfg(feature = "simulation")]
 pub use simulation::WrittenBatch;
 pub use snapshot::{SnapshotDir, SnapshotInfo, SnapshotReader, SnapshotWriter};

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::thread::{self, JoinHandle};
 
@@ -19,13 +19,17 @@ use crate::log::state::GroupState;
 use crate::operation::WriteOperation;
 use crate::recovery::salvage::{self, Damage};
 use crate::recovery::wal_check;
+use crate::reserve::flush::{SMALL_FILES_BYTES, flush_bytes};
 use crate::snapshot::{self, LastVerified};
 use crate::stats::WriterCounters;
 use crate::writer::WriterThread;
 use crate::{
     GROUPS_MAX, GroupId, GroupLog, Identity, IdentityError, OldLogs, OpenError, Options, ReadError,
-    SnapshotDir, Stats, WriteError,
+    Reserve, SnapshotDir, Stats, WriteError,
 };
+
+/// More than the space for a new copy of the identity file.
+const IDENTITY_BYTES: u64 = 64 << 10;
 
 /// All durable data of one node. Clones share the store, and dropping the last one closes it.
 #[derive(Clone)]
@@ -44,6 +48,7 @@ pub(crate) struct StoreHandle {
     /// Whether the store was opened for salvage, where damaged metadata is skipped.
     is_damaged: bool,
     tail_bytes: usize,
+    memtable_bytes: u64,
     loading: Mutex<()>,
     /// The replacement for the writer thread in a simulation.
     #[cfg(feature = "simulation")]
@@ -64,6 +69,9 @@ pub(crate) struct StoreCore {
     pub(crate) dirty_committed: AtomicU64,
     /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
     pub(crate) asleep: AtomicBool,
+    pub(crate) reserve: Reserve,
+    /// The size of the memtables at the writer's last measurement.
+    pub(crate) buffered_bytes: AtomicU64,
     /// The sync watermark file. `None` in a store opened offline.
     watermark: Option<SyncWatermark>,
     pub(crate) directory: DataDirectory,
@@ -85,15 +93,22 @@ impl Store {
         if !directory.is_new() {
             check_integrity(&directory, options)?;
         }
+        let reserve = Reserve::new(dir);
+        let memtable_bytes = options.memtable_bytes as u64;
+        let _claim = reserve.claim(flush_bytes(memtable_bytes));
         let database = RocksDb::open(&path, options, directory.is_new())?;
-        database.warm(options.wal_warm_bytes)?;
+        // Warming only makes syncs faster, so it must not take the last space.
+        let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes(memtable_bytes);
+        if reserve.free_bytes().unwrap_or(u64::MAX) >= warming_bytes {
+            database.warm(options.wal_warm_bytes)?;
+        }
         if !directory.has_integrity_marks() {
             directory.owner().tag_database(&path)?;
         }
         let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
-        let writer = WriterThread::new(core.clone(), receiver, batcher);
+        let writer = WriterThread::new(core.clone(), receiver, batcher, memtable_bytes);
         let thread = thread::Builder::new()
             .name("storage-writer".into())
             .spawn(move || writer.run())
@@ -181,6 +196,7 @@ impl Store {
                 dir: self.dir().to_path_buf(),
             });
         }
+        let _claim = self.reserve().claim(IDENTITY_BYTES);
         self.inner
             .core
             .directory
@@ -247,6 +263,7 @@ impl Store {
                 dir: self.dir().to_path_buf(),
             });
         }
+        let _claim = self.reserve().claim(IDENTITY_BYTES);
         self.inner.core.directory.raise_format(format)
     }
 
@@ -329,7 +346,21 @@ impl Store {
         )
     }
 
-    /// The bytes available to this user on the data directory's file system.
+    /// The disk reserve. It is empty until the owner of the store resizes it.
+    pub fn reserve(&self) -> &Reserve {
+        &self.inner.core.reserve
+    }
+
+    /// The free space that the log needs to go on without new orders, and for the store to open
+    /// again. `state_bytes` is the size of the state, which bounds what can still be written about
+    /// it. A small store is far from its next flush, and needs little.
+    pub fn log_needed_bytes(&self, state_bytes: u64) -> u64 {
+        let buffered_bytes = self.inner.core.buffered_bytes.load(Ordering::Relaxed);
+        let by_size = SMALL_FILES_BYTES + 3 * (state_bytes + buffered_bytes);
+        by_size.min(flush_bytes(self.inner.memtable_bytes))
+    }
+
+    /// The bytes that this store can still use on its file system, including its reserve.
     ///
     /// # Errors
     /// `statvfs` failed.
@@ -338,8 +369,8 @@ impl Store {
         if let KeyValueDb::Memory(memory) = &self.inner.core.database {
             return Ok(memory.free_bytes());
         }
-        let found = rustix::fs::statvfs(self.dir())?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let reserve = self.reserve();
+        Ok(reserve.free_bytes()?.saturating_add(reserve.bytes()))
     }
 
     /// Writes the queued operations and stops the writer. Later writes are rejected, but reads
@@ -389,6 +420,8 @@ impl StoreCore {
             good_snapshots: std::array::from_fn(|_| Arc::default()),
             dirty_committed: AtomicU64::new(0),
             asleep: AtomicBool::new(false),
+            reserve: Reserve::new(directory.root()),
+            buffered_bytes: AtomicU64::new(0),
             watermark,
             directory,
         }
@@ -439,6 +472,7 @@ impl StoreHandle {
             queue: RwLock::new(queue),
             writer: Mutex::new(writer),
             tail_bytes: options.tail_bytes_per_group,
+            memtable_bytes: options.memtable_bytes as u64,
             loading: Mutex::new(()),
             #[cfg(feature = "simulation")]
             simulation: None,

@@ -14,6 +14,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError};
 
 use crate::batch::{Batcher, WriteStatus};
 use crate::operation::WriteOperation;
+use crate::reserve::flush::FlushPlanner;
 use crate::store::StoreCore;
 
 /// The interval at which new committed indexes are written. With a stored index, a restarted node
@@ -29,6 +30,7 @@ pub(crate) struct WriterThread {
     core: Arc<StoreCore>,
     queue: Receiver<WriteOperation>,
     batcher: Batcher,
+    flushes: FlushPlanner,
     /// The operations of the current batch. The vector is reused between batches.
     taken: Vec<WriteOperation>,
     last_committed_write: Instant,
@@ -44,8 +46,10 @@ impl WriterThread {
         core: Arc<StoreCore>,
         queue: Receiver<WriteOperation>,
         batcher: Batcher,
+        memtable_bytes: u64,
     ) -> Self {
         Self {
+            flushes: FlushPlanner::new(core.clone(), memtable_bytes),
             core,
             queue,
             batcher,
@@ -117,6 +121,9 @@ impl WriterThread {
         }
         let summary = open_batch.summary;
         let begun = Instant::now();
+        if let Some(database) = self.core.database.rocks() {
+            self.flushes.before_write(database, summary.bytes);
+        }
         let status = self.batcher.write(open_batch);
         if status == Ok(WriteStatus::Synced) {
             self.synced = self.core.database.last_change();

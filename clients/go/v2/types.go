@@ -747,6 +747,7 @@ const (
 	CodeRateLimited           = "rate_limited"
 	CodeOverloaded            = "overloaded"
 	CodeMemoryFull            = "memory_full"
+	CodeDiskFull              = "disk_full"
 	CodeInternal              = "internal"
 	CodeUnavailable           = "unavailable"
 	CodeNotReady              = "not_ready"

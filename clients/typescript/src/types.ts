@@ -64,6 +64,7 @@ export type ErrorCode = Open<
   | "rate_limited"
   | "overloaded"
   | "memory_full"
+  | "disk_full"
   | "internal"
   | "unavailable"
   | "not_ready"

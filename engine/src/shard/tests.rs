@@ -89,6 +89,26 @@ fn a_full_memory_refuses_only_new_orders() {
 }
 
 #[test]
+fn full_disks_refuse_only_new_orders() {
+    let mut shard = Shard::new(1);
+    for command in [create("A"), create("B"), grab(0)] {
+        accept(&mut shard, &command);
+    }
+    let decide = |command: &Command, protocol_version| {
+        let context = DecisionContext {
+            is_disk_full: true,
+            protocol_version,
+            ..DecisionContext::at(UnixMs(1_000))
+        };
+        let decided = ShardSet::new([&shard]).decide(ShardIndex(0), command, &context);
+        decided.map(drop).map_err(|rejection| rejection.code)
+    };
+    assert_eq!(decide(&grab(1), 16), Err(Code::DiskFull));
+    assert_eq!(decide(&grab(1), 15), Err(Code::ShardFull), "an older code");
+    assert_eq!(decide(&grab(0), 16), Ok(()), "a retry");
+}
+
+#[test]
 fn the_size_estimate_follows_the_orders_that_are_kept() {
     let mut shard = Shard::new(1);
     for command in [create("A"), create("B")] {

@@ -3,7 +3,7 @@
 
 /// The codes that are counted under their own name. The search is linear, so the most frequent come
 /// first.
-const NAMES: [&str; 44] = [
+const NAMES: [&str; 45] = [
     "granted",
     "sold_out",
     "replayed",
@@ -46,6 +46,7 @@ const NAMES: [&str; 44] = [
     "recovery_refused",
     "unpaid_limit",
     "memory_full",
+    "disk_full",
     "redis_error",
     "other",
 ];

@@ -246,7 +246,8 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
-        let made = make_snapshot(self.groups(), META_GROUP, &raft, 0).await;
+        let bytes = self.groups().meta_state.borrow().encode().len() as u64;
+        let made = make_snapshot(self.groups(), META_GROUP, &raft, bytes).await;
         made.map_err(|error| unreadable(META_GROUP, io::Error::other(error)))?;
         let snapshots = self.store().snapshots(META_GROUP);
         let newest = blocking(move || snapshots.newest_good()).await;

@@ -62,12 +62,15 @@ impl Node {
     pub(crate) fn own_heartbeat(&self) -> NodeHeartbeat {
         let reports_full =
             self.protocol_version() >= protocol::MEMORY_FULL && self.is_memory_full();
+        let reports_full_disk =
+            self.protocol_version() >= protocol::DISK_FULL && self.groups().shards.disk.is_full();
         let reports_uptime = self.protocol_version() >= protocol::EXPIRY_HOLD;
         NodeHeartbeat {
             lease_ms: self.timing().election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
             source_member: Since(None),
             uptime: Since(self.inner.uptime.record().filter(|_| reports_uptime)),
+            is_disk_full: Since(reports_full_disk.then_some(true)),
         }
     }
 

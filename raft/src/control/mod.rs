@@ -5,6 +5,7 @@ pub mod acknowledged;
 mod add_node;
 mod admin;
 pub mod audit;
+pub mod disk_monitor;
 pub mod divergence_monitor;
 mod first_revision;
 pub mod generations;

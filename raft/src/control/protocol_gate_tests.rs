@@ -95,6 +95,30 @@ async fn a_heartbeat_has_an_uptime_record_only_from_protocol_16() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_is_reported_only_from_protocol_16() {
+    for (newest, is_sent) in [(15, false), (16, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start_node(&dir, newest).await;
+        // Stopping the node ends its own readings.
+        node.stop().await;
+        let sent = loop {
+            node.groups().shards.disk.record(crate::disk::DiskReading {
+                free_bytes: 0,
+                claimed_bytes: 0,
+                needed_bytes: 1,
+            });
+            let in_heartbeat = node.own_heartbeat().is_disk_full.0.is_some();
+            let in_report = node.report_in(newest).disk.0.is_some();
+            // A last reading may have been in progress.
+            if node.groups().shards.disk.is_full() {
+                break [in_heartbeat, in_report];
+            }
+        };
+        assert_eq!(sent, [is_sent; 2], "protocol {newest}");
+    }
+}
+
 /// A new history needs such a comparison too.
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_compared_only_after_the_switch() {

@@ -23,7 +23,6 @@ use crate::legacy::old_logs::flow_groups;
 use crate::log::group_id::{GROUPS, SALES_GROUP};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
-use crate::node::Node;
 use crate::options::PolicyCell;
 use crate::runtime::{blocking, spawn};
 use crate::snapshot::{BuildError, SHARDS_AT_ONCE, SNAPSHOTS_KEPT, SnapshotBuilder};
@@ -41,8 +40,8 @@ const SNAPSHOT_BYTES_PER_ENTRY: u64 = 512;
 /// The delay after a failed snapshot, for example on a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Disk space that must stay free for the log while a snapshot is written or received.
-pub const LOG_RESERVE_BYTES: u64 = 64 << 20;
+/// The space that is claimed for a snapshot besides its estimated size.
+const SNAPSHOT_MARGIN_BYTES: u64 = 1 << 20;
 
 /// How often to check whether Raft has adopted a snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -163,7 +162,7 @@ async fn snapshot_if_due(
     if !(is_lost || applied > snapshot && is_due) {
         return Ok(());
     }
-    let bytes = newest_bytes + grown.min(due.bytes);
+    let bytes = snapshot_bytes_after(newest_bytes, grown.min(due.bytes));
     make_snapshot(groups, group, raft, bytes).await
 }
 
@@ -230,14 +229,47 @@ async fn release_covered_entries(groups: &Groups, raft: &GroupRaft, end: u64) {
 /// An upper estimate of the size of the sales group's next snapshot.
 fn next_snapshot_bytes(groups: &Groups) -> u64 {
     let newest = newest(&groups.store.snapshots(SALES_GROUP));
-    newest.map_or(0, |newest| newest.bytes) + bytes_since_snapshot(groups, SALES_GROUP)
+    let newest_bytes = newest.map_or(0, |newest| newest.bytes);
+    snapshot_bytes_after(newest_bytes, bytes_since_snapshot(groups, SALES_GROUP))
 }
 
-impl Node {
-    /// The free disk space that retention needs to delete all expired flows: room for two new
-    /// snapshots, plus the log's reserve.
-    pub fn disk_needed_bytes(&self) -> u64 {
-        2 * next_snapshot_bytes(self.groups()) + LOG_RESERVE_BYTES
+/// An upper estimate of a snapshot's size after more log. An order with short ids takes up to half
+/// as much again in a snapshot as its grab takes in the log.
+fn snapshot_bytes_after(snapshot_bytes: u64, log_bytes: u64) -> u64 {
+    snapshot_bytes + log_bytes + log_bytes / 2
+}
+
+/// The free disk space that a node needs to go on without new grabs.
+pub struct DiskNeed {
+    /// For the log, and for a restart.
+    pub log_bytes: u64,
+    /// For the two new snapshots after which retention can delete all expired flows.
+    pub snapshots_bytes: u64,
+    /// For what the log writes after the node has become full. The snapshots must still fit then.
+    slack_bytes: u64,
+}
+
+impl DiskNeed {
+    pub fn total_bytes(&self) -> u64 {
+        self.log_bytes + self.snapshots_bytes + self.slack_bytes
+    }
+}
+
+/// Estimates this node's need. Blocks on the disk.
+pub fn disk_need(groups: &Groups) -> DiskNeed {
+    let next_bytes = next_snapshot_bytes(groups);
+    // The first new snapshot replaces the older of two existing ones.
+    let kept = groups.store.snapshots(SALES_GROUP).list();
+    let replaced_bytes = match kept.as_deref() {
+        Ok([oldest, _, ..]) => oldest.bytes,
+        _ => 0,
+    };
+    let log_bytes = groups.store.log_needed_bytes(next_bytes);
+    DiskNeed {
+        log_bytes,
+        // Free space falls by a whole table file at a time, which is about half of the log's need.
+        slack_bytes: (log_bytes / 2).min(2 * next_bytes),
+        snapshots_bytes: next_bytes + next_bytes.saturating_sub(replaced_bytes),
     }
 }
 
@@ -285,8 +317,12 @@ async fn write_snapshot(
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    // Leave enough disk space for the log to keep growing.
-    let needed = bytes + LOG_RESERVE_BYTES;
+    // Leave enough disk space for the log to keep growing. A backup needs a snapshot of the meta
+    // group, which is small enough to come out of the log's share.
+    let needed = match group {
+        SALES_GROUP => bytes + disk_need(groups).log_bytes,
+        _ => bytes + SNAPSHOT_MARGIN_BYTES,
+    };
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
         return Err(fail(format!(
@@ -296,7 +332,9 @@ async fn write_snapshot(
     let log = groups.store.log(group);
     let log = log.map_err(|error| fail(error.to_string()))?;
     let (snapshots, threads) = (groups.store.snapshots(group), groups.shards.threads.clone());
+    let reserve = groups.store.reserve().clone();
     let build = move |executor| {
+        let _claim = reserve.claim(bytes + SNAPSHOT_MARGIN_BYTES);
         let builder = SnapshotBuilder {
             log,
             snapshots,

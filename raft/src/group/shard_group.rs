@@ -15,6 +15,7 @@ use qiang_engine::sequencer::Sequencer;
 use qiang_engine::{ShardIndex, protocol};
 use tokio::time::Instant;
 
+use crate::disk::DiskBudget;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
 use crate::group::raft::GroupRaft;
@@ -42,6 +43,7 @@ pub struct ShardGroup {
     pub threads: ShardThreads,
     pub follower_acks: Arc<FollowerAcks>,
     pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) disk: DiskBudget,
     /// Present while the group runs on this node. The lock is sharded, so that readers do not
     /// contend for one cache line.
     raft: ShardedLock<Option<GroupRaft>>,
@@ -124,6 +126,7 @@ impl ShardGroup {
             threads,
             follower_acks: Arc::default(),
             memory: Arc::default(),
+            disk: DiskBudget::default(),
             raft: ShardedLock::default(),
             paused: AtomicBool::new(false),
             permit: SalesPermit::default(),

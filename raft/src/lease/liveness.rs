@@ -33,6 +33,8 @@ pub struct NodeHeartbeat {
     pub source_member: Since<15, SourceMember>,
     /// When the cluster last served, as far as the sender knows.
     pub uptime: Since<16, UptimeRecord>,
+    /// Whether the sender has no disk space for more orders.
+    pub is_disk_full: Since<16, bool>,
 }
 
 /// A node of the cluster from which the sender's was restored.
@@ -94,6 +96,7 @@ pub struct Liveness {
 struct LastHeartbeat {
     lease_ms: u64,
     is_memory_full: bool,
+    is_disk_full: bool,
     at: Instant,
 }
 
@@ -122,6 +125,7 @@ impl Liveness {
         let last = LastHeartbeat {
             lease_ms: heartbeat.lease_ms,
             is_memory_full: heartbeat.is_memory_full.0 == Some(true),
+            is_disk_full: heartbeat.is_disk_full.0 == Some(true),
             at,
         };
         let mut last_seen = self.lock();
@@ -148,12 +152,19 @@ impl Liveness {
 
     /// For each other node with a recent heartbeat, whether it reported a full memory.
     pub fn memory_reports(&self) -> BTreeMap<u64, bool> {
+        self.recent_reports(|last| last.is_memory_full)
+    }
+
+    /// For each other node with a recent heartbeat, whether it reported a full disk.
+    pub fn disk_reports(&self) -> BTreeMap<u64, bool> {
+        self.recent_reports(|last| last.is_disk_full)
+    }
+
+    fn recent_reports(&self, read: impl Fn(&LastHeartbeat) -> bool) -> BTreeMap<u64, bool> {
         let is_recent = |last: &LastHeartbeat| last.at.elapsed() < REPORT_VALID_FOR;
         let last_seen = self.lock();
         let recent = last_seen.iter().filter(|(_, last)| is_recent(last));
-        recent
-            .map(|(node, last)| (*node, last.is_memory_full))
-            .collect()
+        recent.map(|(node, last)| (*node, read(last))).collect()
     }
 
     /// The other nodes that have recently reported a full memory, ascending.
@@ -204,6 +215,7 @@ mod tests {
                 is_memory_full: Since(None),
                 source_member: Since(None),
                 uptime: Since(None),
+                is_disk_full: Since(None),
             };
             liveness.record(2, &heartbeat, Instant::now());
             lease.get().as_millis()
@@ -220,6 +232,7 @@ mod tests {
                 is_memory_full: Since(is_full),
                 source_member: Since(None),
                 uptime: Since(None),
+                is_disk_full: Since(None),
             };
             liveness.record(node, &heartbeat, Instant::now());
             liveness.nodes_with_full_memory()

@@ -13,6 +13,7 @@ use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::generation::LineageRecord;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
+use crate::disk::DiskStatus;
 use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
@@ -167,6 +168,8 @@ pub struct NodeReport {
     pub archivers: Since<16, BTreeMap<String, UnixMs>>,
     /// Its memory, if it has a budget.
     pub memory: Since<16, MemoryStatus>,
+    /// Its disk, once it has been measured.
+    pub disk: Since<16, DiskStatus>,
 }
 
 impl NodeReport {

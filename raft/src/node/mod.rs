@@ -26,6 +26,7 @@ use crate::cluster::state::MetaState;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::discovery::MemberDiscovery;
+use crate::flows::compactor::disk_need;
 use crate::flows::error::FlowError;
 use crate::flows::reader::FlowReader;
 use crate::group::groups::Groups;
@@ -200,6 +201,17 @@ impl Node {
     pub fn expiry_hold(&self) -> Option<ExpiryHold> {
         let policy = self.inner.policy.get().expiry?;
         self.inner.uptime.hold(policy, self.now())
+    }
+
+    /// The free disk space that this node needs to go on without new grabs, and to delete all
+    /// expired flows. Blocks on the disk.
+    pub fn disk_needed_bytes(&self) -> u64 {
+        disk_need(self.groups()).total_bytes()
+    }
+
+    /// Whether new grabs are refused because too few nodes have disk space.
+    pub fn are_disks_full(&self) -> bool {
+        self.groups().shards.disk.refuses_grabs()
     }
 
     /// The node's timing settings.

@@ -115,6 +115,7 @@ impl Node {
             sinks: Since(self.sinks().progress()),
             archivers: Since(self.archivers().progress()),
             memory: Since(self.memory_status()),
+            disk: Since(self.groups().shards.disk.status()),
         }
     }
 
@@ -130,6 +131,9 @@ impl Node {
         if protocol < protocol::READINESS_CHECKS {
             report.archivers = Since(None);
             report.memory = Since(None);
+        }
+        if protocol < protocol::DISK_FULL {
+            report.disk = Since(None);
         }
         report
     }

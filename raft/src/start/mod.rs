@@ -36,6 +36,7 @@ use crate::commands::sequencer_task::{
     SequencerContext, SequencerTask, run_sequencer_task, run_ticker,
 };
 use crate::control::acknowledged::run_acknowledgement_recorder;
+use crate::control::disk_monitor::run_disk_monitor;
 use crate::control::divergence_monitor::run_divergence_monitor;
 use crate::control::generations::run_generations;
 use crate::control::heartbeats::run_heartbeats;
@@ -56,7 +57,7 @@ use crate::node::readers::KnownReaders;
 use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
-use crate::runtime::{blocking, spawn, watch};
+use crate::runtime::{blocking, is_simulated, spawn, watch};
 use crate::shard_threads::ShardThreads;
 
 /// Maximum entries in one replication message.
@@ -205,6 +206,10 @@ impl Node {
         self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));
         self.add_task(spawn(run_lag_sampler(self.groups().clone())));
         self.add_task(spawn(wait_for_current_config(self.groups().clone())));
+        // A simulated disk has no size.
+        if !is_simulated() {
+            self.add_task(spawn(run_disk_monitor(self.groups().clone())));
+        }
         self.add_task(spawn(run_divergence_monitor(self.clone())));
         self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
         self.add_task(spawn(run_backfill(self.clone())));

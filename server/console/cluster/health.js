@@ -37,7 +37,7 @@ export function groupNames(groups) {
 
 /** @type {(cluster: Cluster, unready: string | null) => Child} */
 export function health(cluster, unready) {
-  const { nodes, second_life } = cluster;
+  const { nodes, second_life, disk_full } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
   const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged }) =>
@@ -50,13 +50,15 @@ export function health(cluster, unready) {
     ...new Set(idle.map(({ stopped }) => stopped)),
     ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
     ...full.map(({ id }) => t("health.memory_full", { id })),
+    disk_full && t("health.disks_full"),
+    ...nodes.map((node) => node.disk_full && t("health.disk_full", { id: node.id })),
     ...nodes.map(wrongClock),
     idle.length === 0 && hasNoneToSpare(cluster) && t("health.none_to_spare"),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
-  const sells = !isFenced && full.length === 0 && idle.every(({ shard }) => shard === undefined);
+  const sells = !isFenced && full.length === 0 && !disk_full && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),

@@ -63,6 +63,7 @@ function dataCentre(cluster, dc) {
     t("word.state"),
     t("node.duty"),
     ...[t("node.leads"), t("node.replicas"), t("node.lag")].map(numbers),
+    numbers(t("node.disk_free")),
     t("word.version"),
     numbers(""),
   ];
@@ -73,6 +74,7 @@ function dataCentre(cluster, dc) {
       badge(node.state),
       node.duty ? t(`duty.${node.duty}`) : "–",
       ...[lacksQuorum(cluster) ? 0 : node.leads, node.replicas, node.lag].map(count),
+      gibibytes(node.disk_free_bytes),
       node.version ?? "–",
       canChange && [
         node.duty === "serves" && button(t("drain.button"), () => drain(node, "drain")),
@@ -90,6 +92,9 @@ function dataCentre(cluster, dc) {
     table(name, columns, rows),
   );
 }
+
+/** @param {Maybe<number>} bytes */
+const gibibytes = (bytes) => (typeof bytes === "number" ? `${(bytes / 2 ** 30).toFixed(1)} GiB` : "–");
 
 /** @param {Group} group */
 const stateOf = ({ stopped, has_quorum, deciding }) =>

@@ -63,6 +63,19 @@ pub(crate) enum BatchError {
 }
 
 impl KeyValueDb {
+    /// The database, unless it is simulated.
+    #[cfg_attr(
+        not(feature = "simulation"),
+        expect(clippy::unnecessary_wraps, reason = "a simulation has another kind")
+    )]
+    pub(crate) fn rocks(&self) -> Option<&RocksDb> {
+        match self {
+            Self::Rocks(rocks) => Some(rocks),
+            #[cfg(feature = "simulation")]
+            Self::Memory(_) => None,
+        }
+    }
+
     /// The database's path, for error messages.
     pub(crate) fn path(&self) -> &Path {
         match self {

@@ -121,6 +121,26 @@ impl RocksDb {
         self.db.write_opt(batch, &write_options(sync))
     }
 
+    /// The size of the memtables that accept writes.
+    pub(crate) fn buffered_bytes(&self) -> u64 {
+        let size = |family| {
+            let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
+            self.db.property_int_value_cf(family, property).ok()?
+        };
+        self.families().filter_map(size).sum()
+    }
+
+    /// Flushes all memtables, and waits until that is done.
+    pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
+        let families: Vec<_> = self.families().collect();
+        self.db.flush_cfs_opt(&families, &FlushOptions::default())
+    }
+
+    fn families(&self) -> impl Iterator<Item = &ColumnFamily> {
+        let logs = (0..GROUPS_MAX).map(|group| self.log(GroupId(group)));
+        logs.chain([self.meta()])
+    }
+
     pub(crate) fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {
         self.db.get_cf(self.meta(), key)
     }

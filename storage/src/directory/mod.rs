@@ -7,6 +7,7 @@
 //! identity.json.next  an updated identity, until it is renamed over the old one
 //! founding            the votes on founding a cluster; it may exist before the identity
 //! synced              the sync watermark: the last change known to be durable
+//! reserve             disk space for the time when the disk is full; it holds no data
 //! db/                 RocksDB, and the file OWNER, which names the node
 //! snapshots/<group>/<index>.snapshot
 //! ```

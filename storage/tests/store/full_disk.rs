@@ -41,6 +41,67 @@ impl Drop for SmallDisk {
     }
 }
 
+const MIB: u64 = 1 << 20;
+
+/// Takes all free space, as another program would.
+fn fill(disk: &SmallDisk, name: &str) {
+    let mut file = fs::File::create(disk.path().join(name)).unwrap();
+    while std::io::Write::write_all(&mut file, &[7; 4096]).is_ok() {}
+}
+
+#[test]
+fn the_reserve_grows_only_into_spare_space_and_gives_up_only_what_is_claimed() {
+    let Some(disk) = SmallDisk::mount(64 * MIB) else {
+        return;
+    };
+    let store = Store::open(&disk.path().join("data"), &identity(), &small()).unwrap();
+    let reserve = store.reserve();
+    let available = store.disk_free_bytes().unwrap();
+    let claim = reserve.claim(8 * MIB);
+    reserve.resize(1 << 30, 4 * MIB).unwrap();
+    assert_eq!(reserve.bytes(), available - 12 * MIB);
+    assert_eq!(store.disk_free_bytes().unwrap(), available);
+    drop(claim);
+
+    reserve.resize(8 * MIB, 0).unwrap();
+    assert_eq!(reserve.bytes(), 9 * MIB);
+    fill(&disk, "other");
+    reserve.resize(16 * MIB, 0).unwrap();
+    assert_eq!(reserve.bytes(), 9 * MIB);
+    let _claims = [reserve.claim(MIB), reserve.claim(2 * MIB)];
+    assert_eq!(reserve.bytes(), 6 * MIB);
+}
+
+#[test]
+fn the_reserve_pays_for_flushes_and_a_restart_after_another_program_has_filled_the_disk() {
+    let Some(disk) = SmallDisk::mount(96 * MIB) else {
+        return;
+    };
+    let dir = disk.path().join("data");
+    let options = qiang_storage::Options {
+        memtable_bytes: 1 << 20,
+        wal_warm_bytes: 1 << 20,
+        ..small()
+    };
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    store.reserve().resize(56 * MIB, 0).unwrap();
+    let handle = log(&store, 1);
+    let mut end = 0;
+    for round in 1..=3 {
+        fill(&disk, &format!("other-{round}"));
+        while store.stats().bytes < round * MIB {
+            append(&handle, end..end + 20).unwrap();
+            end += 20;
+        }
+    }
+    drop(handle);
+    store.close();
+    fill(&disk, "last");
+    let store = Store::open(&dir, &identity(), &options).unwrap();
+    append(&log(&store, 1), end..end + 20).unwrap();
+    assert_eq!(log(&store, 1).last_index(), Some(end + 19));
+}
+
 #[test]
 fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
     let Some(disk) = SmallDisk::mount(16 << 20) else {

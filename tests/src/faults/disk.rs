@@ -41,6 +41,15 @@ impl SmallDisk {
         self.at.path()
     }
 
+    /// Like [`SmallDisk::fill`], but also takes the space of the reserve in `data_dir`. Returns the
+    /// paths of the files that hold the space.
+    pub fn fill_with_reserve(&self, data_dir: &Path) -> [PathBuf; 2] {
+        let filler = self.fill();
+        let taken = self.path().join("former-reserve");
+        std::fs::rename(data_dir.join("reserve"), &taken).expect("the node has a reserve");
+        [filler, taken]
+    }
+
     /// Fills all free space with one file and returns its path.
     pub fn fill(&self) -> PathBuf {
         Disturbances::of_this_test().on_fault();

@@ -45,6 +45,7 @@ class Code(StrEnum):
     RATE_LIMITED = "rate_limited"
     OVERLOADED = "overloaded"
     MEMORY_FULL = "memory_full"
+    DISK_FULL = "disk_full"
     INTERNAL = "internal"
     UNAVAILABLE = "unavailable"
     NOT_READY = "not_ready"

@@ -204,6 +204,8 @@ pub enum Code {
     /// The promotion cannot be discarded, because it has had an order or is a pool of another
     /// promotion. Since protocol 16.
     PromotionInUse,
+    /// Too few nodes have disk space for more orders. Since protocol 16.
+    DiskFull,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

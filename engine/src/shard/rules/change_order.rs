@@ -5,7 +5,7 @@
 //! Invariant: a returned order lists the quantities that it had just before the return. If the
 //! units were not put back in stock, it lists 0 instead.
 
-use super::checks::{check_memory, reject};
+use super::checks::{check_room, reject};
 use super::close_order::Closing;
 use super::exchange::TargetLines;
 use super::pools::links_of;
@@ -55,7 +55,7 @@ impl ShardSet<'_> {
         let grown = self.take_items(change, &mut kept, &mut back, &mut pools)?;
         let grows = !grown.is_empty();
         if grows {
-            check_memory(context)?;
+            check_room(context)?;
         }
         let is_paid = matches!(state, OrderState::Confirmed { .. });
         if is_paid && !back.is_empty() && !change.refund {

@@ -27,16 +27,19 @@ pub(crate) fn reject<T>(code: Code, promotion_id: Option<&PromotionId>) -> Resul
     Err(Rejection::new(code, promotion_id.cloned()))
 }
 
-/// Rejects the request if any node's memory is full. Call it for requests that store more data.
-pub(crate) fn check_memory(context: &DecisionContext) -> Result<(), Rejection> {
-    if !context.is_memory_full {
-        Ok(())
-    } else if context.protocol_version >= protocol::MEMORY_FULL {
-        reject(Code::MemoryFull, None)
+/// Rejects the request if the memory or the disks are full. Call it for requests that store more
+/// data.
+pub(crate) fn check_room(context: &DecisionContext) -> Result<(), Rejection> {
+    let (code, since) = if context.is_memory_full {
+        (Code::MemoryFull, protocol::MEMORY_FULL)
+    } else if context.is_disk_full {
+        (Code::DiskFull, protocol::DISK_FULL)
     } else {
-        // The rejection may be forwarded to an older node, which cannot decode `MemoryFull`.
-        reject(Code::ShardFull, None)
-    }
+        return Ok(());
+    };
+    // The rejection may be forwarded to an older node, which cannot decode a newer code.
+    let is_known = context.protocol_version >= since;
+    reject(if is_known { code } else { Code::ShardFull }, None)
 }
 
 /// How many items of a grab count as attempts. An item counts if it passed the rate limit check,
@@ -68,7 +71,9 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
         | Code::DrawPending
         | Code::RateLimited { .. } => failing,
         // All items had passed all checks.
-        Code::ShardFull | Code::MemoryFull | Code::TooManyItems => grab.items.len(),
+        Code::ShardFull | Code::MemoryFull | Code::DiskFull | Code::TooManyItems => {
+            grab.items.len()
+        }
         _ => failing + 1,
     }
 }

@@ -6,7 +6,7 @@
 //! of the items are checked last. A grab with `wait` joins the waiting list if it fails only the
 //! stock check.
 
-use super::checks::{attempts_of, check_memory, grant_record, reject};
+use super::checks::{attempts_of, check_room, grant_record, reject};
 use super::pools::links_of;
 use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
@@ -135,7 +135,7 @@ impl ShardSet<'_> {
         if placement.lacks_capacity {
             return reject(Code::ShardFull, None);
         }
-        check_memory(context)?;
+        check_room(context)?;
         if !placement.shards.is_single() {
             let grants = self.divide(first_shard, grab, &grab.items, pay_within_ms, context);
             let record =
@@ -232,7 +232,7 @@ impl ShardSet<'_> {
         if placement.lacks_capacity {
             return reject(Code::ShardFull, None);
         }
-        check_memory(context)?;
+        check_room(context)?;
         let pay_within_ms = if ticket.is_some() { 0 } else { pay_within_ms };
         let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
             // A waiting order takes no units, so it records no remaining stock.

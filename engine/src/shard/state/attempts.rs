@@ -26,6 +26,8 @@ pub struct DecisionContext {
     pub log_index: u64,
     /// Whether some node has no memory for more orders.
     pub is_memory_full: bool,
+    /// Whether too few nodes have disk space for more orders.
+    pub is_disk_full: bool,
 }
 
 impl DecisionContext {
@@ -38,6 +40,7 @@ impl DecisionContext {
             protocol_version: protocol::NEWEST,
             log_index: 0,
             is_memory_full: false,
+            is_disk_full: false,
         }
     }
 

@@ -51,6 +51,7 @@ impl SequencerTask {
             rate_percent: policy.rate_percent,
             protocol_version: self.group.protocol_version(),
             is_memory_full: self.group.memory.is_any_node_full(),
+            is_disk_full: self.group.disk.refuses_grabs(),
             ..DecisionContext::at(now)
         });
         // This comes before the commands, whose new orders an earlier outage cannot have affected.

@@ -42,6 +42,9 @@ pub struct ClusterView {
     pub generation: Option<GenerationView>,
     #[serde(default)]
     pub other_generations: Vec<OtherGenerationView>,
+    /// Whether new grabs are refused because too few nodes have disk space.
+    #[serde(default)]
+    pub disk_full: bool,
 }
 
 /// A hold of expiry: no unpaid order expires before `until`.
@@ -109,6 +112,8 @@ pub struct NodeView {
     pub diverged: Option<String>,
     pub clock_offset_ms: Option<i64>,
     pub memory_full: Option<bool>,
+    pub disk_free_bytes: Option<u64>,
+    pub disk_full: Option<bool>,
     pub memory_needed_bytes: Option<u64>,
     pub memory_budget_bytes: Option<u64>,
     pub certificate: Option<CertificateView>,

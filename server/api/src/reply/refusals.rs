@@ -7,9 +7,9 @@ use qiang_engine::{PromotionId, Refusal, Rejection};
 
 use crate::Problem;
 
-/// The retry delay for `memory_full`. Only retention or an operator can free memory, so a quick
-/// retry would only add load.
-const MEMORY_FULL_RETRY_AFTER_MS: u64 = 10_000;
+/// The retry delay for `memory_full` and `disk_full`. Only retention or an operator can make room,
+/// so a quick retry would only add load.
+const FULL_RETRY_AFTER_MS: u64 = 10_000;
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
@@ -219,7 +219,12 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::MemoryFull => {
             let detail = "a node has no memory for more orders; nothing was done";
             Problem::new(429, "memory_full", "Memory limit reached", detail)
-                .with_retry_after_ms(MEMORY_FULL_RETRY_AFTER_MS)
+                .with_retry_after_ms(FULL_RETRY_AFTER_MS)
+        }
+        Code::DiskFull => {
+            let detail = "too few nodes have disk space for more orders; nothing was done";
+            Problem::new(429, "disk_full", "Disks full", detail)
+                .with_retry_after_ms(FULL_RETRY_AFTER_MS)
         }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };

@@ -52,6 +52,7 @@ fn every_code_has_its_documented_status() {
         ),
         (Code::ShardFull, 429, "overloaded"),
         (Code::MemoryFull, 429, "memory_full"),
+        (Code::DiskFull, 429, "disk_full"),
         (Code::AmbiguousOrder, 409, "ambiguous_order"),
         (Code::MoreThanOrdered { ordered: 1 }, 400, "invalid_request"),
         (Code::PayByOutOfBounds, 400, "invalid_request"),

@@ -85,6 +85,7 @@ impl Metrics {
             "sold_out",
             "overloaded",
             "memory_full",
+            "disk_full",
             "unavailable",
             "outcome_unknown",
         ] {

@@ -169,12 +169,18 @@ impl NodeCollector {
     fn encode_storage(&self, page: &mut Page<'_>) -> fmt::Result {
         let stats = self.service.storage_stats();
         if let Ok(free) = self.service.node().store().disk_free_bytes() {
-            let help = "Free space on the disk of the data directory";
+            let help = "Free space on the disk of the data directory, including the node's reserve";
             page.gauge("storage_free_bytes", help, free)?;
         }
-        let help = "Free space that deleting all expired flows needs for its snapshots";
+        let help = "Free space that the log, a restart and the snapshots of retention need";
         let needed = self.service.node().disk_needed_bytes();
         page.gauge("storage_needed_bytes", help, needed)?;
+        let help = "Space that the node keeps from other programs on its disk";
+        let reserved = self.service.node().store().reserve().bytes();
+        page.gauge("storage_reserve_bytes", help, reserved)?;
+        let help =
+            "1 while too few nodes have disk space for more orders, so new grabs are refused";
+        page.gauge("disk_full", help, self.service.node().are_disks_full())?;
         let help = "Batches written and synced";
         page.counter("storage_syncs", help, stats.syncs)?;
         let help = "Log entries made durable";

@@ -233,7 +233,7 @@ fn note_if_unresolved<'a>(
     unresolved: &mut Unresolved<'a>,
 ) {
     let is_temporary = |refusal: &Refusal| match refusal {
-        Refusal::Rejected(rejection) => rejection.code == Code::MemoryFull,
+        Refusal::Rejected(rejection) => matches!(rejection.code, Code::MemoryFull | Code::DiskFull),
         Refusal::Overloaded | Refusal::Unavailable | Refusal::OutcomeUnknown => true,
     };
     if let Err(refusal) = result

@@ -122,7 +122,7 @@ impl RefusalReason {
             Code::WaitingListFull => RefusalReason::WaitingListFull,
             Code::DrawPending => RefusalReason::DrawPending,
             Code::KeyLimit => RefusalReason::KeyLimit,
-            Code::ShardFull | Code::MemoryFull => RefusalReason::Overloaded,
+            Code::ShardFull | Code::MemoryFull | Code::DiskFull => RefusalReason::Overloaded,
             _ => RefusalReason::Other,
         }
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use qiang_engine::PromotionId;
 use qiang_engine::promotion::CloseReason;
 use qiang_engine::protocol;
-use qiang_raft::{LOG_RESERVE_BYTES, LogChunk, Node};
+use qiang_raft::{LogChunk, Node};
 
 use super::Timeline;
 use super::file::{StoreFile, block};
@@ -198,11 +198,12 @@ impl Recorder {
         let pause = SAVE_EVERY.max(Duration::from_secs(bytes / SAVE_BYTES_PER_SECOND));
         self.save_at = Instant::now() + pause;
         let saved = self.node.store().disk_free_bytes().and_then(|free| {
-            if free < bytes + LOG_RESERVE_BYTES {
+            if free < bytes + self.node.disk_needed_bytes() {
                 return Err(io::Error::other(
-                    "the remaining disk space is reserved for the log",
+                    "the remaining disk space is reserved for the log and its snapshots",
                 ));
             }
+            let _claim = self.node.store().reserve().claim(bytes);
             self.file.replace(&store)
         });
         self.is_saved = saved.is_ok();

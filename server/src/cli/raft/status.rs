@@ -21,7 +21,7 @@ pub(crate) struct StatusArgs {
     stale: bool,
 }
 
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 10] = [
     ">ID",
     "NAME",
     "DC",
@@ -31,6 +31,7 @@ const COLUMNS: [&str; 9] = [
     ">SHARDS-LED",
     ">COMMIT",
     ">LAG",
+    ">DISK-FREE",
 ];
 
 pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
@@ -91,13 +92,23 @@ pub(super) fn rows(view: &ClusterView) -> String {
             node.leads.to_string(),
             number(node.commit_index),
             number(node.lag),
+            node.disk_free_bytes.map_or_else(|| "-".to_owned(), size),
         ]
     };
     let rows: Vec<_> = view.nodes.iter().map(row).collect();
     table(&COLUMNS, &rows)
 }
 
-/// One line for each node that is faulted or fenced, has a full memory, or has too much clock skew.
+/// Formats a number of bytes as `df -h` does, such as `310M` or `12.5G`.
+fn size(bytes: u64) -> String {
+    match bytes >> 30 {
+        0 => format!("{}M", bytes >> 20),
+        _ => format!("{:.1}G", bytes as f64 / f64::from(1 << 30)),
+    }
+}
+
+/// One line for each node that is faulted or fenced, has a full memory or disk, or has too much
+/// clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let reasons = view.nodes.iter().filter_map(|node| {
         let why = node.fenced.as_ref().or(node.fault.as_ref())?;
@@ -124,7 +135,22 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
             view.told_by
         ))
     });
-    reasons.chain(memories).chain(clocks).collect()
+    let disks = view
+        .nodes
+        .iter()
+        .filter(|node| node.disk_full == Some(true));
+    let disks = disks.map(|node| {
+        let effect = if view.disk_full {
+            ", and new grabs are refused"
+        } else {
+            ""
+        };
+        format!(
+            "node {}: its disk is full{effect}: enlarge it, or lower flow_retention_ms",
+            node.id
+        )
+    });
+    reasons.chain(memories).chain(disks).chain(clocks).collect()
 }
 
 /// Says until when expiry is held, if it is.

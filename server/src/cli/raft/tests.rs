@@ -64,12 +64,14 @@ fn status_includes_unreachable_nodes() {
     }
     cluster["nodes"][3]["voter"] = json!(false);
     cluster["nodes"][3]["duty"] = json!("learner");
+    cluster["nodes"][0]["disk_free_bytes"] = json!(25_u64 << 29);
+    cluster["nodes"][1]["disk_free_bytes"] = json!(310 << 20);
     let expected = "\
-ID   NAME     DC   ADDRESS          STATE         VOTER     SHARDS-LED   COMMIT   LAG
- 1   node-1   a    127.0.0.1:7400   ready         yes                1       40     0
- 2   node-2   a    127.0.0.1:7401   ready         yes                1       40     0
- 3   node-3   b    127.0.0.1:7402   unreachable   yes                0        -     -
- 4   node-4   b    127.0.0.1:7403   ready         learner            0       40     0";
+ID   NAME     DC   ADDRESS          STATE         VOTER     SHARDS-LED   COMMIT   LAG   DISK-FREE
+ 1   node-1   a    127.0.0.1:7400   ready         yes                1       40     0       12.5G
+ 2   node-2   a    127.0.0.1:7401   ready         yes                1       40     0        310M
+ 3   node-3   b    127.0.0.1:7402   unreachable   yes                0        -     -           -
+ 4   node-4   b    127.0.0.1:7403   ready         learner            0       40     0           -";
     assert_eq!(status::rows(&view(&cluster)), expected);
 }
 

@@ -1,4 +1,4 @@
-//! The disk of one of four nodes fills up.
+//! The disks of one or two of four nodes fill up.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY, groups, qiang};
 use qiang_tests::{Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until};
@@ -83,7 +83,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
     let mut sales = grab_batch(cluster.node(1), "before", &promotions);
     let filler = disk.fill();
 
-    // The storage's preallocated space lasts for a while.
+    // The reserve and the storage's preallocated space last for a while.
     let mut round = 0;
     let ready = wait_until(
         Duration::from_mins(1),
@@ -182,6 +182,44 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         "{} acknowledged grabs survived the full disk; caught up {caught_up:?} after the restart",
         sales.len()
     );
+}
+
+#[test]
+fn a_second_full_disk_stops_new_grabs_until_one_of_the_two_has_room() {
+    let (Ok(second), Ok(third)) = (SmallDisk::mount(160), SmallDisk::mount(160)) else {
+        return skip("mounting a small file system needs root");
+    };
+    let mut cluster = Cluster::of_one(Node::builder());
+    for (id, dc, disk) in [(2, "a", &second), (3, "b", &third)] {
+        let node = Node::builder().node_id(id, dc);
+        cluster.add_with(node.data_dir(&disk.path().join("data")));
+    }
+    cluster.add(4, "b");
+    cluster.settle();
+    let leader = cluster.node(1);
+    leader.promotion("A").create();
+    let wait_for_disks = |nodes: Value, refuses_grabs: bool| {
+        wait_until(FAILS_OVER_WITHIN, "the disks are reported", || {
+            let view = leader.get("/v1/cluster").expect(200);
+            let found = view["nodes"].as_array().expect("nodes").iter();
+            let found: Value = found.map(|node| node["disk_full"].clone()).collect();
+            let is_reported = found == nodes && view["disk_full"] == refuses_grabs;
+            is_reported.then_some(()).ok_or(view.to_string())
+        });
+    };
+
+    second.fill();
+    wait_for_disks(json!([false, true, false, false]), false);
+    leader.grab("o-1", "alice").of("A", 1).granted();
+    let filler = third.fill();
+    wait_for_disks(json!([false, true, true, false]), true);
+    let forwarded = cluster.node(4).grab("o-2", "bob").of("A", 1);
+    forwarded.refused(429, "disk_full");
+    cluster.node(3).order("o-1").confirm().expect(200);
+
+    fs::remove_file(filler).expect("space is made");
+    wait_for_disks(json!([false, true, false, false]), false);
+    forwarded.granted();
 }
 
 /// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum when

@@ -448,6 +448,7 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
         "SHARDS-LED",
         "COMMIT",
         "LAG",
+        "DISK-FREE",
     ];
     assert_eq!(columns, expected, "{status}");
     assert_eq!(status.stdout.lines().count(), 5, "{status}");

@@ -1,12 +1,14 @@
 //! The disk fills up while the node serves.
 //!
-//! Invariant: while writes fail, nothing is granted. After space is freed and the node is
-//! restarted, no acknowledged order is missing.
+//! Invariant: while the reserve lasts, only new grabs are refused. While writes fail, nothing is
+//! granted. After space is freed and the node is restarted, no acknowledged order is missing.
 
-use qiang_tests::{Node, SmallDisk, audit, skip, wait_until};
+use qiang_tests::{FakeClock, Node, SmallDisk, audit, skip, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::Duration;
+
+const WITHIN: Duration = Duration::from_secs(30);
 
 /// Sends a batch of grabs with long ids, which fill the disk sooner. Returns the grabs and their
 /// results.
@@ -33,51 +35,132 @@ fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
     (grabs, results)
 }
 
-#[test]
-fn a_full_disk_refuses_grabs_with_a_reason_and_loses_nothing() {
-    let disk = match SmallDisk::mount(256) {
-        Ok(disk) => disk,
-        Err(why) => {
-            skip(&why);
-            return;
-        }
-    };
-    // Use small files, so that the preallocated space runs out in seconds instead of minutes.
-    let mut node = Node::builder()
+/// A node with small files, so that the preallocated space runs out in seconds instead of minutes.
+fn start_on(disk: &SmallDisk) -> Node {
+    let node = Node::builder()
         .data_dir(&disk.path().join("data"))
         .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
         .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304")
         .start();
+    wait_until(WITHIN, "the node has a reserve", || {
+        let bytes = node.metric("qiang_storage_reserve_bytes");
+        (bytes > 0.0).then_some(()).ok_or(bytes.to_string())
+    });
+    node
+}
+
+/// Sends batches of grabs until one is refused with `disk_full`. Returns the granted orders.
+fn sell_until_full(node: &Node) -> Vec<String> {
+    let mut granted = Vec::new();
+    let mut round = 0;
+    wait_until(Duration::from_mins(2), "grabs are refused", || {
+        round += 1;
+        let (grabs, results) = grab_many(node, round);
+        for (grab, result) in grabs.iter().zip(&results) {
+            if result["status"] == 200 {
+                granted.push(grab["order_id"].as_str().expect("an id").to_owned());
+            } else {
+                assert_eq!(result["code"], "disk_full", "{result}");
+            }
+        }
+        let is_full = results.iter().any(|result| result["status"] != 200);
+        is_full.then_some(()).ok_or(format!("round {round}"))
+    });
+    granted
+}
+
+#[test]
+fn a_sale_stops_while_a_lower_retention_can_still_free_the_disk() {
+    let (Some(clock), Ok(disk)) = (FakeClock::ahead(-600), SmallDisk::mount(64)) else {
+        return skip("this needs libfaketime and a small file system");
+    };
+    let builder = clock.apply_to(Node::builder());
+    let mut node = builder
+        .data_dir(&disk.path().join("data"))
+        .env("QIANG_STORAGE__MEMTABLE_BYTES", "1048576")
+        .start();
+    node.promotion("A").quantity(100_000_000).create();
+    let granted = sell_until_full(&node);
+    assert!(granted.len() > 20_000, "only {} fit", granted.len());
+    node.order(&granted[0]).confirm().expect(200);
+
+    clock.restart_ahead(&mut node, 0);
+    node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
+    wait_until(Duration::from_mins(2), "the old flows are deleted", || {
+        let response = node.get("/v1/changes?view=flows&after=1");
+        (response.status == 410)
+            .then_some(())
+            .ok_or(response.status.to_string())
+    });
+    assert_eq!(node.order(&granted[0]).state(), "confirmed");
+    assert_eq!(node.get("/readyz").status, 200);
+}
+
+#[test]
+fn when_another_program_fills_the_disk_only_new_grabs_stop_until_there_is_room() {
+    let disk = match SmallDisk::mount(160) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let mut node = start_on(&disk);
+    node.promotion("A").quantity(100_000_000).create();
+    for order in ["paid", "cancelled"] {
+        node.grab(order, "alice").of("A", 1).granted();
+    }
+    let filler = disk.fill();
+    sell_until_full(&node);
+
+    let refused = node.grab("late", "bob").of("A", 1).response();
+    assert_eq!(refused.header("retry-after"), Some("10"), "{refused}");
+    refused.refused(429, "disk_full");
+    node.grab("paid", "alice").of("A", 1).replayed();
+    node.order("cancelled").cancel("user").expect(200);
+    assert_eq!(node.get("/readyz").status, 200);
+    assert!(node.metric("qiang_disk_full") > 0.5);
+    let status = node.cli(&["raft", "status"]);
+    let warning = "node 1: its disk is full, and new grabs are refused";
+    assert!(status.stderr.contains(warning), "{status}");
+    let backup = node.scratch("backup");
+    let backup = backup.to_str().expect("a UTF-8 path");
+    node.cli(&["raft", "snapshot", "save", backup]).ok();
+    node.kill();
+    node.restart();
+    node.order("paid").confirm().expect(200);
+
+    fs::remove_file(filler).expect("space is made");
+    node.grab("late", "bob").of("A", 1).granted_within(WITHIN);
+    audit(&node);
+}
+
+#[test]
+fn a_disk_without_a_reserve_refuses_all_writes_with_a_reason_and_loses_nothing() {
+    let disk = match SmallDisk::mount(256) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let mut node = start_on(&disk);
     node.promotion("A").quantity(100_000_000).create();
     node.grab("first", "alice").of("A", 1).granted();
-    let filler = disk.fill();
+    let mut granted = vec!["first".to_owned()];
+    let (grabs, results) = grab_many(&node, 0);
+    for (grab, result) in std::iter::zip(&grabs, &results) {
+        assert_eq!(result["status"], 200, "{result}");
+        granted.push(grab["order_id"].as_str().expect("an id").to_owned());
+    }
+    let fillers = disk.fill_with_reserve(node.data_dir());
 
-    // The storage's preallocated space lasts for a while.
-    let mut granted: Vec<String> = vec!["first".to_owned()];
-    let mut round = 0;
-    wait_until(
-        Duration::from_mins(2),
-        "the disk is full for the node too",
-        || {
-            round += 1;
-            let (grabs, results) = grab_many(&node, round);
-            let mut refused = 0;
-            for (grab, result) in grabs.iter().zip(&results) {
-                match result["status"].as_u64() {
-                    Some(200) => granted.push(grab["order_id"].as_str().expect("an id").to_owned()),
-                    Some(503) => refused += 1,
-                    // Grabs that were in flight when the disk filled up have an unknown outcome.
-                    Some(504) => {}
-                    other => panic!("{other:?}: {result}"),
-                }
-            }
-            let all = refused == results.len();
-            all.then_some(()).ok_or(format!(
-                "{refused} of {} refused in round {round}",
-                results.len()
-            ))
-        },
-    );
+    // New promotions are not refused, and use up the storage's preallocated space.
+    let skus: Vec<String> = (0..100).map(|number| format!("{number:060}")).collect();
+    let mut created = Vec::new();
+    let refusal = (0..100_000).find_map(|number| {
+        let id = format!("P{number}");
+        let response = node.promotion(&id).with("sku_ids", skus.clone()).response();
+        created.extend((response.status == 201).then_some(id));
+        (response.status != 201).then_some(response)
+    });
+    let refusal = refusal.expect("the disk is full for the node too");
+    // A write that was in flight when the disk filled up has an unknown outcome.
+    assert!(matches!(refusal.status, 503 | 504), "{refusal}");
     node.grab("late", "alice")
         .of("A", 1)
         .refused(503, "unavailable");
@@ -98,8 +181,13 @@ fn a_full_disk_refuses_grabs_with_a_reason_and_loses_nothing() {
     assert_eq!(node.get("/livez").status, 200, "alive, but not ready");
 
     node.stop_gracefully();
-    fs::remove_file(filler).expect("space is made");
+    for filler in fillers {
+        fs::remove_file(filler).expect("space is made");
+    }
     node.restart();
+    for id in &created {
+        node.promotion_by_id(id).view();
+    }
     let audited = audit(&node);
     for order in &granted {
         assert!(
@@ -141,19 +229,15 @@ fn a_snapshot_that_runs_out_of_space_fails_without_stopping_the_node() {
         Ok(disk) => disk,
         Err(why) => return skip(&why),
     };
-    let node = Node::builder()
-        .data_dir(&disk.path().join("data"))
-        .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
-        .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304")
-        .start();
+    let node = start_on(&disk);
     node.promotion("A").quantity(10).create();
-    let filler = disk.fill();
+    let [filler, _] = disk.fill_with_reserve(node.data_dir());
     let backup = node.scratch("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
     let saved = node.cli(&["raft", "snapshot", "save", backup]);
     saved.fails_naming(5, &["no space"]);
     fs::remove_file(filler).expect("space is made");
     node.cli(&["config", "set", "degraded=true"]).ok();
-    node.grab("o-1", "alice").of("A", 1).granted();
+    node.grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
     node.cli(&["raft", "snapshot", "save", backup]).ok();
 }

@@ -102,6 +102,7 @@ async fn status(context: &ServerContext, local: bool) -> ClusterView {
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
     known.expiry_hold = node.expiry_hold();
+    known.are_disks_full = node.are_disks_full();
     known.upgrade = UpgradeView {
         newest_protocol: node.newest_protocol(),
         rollback_possible: node.is_rollback_possible(),

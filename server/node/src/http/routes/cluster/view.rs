@@ -56,6 +56,7 @@ pub(super) struct ClusterReport {
     /// Whether each node's memory is full, as far as `told_by` knows.
     pub(super) memory_full: BTreeMap<u64, bool>,
     pub(super) expiry_hold: Option<ExpiryHold>,
+    pub(super) are_disks_full: bool,
     pub(super) protocol: u16,
     pub(super) upgrade: UpgradeView,
     scope: Scope,
@@ -91,6 +92,7 @@ impl ClusterReport {
             clock_offsets_ms: BTreeMap::new(),
             memory_full: BTreeMap::new(),
             expiry_hold: None,
+            are_disks_full: false,
             protocol: protocol::OLDEST,
             upgrade: UpgradeView::default(),
             scope,
@@ -131,6 +133,7 @@ impl ClusterReport {
             meta,
             sinks: latest_progress(reports.iter().flat_map(|it| &it.sinks.0)),
             archivers: latest_progress(reports.iter().flat_map(|it| &it.archivers.0)),
+            disk_full: self.are_disks_full,
             expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
                 until: Time(hold.until),
                 reason: if hold.is_manual { "operator" } else { "outage" }.to_owned(),
@@ -165,6 +168,7 @@ impl ClusterReport {
             None => group.voters.contains(&id) || group.learners.contains(&id),
         };
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
+        let disk = report.and_then(|report| report.disk.0);
         NodeView {
             id,
             name: info.name.clone(),
@@ -192,6 +196,8 @@ impl ClusterReport {
             diverged: report.and_then(NodeReport::divergence).map(str::to_owned),
             clock_offset_ms: self.clock_offsets_ms.get(&id).copied(),
             memory_full: self.memory_full.get(&id).copied(),
+            disk_free_bytes: disk.map(|disk| disk.free_bytes),
+            disk_full: disk.map(|disk| disk.is_full),
             memory_needed_bytes: report.and_then(|it| Some(it.memory.0?.needed_bytes)),
             memory_budget_bytes: report.and_then(|it| Some(it.memory.0?.budget_bytes)),
             certificate: certificate.map(|certificate| CertificateView {

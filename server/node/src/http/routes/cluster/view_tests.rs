@@ -82,6 +82,7 @@ fn report(id: u64) -> NodeReport {
         catching_up: qiang_engine::codec::Since(None),
         certificate: qiang_engine::codec::Since(None),
         sinks: qiang_engine::codec::Since(None),
+        disk: qiang_engine::codec::Since(None),
         archivers: qiang_engine::codec::Since(None),
         memory: qiang_engine::codec::Since(None),
     }

@@ -42,6 +42,7 @@ public final class Codes {
     public static final String RATE_LIMITED = "rate_limited";
     public static final String OVERLOADED = "overloaded";
     public static final String MEMORY_FULL = "memory_full";
+    public static final String DISK_FULL = "disk_full";
     public static final String INTERNAL = "internal";
     public static final String UNAVAILABLE = "unavailable";
     public static final String NOT_READY = "not_ready";

@@ -27,8 +27,6 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     let service = &context.service;
     let (view, promotions) = tokio::join!(status(context, false), promotions::check(service));
     let now = Time(service.now()).timestamp();
-    let node = service.node();
-    let free_bytes = node.store().disk_free_bytes().ok();
     let checks = vec![
         nodes::health(&view),
         nodes::redundancy(&view),
@@ -36,7 +34,7 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::leader(&view, dc.as_deref().unwrap_or(&view.preferred_dc)),
         nodes::clocks(&view),
         nodes::memory(&view),
-        nodes::disk(view.told_by, free_bytes, node.disk_needed_bytes()),
+        nodes::disk(&view),
         nodes::certificates(&view, now),
         readers::backup(&view, now),
         readers::sinks(&view, now),

@@ -153,20 +153,30 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
     )
 }
 
-pub(super) fn disk(id: u64, free_bytes: Option<u64>, needed_bytes: u64) -> CheckView {
+pub(super) fn disk(view: &ClusterView) -> CheckView {
     let mut found = Findings::default();
-    let detail = format!("node {id} has {} MiB free", free_bytes.unwrap_or(0) >> 20);
-    match free_bytes {
-        Some(free) if free < needed_bytes.max(FREE_BYTES_MIN) => {
-            found.fail(&detail, "Enlarge the disks");
+    for node in reachable(view) {
+        let id = node.id;
+        match node.disk_free_bytes {
+            Some(free) if free < FREE_BYTES_MIN || node.disk_full == Some(true) => {
+                let detail = format!("node {id} has {} MiB free", free >> 20);
+                found.fail(detail, "Enlarge the disks");
+            }
+            Some(_) => {}
+            None => found.warn(
+                format!("node {id} does not report its free space"),
+                "Run `df` on its data directory",
+            ),
         }
-        Some(_) => {}
-        None => found.warn(
-            format!("node {id} does not report its free space"),
-            "Run `df` on its data directory",
-        ),
     }
-    found.into_check("disk", detail)
+    let least = reachable(view)
+        .filter_map(|node| node.disk_free_bytes)
+        .min();
+    let least_mib = least.unwrap_or(0) >> 20;
+    found.into_check(
+        "disk",
+        format!("every node has {least_mib} MiB free or more"),
+    )
 }
 
 pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
@@ -203,6 +213,13 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
         found.fail(
             "degraded lowers all limits",
             "Run `qiang config set degraded=false`",
+        );
+    }
+    let hold = view.expiry_hold.as_ref();
+    if let Some(hold) = hold.filter(|hold| hold.reason == "operator") {
+        found.fail(
+            format!("expiry is held until {}", hold.until),
+            "Run `qiang config set expiry_held_until=null`",
         );
     }
     for node in &view.nodes {

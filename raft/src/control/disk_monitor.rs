@@ -1,0 +1,60 @@
+//! The periodic task behind the [disk budget](crate::disk). It measures this node's disk, keeps the
+//! reserve as large as the node's need, and decides whether the cluster has room for more orders.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::disk::DiskReading;
+use crate::flows::compactor::disk_need;
+use crate::group::groups::Groups;
+use crate::runtime::{blocking, sleep_to_tick};
+
+/// How often the disk is measured. At full load, a node writes a few megabytes in this time.
+const READING_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs until the task is dropped.
+pub async fn run_disk_monitor(groups: Arc<Groups>) {
+    let mut has_warned = false;
+    loop {
+        let measured = groups.clone();
+        let measured = blocking(move || measure(&measured)).await.flatten();
+        if let Err(error) = measured
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            tracing::warn!(
+                %error,
+                "cannot keep a disk reserve, so another program that fills the disk can stop this node"
+            );
+        }
+        let budget = &groups.shards.disk;
+        let mut reports = groups.liveness.disk_reports();
+        reports.insert(groups.node_id, budget.is_full());
+        budget.decide(&reports, |nodes| can_acknowledge(&groups, nodes));
+        sleep_to_tick(READING_INTERVAL).await;
+    }
+}
+
+/// Takes a reading, and resizes the reserve. Blocks on the disk.
+fn measure(groups: &Groups) -> io::Result<()> {
+    let need = disk_need(groups);
+    let reserve = groups.store.reserve();
+    groups.shards.disk.record(DiskReading {
+        claimed_bytes: reserve.claimed_bytes().min(need.snapshots_bytes),
+        free_bytes: groups.store.disk_free_bytes()?,
+        needed_bytes: need.total_bytes(),
+    });
+    reserve.resize(need.total_bytes(), need.log_bytes)
+}
+
+/// Whether these nodes could acknowledge a grab by themselves.
+fn can_acknowledge(groups: &Groups, nodes: &BTreeSet<u64>) -> bool {
+    let is_majority =
+        |voters: &BTreeSet<u64>| 2 * voters.intersection(nodes).count() > voters.len();
+    let has_quorum = groups.shards.with_metrics(|metrics| {
+        let sets = metrics.membership_config.membership().get_joint_config();
+        sets.iter().all(is_majority)
+    });
+    has_quorum.unwrap_or(true)
+}

@@ -1,0 +1,71 @@
+//! Makes room for RocksDB's flushes.
+//!
+//! RocksDB allocates a whole WAL file in advance, so the log needs new space only when the memtables
+//! are flushed: for a table file, and for the next WAL file. A flush that finds no space faults the
+//! store.
+//!
+//! Invariant: space that the reserve gives up for a flush is used at once.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::database::RocksDb;
+use crate::store::StoreCore;
+
+/// The space for RocksDB's small files, including a new manifest, which is allocated in advance.
+pub(crate) const SMALL_FILES_BYTES: u64 = 8 << 20;
+
+/// The memtables are measured after each of this many parts of their limit has been written.
+const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
+
+/// What a batch may add to the memtables besides its entries.
+const BATCH_OVERHEAD_BYTES: u64 = 256;
+
+/// The most space that a flush or an open of the database needs.
+pub(crate) fn flush_bytes(memtable_bytes: u64) -> u64 {
+    2 * memtable_bytes + SMALL_FILES_BYTES
+}
+
+/// Follows the size of the memtables on the writer's thread.
+pub(crate) struct FlushPlanner {
+    core: Arc<StoreCore>,
+    memtable_bytes: u64,
+    /// The bytes written since the last measurement.
+    unmeasured_bytes: u64,
+}
+
+impl FlushPlanner {
+    pub(crate) fn new(core: Arc<StoreCore>, memtable_bytes: u64) -> Self {
+        FlushPlanner {
+            core,
+            memtable_bytes,
+            unmeasured_bytes: 0,
+        }
+    }
+
+    /// Call before writing a batch with `entry_bytes` of entries. If a flush is near and the disk
+    /// has no room for it, this takes the room from the reserve and flushes.
+    pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
+        let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
+        let buffered = &self.core.buffered_bytes;
+        if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE {
+            buffered.store(database.buffered_bytes(), Ordering::Relaxed);
+            self.unmeasured_bytes = 0;
+        }
+        self.unmeasured_bytes += batch_bytes;
+        // RocksDB flushes at seven eighths of the limit.
+        let expected = buffered.load(Ordering::Relaxed) + self.unmeasured_bytes;
+        if expected < self.memtable_bytes / 4 * 3 {
+            return;
+        }
+        let claim = self.core.reserve.claim(flush_bytes(self.memtable_bytes));
+        if claim.used_reserve {
+            // After a failed flush, RocksDB rejects the next write, which faults the store.
+            if let Err(error) = database.flush() {
+                tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
+            }
+            buffered.store(0, Ordering::Relaxed);
+            self.unmeasured_bytes = batch_bytes;
+        }
+    }
+}

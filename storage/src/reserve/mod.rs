@@ -1,0 +1,155 @@
+//! The disk reserve: a file that holds no data, but keeps space from other programs on the volume.
+//!
+//! A writer that is about to need space *claims* it. The reserve then shrinks by as much as the disk
+//! lacks. It never shrinks in advance, because the program that fills the disk would take that space
+//! too.
+//!
+//! Invariant: the reserve does not grow into space that is claimed. The file may be deleted at any
+//! time, so its size is always read from the disk.
+
+pub(crate) mod flush;
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+const FILE: &str = "reserve";
+
+/// The reserve grows by at least this much, so that it is resized only now and then.
+const GROWTH_BYTES_MIN: u64 = 1 << 20;
+
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+/// The reserve of a data directory. Clones share it. All its methods block on the disk.
+#[derive(Debug, Clone)]
+pub struct Reserve(Arc<ReserveState>);
+
+#[derive(Debug)]
+struct ReserveState {
+    dir: PathBuf,
+    /// The total of all claims. The lock is held while the file is resized.
+    claimed_bytes: Mutex<u64>,
+}
+
+/// Keeps the reserve from taking back the claimed space, until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct SpaceClaim {
+    reserve: Reserve,
+    bytes: u64,
+    /// Whether the reserve had to shrink for this claim.
+    pub(crate) used_reserve: bool,
+}
+
+impl Reserve {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Reserve(Arc::new(ReserveState {
+            dir: dir.to_owned(),
+            claimed_bytes: Mutex::new(0),
+        }))
+    }
+
+    /// The space that the reserve holds. A sparse copy of the file holds none.
+    pub fn bytes(&self) -> u64 {
+        let file = fs::metadata(self.path());
+        file.map_or(0, |file| file.len().min(file.blocks() * BLOCK_BYTES))
+    }
+
+    /// The total of all current claims.
+    pub fn claimed_bytes(&self) -> u64 {
+        *self.lock()
+    }
+
+    /// Makes `bytes` free for the caller, as far as the reserve allows. If that is not enough, the
+    /// caller's write fails as on any full disk.
+    pub fn claim(&self, bytes: u64) -> SpaceClaim {
+        let mut claimed_bytes = self.lock();
+        *claimed_bytes += bytes;
+        let used_reserve = self.release_for(*claimed_bytes).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot shrink the disk reserve, so the next write may fail");
+            false
+        });
+        SpaceClaim {
+            reserve: self.clone(),
+            bytes,
+            used_reserve,
+        }
+    }
+
+    /// Resizes the reserve to about `wanted_bytes`. It grows only as far as `kept_free_bytes` and
+    /// the claimed space stay free.
+    ///
+    /// # Errors
+    /// The file cannot be written, or the file system cannot allocate space in advance.
+    pub fn resize(&self, wanted_bytes: u64, kept_free_bytes: u64) -> io::Result<()> {
+        let claimed_bytes = self.lock();
+        let held = self.bytes();
+        // The need changes all the time, so leave a margin in both directions.
+        let with_margin = wanted_bytes + wanted_bytes / 8;
+        if held > 2 * with_margin {
+            return self.open()?.set_len(with_margin);
+        }
+        if held >= wanted_bytes {
+            return Ok(());
+        }
+        let spare = self.free_bytes()?;
+        let spare = spare.saturating_sub(kept_free_bytes + *claimed_bytes);
+        if spare < GROWTH_BYTES_MIN {
+            return Ok(());
+        }
+        let file = self.open()?;
+        let grown = fallocate(
+            &file,
+            FallocateFlags::empty(),
+            0,
+            with_margin.min(held + spare),
+        );
+        // A failed call may have taken all the free space.
+        grown.or_else(|error| file.set_len(held).and(Err(error.into())))
+    }
+
+    /// The bytes available to this user on the file system, without the reserve.
+    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
+        let found = rustix::fs::statvfs(&self.0.dir)?;
+        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
+    /// Shrinks the reserve until `bytes` are free. Returns whether it has shrunk.
+    fn release_for(&self, bytes: u64) -> io::Result<bool> {
+        let held = self.bytes();
+        if held == 0 {
+            return Ok(false);
+        }
+        let lacking = bytes.saturating_sub(self.free_bytes()?);
+        if lacking > 0 {
+            self.open()?.set_len(held.saturating_sub(lacking))?;
+        }
+        Ok(lacking > 0)
+    }
+
+    fn open(&self) -> io::Result<File> {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(false);
+        options.open(self.path())
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.dir.join(FILE)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, u64> {
+        let claimed_bytes = self.0.claimed_bytes.lock();
+        claimed_bytes.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for SpaceClaim {
+    fn drop(&mut self) {
+        *self.reserve.lock() -= self.bytes;
+    }
+}
