@@ -73,7 +73,7 @@ struct UptimeState {
     started_at: UnixMs,
     /// The shortest gap that counts as an outage.
     outage_min: Duration,
-    /// `None` on a restored or upgraded node, until it leads or hears from another node.
+    /// `None` on a new, restored or upgraded node, until it leads or hears from another node.
     record: Option<UptimeRecord>,
     /// When this process last served as the leader.
     served_here_at: Option<Instant>,
@@ -209,7 +209,7 @@ impl UptimeState {
 }
 
 impl UptimeRecord {
-    /// The record of a node that starts for the first time.
+    /// The record of a node that has just founded a cluster alone.
     pub fn first(now: UnixMs) -> Self {
         UptimeRecord {
             served_at: now,

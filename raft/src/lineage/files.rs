@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use qiang_engine::codec;
+use qiang_storage::Reserve;
 use serde::de::DeserializeOwned;
 
 use crate::clock::steady_time::replace_file;
@@ -70,8 +71,13 @@ impl StateFile {
     }
 }
 
+/// More than the space for a new copy of the file [`KNOWLEDGE`].
+const KNOWLEDGE_BYTES_MAX: u64 = 256 << 10;
+
 fn replace(dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
     let checksum = crc32c::crc32c(value).to_le_bytes();
+    // A verdict must be stored even on a full disk.
+    let _claim = (name == KNOWLEDGE).then(|| Reserve::new(dir).claim(KNOWLEDGE_BYTES_MAX));
     replace_file(dir, name, [value, &checksum].concat())?;
     // A power cut may undo the last seconds of the quorum times, but never a verdict.
     if name == KNOWLEDGE {

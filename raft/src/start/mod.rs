@@ -94,7 +94,9 @@ impl Node {
         let lease = Lease::of(options.timing);
         let clock = AgreedTime::new(store.identity().node_id, environment.clock);
         let time_updater = SteadyTimeUpdater::new(store.dir(), clock.now());
-        let first = (is_new && !is_restored).then(|| UptimeRecord::first(clock.now()));
+        // Any other new node has not seen its cluster serve, and its record would hide an outage.
+        let is_first_start = is_new && has_founded_alone && !is_restored;
+        let first = is_first_start.then(|| UptimeRecord::first(clock.now()));
         let record = UptimeRecord::load(store.dir()).or(first);
         let uptime = Uptime::new(record, clock.now(), options.timing);
         let context = SequencerContext {

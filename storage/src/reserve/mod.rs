@@ -47,7 +47,9 @@ pub struct SpaceClaim {
 }
 
 impl Reserve {
-    pub(crate) fn new(dir: &Path) -> Self {
+    /// A handle with its own account of claims. For a claim that lasts longer than one small write,
+    /// use [`crate::Store::reserve`].
+    pub fn new(dir: &Path) -> Self {
         Reserve(Arc::new(ReserveState {
             dir: dir.to_owned(),
             claimed_bytes: Mutex::new(0),
