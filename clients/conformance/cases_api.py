@@ -13,7 +13,10 @@ PRICE = {"original_cents": 2**53 - 1, "promotion_cents": 449_900, "currency": "C
 # The fields that Java's records lack. Its details, and the other clients, have all.
 NEWER_IN_ORDER = ("confirmed_at", "refunded_cents")
 NEWER_IN_PROMOTION = ("original", "attempts", "price_state", "shard", "revenue", "revenue_incomplete")
-NEWER_IN_AVAILABILITY = ("buyable", "reason", "waiting_list_open", "draw_at")
+NEWER_IN_AVAILABILITY = (
+    *("buyable", "reason", "waiting_list_open", "draw_at"),
+    *("price", "total_quantity", "limit_per_pin", "stale"),
+)
 
 
 def units(promotion_id: str, quantity: int) -> Json:

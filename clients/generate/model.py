@@ -35,7 +35,7 @@ SETTINGS = ["Limits", "Rate", "WaitingList"]
 REQUESTS = ["Grab", "GrabItem", "Cancel", "OrderChange", "Terms", "NewPromotion", "PromotionChange"]
 RESPONSES = [
     *("AddedUnits", "Item", "Refund", "Order", "Problem", "Draw", "Price", "Revenue", "Promotion", "Availability"),
-    *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change"),
+    *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change", "AvailabilityList"),
 ]
 # The schemas that the clients represent with the type of another schema.
 SAME_TYPE = {"KeptItem": "GrabItem", "NewPrice": "Price", "DrawTime": "Draw"}

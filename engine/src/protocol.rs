@@ -99,3 +99,6 @@ pub const CURRENT_STOCK: u16 = 16;
 
 /// Nodes report their disks. Grabs are refused with `disk_full` if too few nodes have room.
 pub const DISK_FULL: u16 = 16;
+
+/// Nodes look up the promotions of SKUs in the leader's index.
+pub const SKU_LOOKUPS: u16 = 16;

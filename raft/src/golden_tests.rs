@@ -353,3 +353,24 @@ fn generations_and_verdicts_keep_their_encoding() {
     knowledge.learn(&card.verdicts);
     golden("lineage_file", &codec::encode(&knowledge));
 }
+
+#[test]
+fn sku_lookups_keep_their_encoding() {
+    use crate::node::messages::ShardRequest;
+    use crate::{SkuLookup, SkuSelection};
+
+    let current = SkuSelection::Current {
+        now: UnixMs(1_000),
+        starts_by: UnixMs(2_000),
+        limit: 10,
+    };
+    let all = SkuSelection::All {
+        after: "A".parse().ok(),
+        limit: 100,
+    };
+    let requests = [current, all].map(|selection| {
+        let sku_ids = vec!["tea".to_owned()];
+        ShardRequest::SkuLookup(SkuLookup { sku_ids, selection })
+    });
+    golden_value("sku_lookups", &requests);
+}

@@ -39,6 +39,7 @@ mod testing;
 
 pub use across_nodes::feed::FeedChunk;
 pub use across_nodes::flows::FlowPage;
+pub use across_nodes::leader_reads::{LeaderContact, LeaderReads, SkuLookup, SkuMatches};
 pub use across_nodes::stale_reads::StaleRead;
 pub use across_nodes::timeline::LogChunk;
 pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
@@ -52,6 +53,7 @@ pub use cluster::placement::{Move, Placement};
 pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
 pub use commands::forwarding::CONTIGUOUS_COMMANDS_MAX;
 pub use commands::read_view::ReadView;
+pub use commands::sku_index::SkuSelection;
 pub use control::audit::AuditTrails;
 pub use control::recover::{RecoverError, Recovered};
 pub use control::upgrade::UPGRADE_DELAY;

@@ -419,6 +419,9 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::States => states(node).await,
         ShardRequest::StatesPage { after } => reply(&Ok(node.local_states_page(after).await)),
         ShardRequest::Timeline { request } => reply(&Ok(node.local_timeline(request).await)),
+        ShardRequest::SkuLookup(lookup) => {
+            reply(&Ok(node.leader_reads().find_as_leader(&lookup).await))
+        }
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
 }

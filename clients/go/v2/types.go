@@ -491,8 +491,8 @@ type Availability struct {
 	Buyable *bool `json:"buyable"`
 
 	// The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
-	// `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. Null
-	// if `buyable`.
+	// `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. In a
+	// stale response, `unavailable` unless one of these applies. Null if `buyable`.
 	Reason string `json:"reason"`
 
 	// Whether a grab with `wait` can join the waiting list or enter the draw.
@@ -500,6 +500,21 @@ type Availability struct {
 
 	// The time of the draw, if the promotion has one.
 	DrawAt *time.Time `json:"draw_at"`
+
+	// Both amounts. Null if the promotion has no price, or if a caller without a token may not see it yet.
+	Price *Price `json:"price"`
+
+	// All units of the sale, sold or not.
+	TotalQuantity *int64 `json:"total_quantity"`
+
+	// The most units for one buyer. Null if there is no such limit.
+	LimitPerPin *int64 `json:"limit_per_pin"`
+
+	// True if the node has no leader, so the fields may be out of date. Only lists can be stale.
+	Stale *bool `json:"stale"`
+
+	// In a list, the requested SKUs under which the promotion was found. Absent from `/v1/availability`.
+	SkuIDs []string `json:"sku_ids"`
 }
 
 // Remaining units that no grab can take, because they are kept for waiting orders.
@@ -705,6 +720,19 @@ type Change struct {
 
 	// The order's limited keys. Only when it is granted, joins a list, or is exchanged.
 	KeyHashes []KeyHash `json:"key_hashes"`
+}
+
+type AvailabilityList struct {
+	_ extensible
+
+	// Sorted by start time. Unknown ids and SKUs without a promotion add nothing.
+	Promotions []Availability `json:"promotions"`
+
+	// True if the node has no leader. The list may then be out of date, and nothing is buyable.
+	Stale bool `json:"stale"`
+
+	// When this body was created.
+	ServerTime time.Time `json:"server_time"`
 }
 
 // The error codes. A newer server may add others.

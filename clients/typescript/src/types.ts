@@ -460,14 +460,24 @@ export interface Availability {
   buyable?: boolean;
   /**
    * The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`, `stopped`,
-   * `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged.
-   * Null if `buyable`.
+   * `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool was purged. In
+   * a stale response, `unavailable` unless one of these applies. Null if `buyable`.
    */
   reason?: string | null;
   /** Whether a grab with `wait` can join the waiting list or enter the draw. */
   waiting_list_open?: boolean;
   /** The time of the draw, if the promotion has one. */
   draw_at?: string | null;
+  /** Both amounts. Null if the promotion has no price, or if a caller without a token may not see it yet. */
+  price?: Price | null;
+  /** All units of the sale, sold or not. */
+  total_quantity?: number;
+  /** The most units for one buyer. Null if there is no such limit. */
+  limit_per_pin?: number | null;
+  /** True if the node has no leader, so the fields may be out of date. Only lists can be stale. */
+  stale?: boolean;
+  /** In a list, the requested SKUs under which the promotion was found. Absent from `/v1/availability`. */
+  sku_ids?: string[];
 }
 
 /** Remaining units that no grab can take, because they are kept for waiting orders. */
@@ -609,4 +619,13 @@ export interface Change {
   /** The order's limited keys. Only when it is granted, joins a list, or is exchanged. */
   key_hashes?: KeyHash[];
   [field: string]: unknown;
+}
+
+export interface AvailabilityList {
+  /** Sorted by start time. Unknown ids and SKUs without a promotion add nothing. */
+  promotions: Availability[];
+  /** True if the node has no leader. The list may then be out of date, and nothing is buyable. */
+  stale: boolean;
+  /** When this body was created. */
+  server_time: string;
 }

@@ -38,7 +38,7 @@ impl Rejection {
 
 impl Promotion {
     /// The units that it offers in total, whether they are sold or not.
-    pub(crate) fn total_quantity(&self) -> u64 {
+    pub fn total_quantity(&self) -> u64 {
         let counters = &self.counters;
         counters.original.saturating_add_signed(counters.added)
     }

@@ -5,6 +5,7 @@ pub mod entries;
 mod erasure;
 pub mod feed;
 pub mod flows;
+pub mod leader_reads;
 pub mod promotion_states;
 mod redis_addresses;
 pub mod stale_reads;

@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 
 use qiang_engine::PromotionId;
 use qiang_engine::codec::Since;
-use qiang_engine::promotion::{Promotion, PromotionView};
+use qiang_engine::promotion::Promotion;
 use qiang_engine::protocol;
 use qiang_engine::waiting_list::Kept;
 use serde::{Deserialize, Serialize};
 
+use crate::commands::read_view::ReadView;
 use crate::log::group_id::SALES_GROUP;
 use crate::node::Node;
 use crate::node::messages::ShardRequest;
@@ -29,9 +30,9 @@ pub struct StaleRead {
     /// Milliseconds since the replica's last contact with its leader. `None` if there was no
     /// contact, or if it is the leader.
     pub leader_heard_ms: Option<u64>,
-    /// As in [`PromotionView`].
+    /// As in [`qiang_engine::promotion::PromotionView`].
     pub waiting: Since<14, u32>,
-    /// As in [`PromotionView`].
+    /// As in [`qiang_engine::promotion::PromotionView`].
     pub pool_remaining: Since<14, u64>,
     /// The units that are kept for waiting entries, if any are.
     pub kept: Since<16, Kept>,
@@ -58,16 +59,25 @@ impl Node {
         None
     }
 
-    /// Reads a promotion from the local read view, and never contacts another node. Also returns a
-    /// log index. The promotion includes at least all changes up to that index.
-    pub fn local_promotion(&self, promotion_id: &PromotionId) -> Option<(PromotionView, u64)> {
+    /// Calls `read` with the local read view, and never contacts another node. Also returns a log
+    /// index. The read has seen at least all changes up to that index. `None` if there is no local
+    /// replica.
+    pub fn read_replica<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<(T, u64)> {
         let group = &self.groups().shards;
         let before = group.read_view_index.load(Ordering::Acquire);
-        let promotion = self.read_view().view(promotion_id)?;
+        let result = read(self.read_view());
         // The index decreases if the group is reset during the read.
         let after = group.read_view_index.load(Ordering::Acquire);
         self.has_usable_replica()
-            .then_some((promotion, before.min(after)))
+            .then_some((result, before.min(after)))
+    }
+
+    /// Like [`Node::read_replica`], but only if the replica has caught up with a leader at some
+    /// time since the node started. It may have fallen behind since.
+    pub fn read_complete_replica<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<T> {
+        let caught_up_index = self.groups().caught_up_index(SALES_GROUP)?;
+        let (result, index) = self.read_replica(read)?;
+        (index >= caught_up_index && self.is_log_readable()).then_some(result)
     }
 
     /// Reads a promotion from the local replica. `None` if there is no local replica.

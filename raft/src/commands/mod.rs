@@ -10,3 +10,4 @@ pub mod relay;
 mod retry;
 pub mod router;
 pub mod sequencer_task;
+pub mod sku_index;

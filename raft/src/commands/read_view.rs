@@ -15,6 +15,8 @@ use qiang_engine::promotion::{Promotion, PromotionView};
 use qiang_engine::shard::{PublishedPromotion, ViewUpdate, Visibility};
 use qiang_engine::{PromotionId, UnixMs};
 
+use super::sku_index::{Indexed, SkuIndex, SkuSelection};
+
 /// How many recently closed promotions are remembered. An event subscriber that reconnects to
 /// another node can then still learn that they have closed.
 const CLOSED_LAST_MAX: usize = 1_000;
@@ -44,6 +46,14 @@ pub struct ReadView {
     closed_last: Arc<Mutex<ByClosing>>,
     /// The promotions that keep units for waiting entries. A snapshot may leave outdated ids.
     keeping: Arc<Mutex<BTreeSet<PromotionId>>>,
+    by_sku: Arc<SkuIndex>,
+}
+
+fn indexed(published: &PublishedPromotion) -> Indexed<'_> {
+    Indexed {
+        terms: published.terms(),
+        is_closed: published.closed().is_some(),
+    }
 }
 
 fn bucket_of(promotion_id: &PromotionId) -> u64 {
@@ -81,6 +91,7 @@ impl Default for ReadView {
             open: Arc::default(),
             closed_last: Arc::default(),
             keeping: Arc::default(),
+            by_sku: Arc::default(),
         }
     }
 }
@@ -105,6 +116,7 @@ impl ReadView {
             self.buckets.remove(&number);
         }
         self.count.store(0, Ordering::Relaxed);
+        self.by_sku.clear();
         lock(&self.closed_last).clear();
         lock(&self.keeping).clear();
         let open = std::mem::take(&mut *lock(&self.open));
@@ -139,8 +151,24 @@ impl ReadView {
     /// A promotion with its waiting entries and its pools' stock, but without its attempts. The
     /// parts are read one after another, so they may stem from different log entries.
     pub fn view(&self, promotion_id: &PromotionId) -> Option<PromotionView> {
-        let view = self.with_promotion(promotion_id, |published| published.view(0))?;
-        Some(self.with_pools(view))
+        Some(self.with_pools(self.view_without_pools(promotion_id)?))
+    }
+
+    /// Like [`ReadView::view`], for a caller that reads the pools itself.
+    pub fn view_without_pools(&self, promotion_id: &PromotionId) -> Option<PromotionView> {
+        self.with_promotion(promotion_id, |published| published.view(0))
+    }
+
+    /// Calls `found` for each selected promotion of a SKU. It must not use the read view, because a
+    /// lock is held.
+    #[inline]
+    pub fn find_by_sku(
+        &self,
+        sku_id: &str,
+        selection: &SkuSelection,
+        found: impl FnMut(&PromotionId),
+    ) {
+        self.by_sku.find(sku_id, selection, found);
     }
 
     /// Adds the pools' stock to a view. It must not be called inside [`ReadView::with_promotion`],
@@ -183,6 +211,11 @@ impl ReadView {
         scan(after, || Some(lock(&self.open))).map(|published| published.promotion())
     }
 
+    /// The ids of the promotions that are not closed and follow `after`, in order.
+    pub fn open_ids_after(&self, after: Option<PromotionId>) -> impl Iterator<Item = PromotionId> {
+        scan(after, || Some(lock(&self.open))).map(|published| published.id().clone())
+    }
+
     /// The most recently closed promotions, oldest first.
     pub(crate) fn closed_last(&self) -> impl Iterator<Item = Promotion> {
         let last: Vec<_> = lock(&self.closed_last).values().cloned().collect();
@@ -198,6 +231,8 @@ impl ReadView {
         let mut bucket = self.buckets.entry(bucket_of(id)).or_default();
         let before = bucket.insert(id.clone(), published.clone());
         drop(bucket);
+        let old = before.as_deref().map(indexed);
+        self.by_sku.replace(id, old, Some(indexed(published)));
         let added = usize::from(before.is_none());
         self.count.fetch_add(added, Ordering::Relaxed);
         let mut closed_last = lock(&self.closed_last);
@@ -225,6 +260,7 @@ impl ReadView {
         };
         bucket.remove(id);
         drop(bucket);
+        self.by_sku.replace(id, Some(indexed(published)), None);
         self.count.fetch_sub(1, Ordering::Relaxed);
         lock(&self.open).remove(id);
         if let Some((_, at)) = published.closed() {

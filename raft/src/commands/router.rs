@@ -90,6 +90,12 @@ impl Router {
         }
     }
 
+    /// Whether this node leads in `term`, and holds the lease.
+    pub fn is_confirmed_leader(&self, term: u64) -> bool {
+        let lease = self.early.lease.get();
+        self.groups.shards.is_confirmed_leader(term, lease)
+    }
+
     /// Executes the commands of `list` on the leader, in order. All are for `shard`.
     pub async fn execute(
         &self,

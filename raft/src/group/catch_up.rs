@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::group::groups::Groups;
 use crate::group::replication_lag::ReplicationLag;
 use crate::lease::leadership::Leadership;
-use crate::log::group_id::{GROUPS, META_GROUP};
+use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
 use crate::log::types::TypeConfig;
 use crate::runtime::sleep_to_tick;
 
@@ -67,6 +67,18 @@ impl Groups {
     pub fn has_caught_up(&self, group: GroupId) -> bool {
         let leads = self.raft(group).is_some_and(|raft| raft.is_leader());
         leads || self.with_lags(group, |lags, _| lags.own.has_caught_up()) == Some(true)
+    }
+
+    /// The commit index at which this node's replica first caught up, if it ever did.
+    pub fn caught_up_index(&self, group: GroupId) -> Option<u64> {
+        self.lags.lock().get(&group)?.own.first_reached()
+    }
+
+    /// Records that this node's replica of the sales starts again from an empty state.
+    pub(super) fn forget_caught_up_index(&self) {
+        if let Some(lags) = self.lags.lock().get_mut(&SALES_GROUP) {
+            lags.own.forget_first_reached();
+        }
     }
 
     /// On the leader: whether `node` has acknowledged nearly all committed entries.

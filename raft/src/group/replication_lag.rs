@@ -29,6 +29,8 @@ pub struct ReplicationLag {
     samples: VecDeque<(Instant, u64)>,
     /// The replica has all entries that were committed at this time.
     complete_at: Option<Instant>,
+    /// The commit index of the first sample that the replica has reached.
+    first_reached: Option<u64>,
     has_caught_up: bool,
 }
 
@@ -44,6 +46,7 @@ impl ReplicationLag {
         while let Some(&(at, index)) = self.samples.front() {
             if Some(index) <= reached {
                 self.complete_at = Some(at);
+                self.first_reached.get_or_insert(index);
             } else if now - at <= BEHIND_LAG {
                 break;
             }
@@ -62,6 +65,16 @@ impl ReplicationLag {
     /// Whether the replica has caught up, and has not fallen far behind since.
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
+    }
+
+    /// The commit index at which the replica first caught up, if it ever did.
+    pub fn first_reached(&self) -> Option<u64> {
+        self.first_reached
+    }
+
+    /// Records that the replica starts again from an empty state.
+    pub fn forget_first_reached(&mut self) {
+        self.first_reached = None;
     }
 
     fn is_within(&self, lag: Duration, now: Instant) -> bool {

@@ -105,6 +105,9 @@ pub enum ShardRequest {
     StatesPage {
         after: Option<qiang_engine::PromotionId>,
     },
+    /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
+    /// leader provides. Since protocol 16.
+    SkuLookup(crate::across_nodes::leader_reads::SkuLookup),
 }
 
 /// An entry that a node has committed.

@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// Whether this node has recently been in contact with more than half of these voters.
-    fn reaches_majority_of(&self, voters: &[u64]) -> bool {
+    pub(crate) fn reaches_majority_of(&self, voters: &[u64]) -> bool {
         let timeout = VOTER_LOST_AFTER.max(2 * self.timing().quorum_timeout());
         let is_reached = |voter: &&u64| {
             **voter == self.node_id() || self.groups().liveness.silent_for(**voter) < timeout

@@ -277,12 +277,22 @@ class Availability(Model):
     buyable: bool | None = dataclasses.field(default=None, compare=False)
     #: The error code that such a grab would get from the promotion or a pool: `not_started`, `ended`,
     #: `stopped`, `deleted`, `channel_closed`, `draw_pending`, `sold_out`, or `promotion_not_found` if a pool
-    #: was purged. Null if `buyable`.
+    #: was purged. In a stale response, `unavailable` unless one of these applies. Null if `buyable`.
     reason: str | None = dataclasses.field(default=None, compare=False)
     #: Whether a grab with `wait` can join the waiting list or enter the draw.
     waiting_list_open: bool | None = dataclasses.field(default=None, compare=False)
     #: The time of the draw, if the promotion has one.
     draw_at: datetime | None = dataclasses.field(default=None, compare=False)
+    #: Both amounts. Null if the promotion has no price, or if a caller without a token may not see it yet.
+    price: Price | None = dataclasses.field(default=None, compare=False)
+    #: All units of the sale, sold or not.
+    total_quantity: int | None = dataclasses.field(default=None, compare=False)
+    #: The most units for one buyer. Null if there is no such limit.
+    limit_per_pin: int | None = dataclasses.field(default=None, compare=False)
+    #: True if the node has no leader, so the fields may be out of date. Only lists can be stale.
+    stale: bool | None = dataclasses.field(default=None, compare=False)
+    #: In a list, the requested SKUs under which the promotion was found. Absent from `/v1/availability`.
+    sku_ids: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
 
 # Remaining units that no grab can take, because they are kept for waiting orders.
@@ -433,6 +443,17 @@ class Change(ChangeBase):
     pool_items: tuple[PoolItem, ...] = dataclasses.field(default=(), compare=False)
     #: The order's limited keys. Only when it is granted, joins a list, or is exchanged.
     key_hashes: tuple[KeyHash, ...] = dataclasses.field(default=(), compare=False)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class AvailabilityList(Model):
+    _: dataclasses.KW_ONLY
+    #: Sorted by start time. Unknown ids and SKUs without a promotion add nothing.
+    promotions: tuple[Availability, ...]
+    #: True if the node has no leader. The list may then be out of date, and nothing is buyable.
+    stale: bool
+    #: When this body was created.
+    server_time: datetime
 
 
 # The settings of a promotion that can be changed.

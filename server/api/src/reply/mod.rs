@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 pub mod audit_view;
+pub mod availability_view;
 pub mod change_json;
 pub mod checks_view;
 pub mod cluster_view;

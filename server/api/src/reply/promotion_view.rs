@@ -6,17 +6,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use qiang_engine::availability::Availability;
 use qiang_engine::promotion::{Channels, Limits, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::{Draw, Kept, WaitingList};
-use qiang_engine::{PromotionId, Rejection, UnixMs};
+use qiang_engine::{PromotionId, UnixMs};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Text;
 use super::money_json::RevenueJson;
 use super::time::Time;
-use crate::Problem;
 use crate::hex::HexBytes;
 
 /// The terms of a promotion, as shown in promotions and in flows.
@@ -260,7 +258,8 @@ impl<'a> PromotionJson<'a> {
         let terms = &*promotion.terms;
         let counters = &promotion.counters;
         let state = view.state(now);
-        let (price_state, current_price_cents) = current_price(terms, state);
+        let (price_state, current_price_cents) =
+            current_price(terms, state == PromotionState::Active);
         PromotionJson {
             promotion_id: promotion.id.as_str().into(),
             terms: terms.into(),
@@ -287,55 +286,10 @@ impl<'a> PromotionJson<'a> {
     }
 }
 
-/// The view of a promotion for a product page. This view may be public, so it omits limits and
-/// sales figures. It also omits the sale price until the sale starts.
-#[derive(Debug, Serialize)]
-pub struct AvailabilityJson<'a> {
-    promotion_id: &'a PromotionId,
-    state: &'static str,
-    buyable: bool,
-    /// The error code that a grab would get.
-    reason: Option<&'static str>,
-    waiting_list_open: bool,
-    remaining: u64,
-    available: u64,
-    price_state: &'static str,
-    current_price_cents: Option<u64>,
-    currency: Option<&'a str>,
-    starts_at: Option<Time>,
-    ends_at: Option<Time>,
-    draw_at: Option<Time>,
-}
-
-impl<'a> AvailabilityJson<'a> {
-    /// Builds the view, with the promotion's state at `now`.
-    pub fn new(view: &'a PromotionView, availability: Availability, now: UnixMs) -> Self {
-        let promotion = &view.promotion;
-        let (terms, state) = (&*promotion.terms, view.state(now));
-        let (price_state, current_price_cents) = current_price(terms, state);
-        let error_code = |code| Problem::from(Rejection::new(code, None)).code();
-        AvailabilityJson {
-            promotion_id: &promotion.id,
-            state: state.as_str(),
-            buyable: availability.rejection.is_none(),
-            reason: availability.rejection.map(error_code),
-            waiting_list_open: availability.is_list_open,
-            remaining: promotion.counters.remaining,
-            available: view.available(),
-            price_state,
-            current_price_cents,
-            currency: terms.price.as_ref().map(|price| price.currency.as_str()),
-            starts_at: terms.starts_at.map(Time),
-            ends_at: terms.ends_at.map(Time),
-            draw_at: terms.draw.map(|draw| Time(draw.at)),
-        }
-    }
-}
-
-/// Which price applies in `state`, and its amount in cents.
-fn current_price(terms: &Terms, state: PromotionState) -> (&'static str, Option<u64>) {
+/// Which price applies, and its amount in cents.
+pub(super) fn current_price(terms: &Terms, is_on_sale: bool) -> (&'static str, Option<u64>) {
     let price = terms.price.as_ref();
-    if state == PromotionState::Active {
+    if is_on_sale {
         ("promotion", price.map(|price| price.promotion_cents))
     } else {
         ("original", price.map(|price| price.original_cents))

@@ -151,8 +151,11 @@ impl Reply {
             self.write_status_and_type(out);
         }
         self.each_header(|name, value| write_header(name.as_str(), value.as_bytes(), out));
-        out.extend_from_slice(b"\r\ncontent-length: ");
-        write_number(body.len() as u64, out);
+        // In a 304, the length would have to be that of the body that the client already has.
+        if self.status != 304 {
+            out.extend_from_slice(b"\r\ncontent-length: ");
+            write_number(body.len() as u64, out);
+        }
         out.extend_from_slice(b"\r\ndate: ");
         out.extend_from_slice(date.as_bytes());
         out.extend_from_slice(b"\r\n\r\n");

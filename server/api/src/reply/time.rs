@@ -29,7 +29,7 @@ const TWO_DIGITS: [[u8; 2]; 100] = {
 };
 
 /// A time that serialises as a JSON string.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub UnixMs);
 
 impl Time {

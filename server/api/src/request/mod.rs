@@ -1,5 +1,6 @@
 //! Request parsing: route, query and body, validated strictly and limited in size.
 
+pub mod availability_query;
 pub mod batch_body;
 pub mod cancel_reason;
 pub mod change_types;

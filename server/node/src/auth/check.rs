@@ -8,6 +8,7 @@ use std::sync::{PoisonError, RwLock};
 
 use hyper::Method;
 use jiff::Timestamp;
+use qiang_api::reply::availability_view::Disclosure;
 use qiang_api::tokens;
 use qiang_raft::peer::{TlsError, certificates};
 use tokio_rustls::TlsAcceptor;
@@ -46,8 +47,8 @@ pub struct Auth {
     tls: Option<RwLock<ServerTls>>,
     /// Whether a node without tokens serves requests that a proxy has forwarded.
     gateway_authenticates: bool,
-    /// Whether anyone may read `/v1/availability`.
-    pub(crate) availability_public: bool,
+    /// What anyone may learn from `/v1/availability`. `None` if the route is not public.
+    pub(crate) availability_public: Option<Disclosure>,
     /// The origins whose pages may read `/v1/availability`.
     pub(crate) availability_origins: Origins,
 }
@@ -78,7 +79,10 @@ impl Auth {
             tokens: section.has_tokens().then(|| Tokens::new(table)),
             gateway_authenticates: section.gateway_authenticates,
             tls: read_tls(section)?.map(RwLock::new),
-            availability_public: section.availability_public,
+            availability_public: section.availability_public.then(|| Disclosure {
+                preview_ms: section.availability_preview_ms.0,
+                count_max: section.availability_count_max.0.unwrap_or(u64::MAX),
+            }),
             availability_origins: section.availability_origins.clone(),
         })
     }

@@ -55,6 +55,9 @@ pub(super) enum NextAction {
 enum ConnectionState {
     /// Reading sale requests.
     Pipelining,
+    /// The next request reads availability. Its response is written as soon as it is parsed, so it
+    /// waits until the earlier responses are written.
+    AwaitingResponses,
     /// The next request is not a sale request.
     OtherRequest,
     /// Starts no new requests, and closes when all responses are sent.
@@ -154,7 +157,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Reads available input and adds its commands to `submission`.
-    pub(super) fn read_requests(&mut self, submission: &mut Submission<'a>, buffer: &mut [u8]) {
+    pub(super) fn read_requests(
+        &mut self,
+        submission: &mut Submission<'a>,
+        headers: &mut HeaderCache,
+        buffer: &mut [u8],
+    ) {
         if matches!(self.state, ConnectionState::Lingering { .. }) {
             // During shutdown, each new input extends the linger time. The drain timeout limits the
             // total.
@@ -166,20 +174,20 @@ impl<'a> Connection<'a> {
         }
         let mut read_buffer = std::mem::take(&mut self.read_buffer);
         // The buffer may hold requests from before reading was paused. Parse these first.
-        let mut used = self.parse_requests(submission, &read_buffer);
+        let mut used = self.parse_requests(submission, headers, &read_buffer);
         while self.can_read_requests()
             && let Some(received) = self.receive(buffer)
         {
             // Usually complete requests arrive, and they are parsed without a copy.
             if used == read_buffer.len() {
                 read_buffer.clear();
-                used = self.parse_requests(submission, received);
+                used = self.parse_requests(submission, headers, received);
                 read_buffer.extend_from_slice(&received[used..]);
                 used = 0;
             } else {
                 read_buffer.drain(..used);
                 read_buffer.extend_from_slice(received);
-                used = self.parse_requests(submission, &read_buffer);
+                used = self.parse_requests(submission, headers, &read_buffer);
             }
         }
         read_buffer.drain(..used);
@@ -230,7 +238,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Starts the sale requests at the start of `input`. Returns the number of bytes consumed.
-    fn parse_requests(&mut self, submission: &mut Submission<'a>, input: &[u8]) -> usize {
+    fn parse_requests(
+        &mut self,
+        submission: &mut Submission<'a>,
+        headers: &mut HeaderCache,
+        input: &[u8],
+    ) -> usize {
         let mut used = 0;
         while used < input.len() && self.can_read_requests() {
             let parsed = match &self.redis {
@@ -246,6 +259,23 @@ impl<'a> Connection<'a> {
                     self.client.has_sent_request = true;
                     if self.pipeline.start(command, format, submission) {
                         used += length;
+                    }
+                }
+                Parsed::Availability(_) if !self.pipeline.is_empty() => {
+                    self.state = ConnectionState::AwaitingResponses;
+                }
+                Parsed::Availability(request) => {
+                    self.client.has_sent_request = true;
+                    match http::write_availability(
+                        self.context,
+                        &mut self.caller_cache,
+                        &request,
+                        submission.started_at,
+                        headers,
+                        &mut self.write_buffer,
+                    ) {
+                        Some(()) => used += request.length,
+                        None => self.state = ConnectionState::OtherRequest,
                     }
                 }
                 Parsed::Incomplete => {
@@ -274,6 +304,9 @@ impl<'a> Connection<'a> {
             if !self.send(now) {
                 break;
             }
+        }
+        if self.state == ConnectionState::AwaitingResponses && self.pipeline.is_empty() {
+            self.state = ConnectionState::Pipelining;
         }
         let is_http = self.redis.is_none();
         match self.state {

@@ -235,16 +235,16 @@ impl<'a> EventLoop<'a> {
     fn serve(&mut self, buffer: &mut [u8]) {
         let ready = std::mem::take(&mut self.ready);
         self.submission.begin(Instant::now());
+        self.headers.refresh(self.context);
         for token in &ready {
             if let Some(connection) = self.connections.get_mut(token) {
-                connection.read_requests(&mut self.submission, buffer);
+                connection.read_requests(&mut self.submission, &mut self.headers, buffer);
             }
             if self.submission.is_full() {
                 self.submit();
             }
         }
         self.submit();
-        self.headers.refresh(self.context);
         let now = Instant::now();
         for token in ready {
             let Some(connection) = self.connections.get_mut(&token) else {

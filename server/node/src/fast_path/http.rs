@@ -1,8 +1,9 @@
-//! HTTP on the fast path. It serves only sale requests, and leaves unusual requests to hyper.
+//! HTTP on the fast path. It serves sale requests and availability reads, and leaves unusual
+//! requests to hyper.
 //!
 //! Invariant: clients get the same responses as from hyper. Only the latency differs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::Method;
 use hyper::header::HeaderValue;
@@ -11,10 +12,11 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use qiang_api::{Problem, Route};
 use qiang_engine::Answer;
 
-use super::http_request::{self, HttpParse};
+use super::http_request::{self, HttpParse, SaleRequest};
 use super::parsed::{Parsed, ResponseFormat};
 use crate::auth::host::HostCache;
 use crate::auth::{Permission, TokenCache};
+use crate::frontend::availability::{AvailabilityRequest, add_shared_headers};
 use crate::frontend::panics::catch;
 use crate::frontend::request_ids::RequestIds;
 use crate::frontend::request_trace::RequestTrace;
@@ -52,12 +54,19 @@ pub(super) struct CallerCache {
 }
 
 /// Parses the first request in `input`, which must not be empty.
-pub(super) fn parse(context: &ServerContext, cache: &mut CallerCache, input: &[u8]) -> Parsed {
+pub(super) fn parse<'a>(
+    context: &ServerContext,
+    cache: &mut CallerCache,
+    input: &'a [u8],
+) -> Parsed<'a> {
     // While the node drains, hyper serves the request and tells the client to reconnect elsewhere.
     if context.service.draining() {
         return Parsed::Other;
     }
     let request = match http_request::parse(input, &mut cache.host) {
+        HttpParse::Sale(request) if request.route.is_availability() => {
+            return Parsed::Availability(request);
+        }
         HttpParse::Sale(request) => request,
         HttpParse::Incomplete => return Parsed::Incomplete,
         HttpParse::Other => return Parsed::Other,
@@ -90,6 +99,45 @@ pub(super) fn parse(context: &ServerContext, cache: &mut CallerCache, input: &[u
         command,
         format: ResponseFormat::Http(format),
     }
+}
+
+/// Appends the response to an availability request to `out`, and counts it in the metrics. Returns
+/// `None` if hyper must serve the request, because it is refused or the replica cannot answer it.
+pub(super) fn write_availability(
+    context: &ServerContext,
+    cache: &mut CallerCache,
+    request: &SaleRequest<'_>,
+    started_at: Instant,
+    headers: &mut HeaderCache,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let route = request.route;
+    let caller = &request.caller;
+    let identity = context.auth.identify(caller.token(), &mut cache.token);
+    context
+        .authorize(identity, route, &Method::GET, caller)
+        .ok()?;
+    let body = &mut headers.body;
+    body.clear();
+    let try_reply = || {
+        let tags = request.if_none_match.unwrap_or_default();
+        let parsed = AvailabilityRequest::parse(context, identity, route, request.query, tags);
+        parsed.ok()?.try_reply(body)
+    };
+    let mut reply = catch(try_reply).ok()??;
+    add_shared_headers(&context.auth, identity, caller, &mut reply);
+    let took = started_at.elapsed();
+    (context.metrics).on_request(route.name(), reply.status, reply.code, took);
+    let ids = RequestIds::new(request.request_id, request.traceparent);
+    if let Some(trace) = RequestTrace::start(context, ids, Some("GET"), identity, || None) {
+        // A shared cache would pass the ids to other clients.
+        if !context.is_made_public(route) {
+            trace.ids.echo(&mut reply);
+        }
+        trace.log(context, route.name(), reply.status, reply.code, took);
+    }
+    reply.write(&headers.date, body, out);
+    Some(())
 }
 
 /// How the result of an HTTP request is written and counted.

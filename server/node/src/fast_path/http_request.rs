@@ -1,4 +1,4 @@
-//! Parses sale requests in the form that typical HTTP clients send.
+//! Parses sale requests and availability reads in the form that typical HTTP clients send.
 //!
 //! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
 //! is left to hyper.
@@ -11,7 +11,7 @@ use qiang_api::Route;
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, SEC_FETCH_SITE};
 use crate::frontend::request_ids::{REQUEST_ID, TRACEPARENT};
-use crate::frontend::sale::{is_sale_request, needs_hyper};
+use crate::frontend::sale::{is_for_fast_path, needs_hyper};
 
 /// How the request line of a sale request starts.
 const POST_START: &[u8] = b"POST /v1/";
@@ -26,6 +26,10 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// What the start of a connection's input contains.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation per request"
+)]
 pub(super) enum HttpParse<'a> {
     /// A complete sale request.
     Sale(SaleRequest<'a>),
@@ -44,6 +48,7 @@ pub(super) struct SaleRequest<'a> {
     pub(super) caller: Caller<'a>,
     pub(super) request_id: Option<&'a [u8]>,
     pub(super) traceparent: Option<&'a [u8]>,
+    pub(super) if_none_match: Option<&'a [u8]>,
     pub(super) body: &'a [u8],
     /// The total length in bytes, including the headers.
     pub(super) length: usize,
@@ -79,11 +84,12 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
         None => (target, None),
     };
     let route = Route::of(path);
-    if request.version != Some(1) || !is_sale_request(route, &method, query) {
+    if request.version != Some(1) || !is_for_fast_path(route, &method, query) {
         return None;
     }
     let mut caller = Caller::default();
     let (mut length, mut request_id, mut traceparent) = (None, None, None);
+    let mut if_none_match = None;
     for header in request.headers.iter() {
         let is = |known: &str| is_named(header.name, known);
         let value = header.value;
@@ -106,6 +112,10 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
             request_id.get_or_insert(value);
         } else if is(TRACEPARENT) {
             traceparent.get_or_insert(value);
+        } else if is("if-none-match") {
+            if if_none_match.replace(value).is_some() {
+                return None;
+            }
         } else if Caller::is_proxy_header(header.name) {
             caller.is_proxied = true;
         } else if needs_hyper(header.name, value) {
@@ -126,6 +136,7 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
             caller,
             request_id,
             traceparent,
+            if_none_match,
             body,
             length: end,
         }),

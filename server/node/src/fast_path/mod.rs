@@ -5,7 +5,8 @@
 //! All sale requests that have arrived are submitted together, including the pipelined requests of
 //! one connection. Responses are sent in request order. Any other request waits until the earlier
 //! ones have completed. For such a request, an HTTP connection is handed over to hyper. A Redis
-//! command runs on the fast-path thread itself.
+//! command runs on the fast-path thread itself. So does a read of
+//! [availability](crate::frontend::availability), if the replica can answer it at once.
 //! - `event_loop` processes the ready connections.
 //! - `connection` reads and writes one connection, of either protocol.
 //! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.

@@ -4,14 +4,11 @@ use qiang_api::Problem;
 use qiang_engine::Command;
 
 use super::http::HttpFormat;
+use super::http_request::SaleRequest;
 use crate::redis::RedisFormat;
 
 /// What the start of a connection's input contains.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost an allocation per request"
-)]
-pub(super) enum Parsed {
+pub(super) enum Parsed<'a> {
     /// A complete sale request.
     Sale {
         /// The length of the request in bytes.
@@ -20,6 +17,8 @@ pub(super) enum Parsed {
         command: Result<Command, Problem>,
         format: ResponseFormat,
     },
+    /// A complete request for availability. It needs no command.
+    Availability(SaleRequest<'a>),
     /// An incomplete request.
     Incomplete,
     /// Any other request.

@@ -80,7 +80,7 @@ impl<'a> RedisState<'a> {
     }
 
     /// Parses the first command in `input`.
-    pub(super) fn parse(&self, context: &ServerContext, input: &[u8]) -> Parsed {
+    pub(super) fn parse(&self, context: &ServerContext, input: &[u8]) -> Parsed<'static> {
         let (read, session) = match (read_command(input), &self.session) {
             (Ok(Some(read)), Some(session)) => (read, session),
             (Ok(None), _) => return Parsed::Incomplete,

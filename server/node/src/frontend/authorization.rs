@@ -27,9 +27,11 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         Route::PinErase(_) => Permission::EraseBuyers,
         // Browsers send no token with a CORS preflight request.
-        Route::Availability if method == Method::OPTIONS => return None,
+        Route::Availability | Route::AvailabilityList if method == Method::OPTIONS => return None,
         Route::Promotions | Route::Promotion(_) if reads => Permission::ReadPromotions,
-        Route::PromotionsCsv | Route::Availability | Route::Events => Permission::ReadPromotions,
+        Route::PromotionsCsv | Route::Availability | Route::AvailabilityList | Route::Events => {
+            Permission::ReadPromotions
+        }
         // A deletion cannot be undone.
         Route::Promotion(_) if method == Method::DELETE => Permission::Administer,
         Route::Promotions
@@ -168,7 +170,7 @@ impl ServerContext {
 
     /// Whether a setting opens this route to everybody.
     pub(crate) fn is_made_public(&self, route: Route<'_>) -> bool {
-        route == Route::Availability && self.auth.availability_public
+        route.is_availability() && self.auth.availability_public.is_some()
     }
 }
 

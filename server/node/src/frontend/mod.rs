@@ -6,6 +6,7 @@ pub(crate) mod access_log;
 mod api_request;
 pub(crate) mod audit_json;
 pub(crate) mod authorization;
+pub(crate) mod availability;
 pub(crate) mod body;
 pub(crate) mod connection;
 mod context;

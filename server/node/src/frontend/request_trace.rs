@@ -9,7 +9,7 @@ use std::time::Duration;
 use qiang_engine::OrderId;
 
 use super::ServerContext;
-use super::access_log::AccessEntry;
+use super::access_log::{AccessEntry, LoggedOrders};
 use super::request_ids::RequestIds;
 use crate::auth::ClientIdentity;
 
@@ -70,6 +70,6 @@ impl RequestTrace {
             token_name: self.identity.name(),
             ids: &self.ids,
         };
-        log.record(&entry, || self.order_id.clone());
+        log.record(&entry, || LoggedOrders::one(self.order_id.clone()));
     }
 }

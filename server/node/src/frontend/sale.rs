@@ -37,6 +37,11 @@ pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&
     }
 }
 
+/// Whether the fast path serves such requests: sale requests, and reads of availability.
+pub(crate) fn is_for_fast_path(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
+    is_sale_request(route, method, query) || route.is_availability() && method == Method::GET
+}
+
 /// Whether a header makes a request unsuitable for the fast path, because it changes how the body
 /// is framed or how the connection continues.
 pub(crate) fn needs_hyper(name: &str, value: &[u8]) -> bool {

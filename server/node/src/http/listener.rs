@@ -35,7 +35,7 @@ use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::idle::{ConnectionEnd, TrackedBody};
 use crate::frontend::connection::linger::linger;
 use crate::frontend::connection::stream::ClientStream;
-use crate::frontend::sale::{is_sale_request, needs_hyper};
+use crate::frontend::sale::{is_for_fast_path, needs_hyper};
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 
 /// Maximum size of the request headers, and of the read buffer.
@@ -250,7 +250,7 @@ async fn serve_requests(
 /// Whether the fast path would serve a request like this one.
 fn suits_fast_path(route: Route<'_>, request: &Request<Incoming>) -> bool {
     let (method, mut headers) = (request.method(), request.headers().iter());
-    is_sale_request(route, method, request.uri().query())
+    is_for_fast_path(route, method, request.uri().query())
         && request.version() == Version::HTTP_11
         && (method == Method::POST || method == Method::GET && request.body().is_end_stream())
         && !headers.any(|(name, value)| needs_hyper(name.as_str(), value.as_bytes()))

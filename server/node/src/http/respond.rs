@@ -12,15 +12,15 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 use qiang_api::reply::response::ApiResult;
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
-use qiang_api::request::grab_body::parse_grab;
+use qiang_api::request::batch_body::parse_requests;
+use qiang_api::request::grab_body::{parse_batch, parse_grab};
 use qiang_api::{Problem, Route};
-use qiang_engine::OrderId;
 use tracing::Instrument;
 
 use super::router::{check_method, dispatch};
-use super::routes::availability;
 use crate::auth::{Caller, TokenCache, host};
-use crate::frontend::access_log::AccessEntry;
+use crate::frontend::access_log::{AccessEntry, AccessLog, LoggedOrders};
+use crate::frontend::availability;
 use crate::frontend::body::{discard, read_body};
 use crate::frontend::connection::idle::OpenConnection;
 use crate::frontend::panics::catch_async;
@@ -81,9 +81,9 @@ pub(super) async fn respond(
         Err(problem) => Err(problem.clone()),
     };
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
-    if route == Route::Availability {
+    if route.is_availability() {
         // These responses may reach the public, so they do not name the leader's address.
-        availability::add_shared_headers(&context.auth, &caller, &mut reply);
+        availability::add_shared_headers(&context.auth, &identity, &caller, &mut reply);
     } else {
         reply.leader = context.leader_elsewhere();
     }
@@ -109,7 +109,9 @@ pub(super) async fn respond(
             token_name: identity.name(),
             ids: &ids,
         };
-        log.record(&entry, || order_id(context, route, body.as_deref().ok()));
+        log.record(&entry, || {
+            orders(context, route, body.as_deref().unwrap_or_default(), log)
+        });
     }
     reply.into_response()
 }
@@ -169,10 +171,21 @@ fn method_name(method: &Method) -> &str {
     }
 }
 
-/// The order that a request is about, if there is exactly one.
-fn order_id(context: &ServerContext, route: Route<'_>, body: Option<&[u8]>) -> Option<OrderId> {
+/// The orders that a request is about, for the access log.
+fn orders(context: &ServerContext, route: Route<'_>, body: &[u8], log: &AccessLog) -> LoggedOrders {
+    let service = &context.service;
     match route {
-        Route::Grabs => Some(parse_grab(body?, &context.service).ok()?.order_id),
-        _ => order_in_path(route),
+        Route::Grabs => LoggedOrders::one(parse_grab(body, service).ok().map(|it| it.order_id)),
+        Route::GrabsBatch => log.batch_orders(|| {
+            let grabs = parse_batch(body, service)
+                .into_iter()
+                .flat_map(|it| it.valid);
+            grabs.map(|grab| grab.order_id)
+        }),
+        Route::Batch => log.batch_orders(|| {
+            let elements = parse_requests(body, service).into_iter().flatten();
+            elements.filter_map(|element| Some(element.request.ok()?.order_id().clone()))
+        }),
+        _ => LoggedOrders::one(order_in_path(route)),
     }
 }

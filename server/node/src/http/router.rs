@@ -13,6 +13,7 @@ use super::routes::{
     audit, availability, batches, changes, cluster, config, console, downloads, events,
     feed_snapshot, flows, health, openapi, orders, pins, sale, timeline, token,
 };
+use crate::frontend::availability::preflight;
 use crate::frontend::sale::is_sale_request;
 use crate::frontend::{ApiRequest, ServerContext};
 
@@ -59,8 +60,12 @@ pub(super) async fn dispatch(
         Route::PromotionResume(id) => promotions::stop(context, id, false, request).await,
         Route::PromotionDiscard(id) => promotions::discard(context, id, request).await,
         Route::PromotionCallOff(id) => promotions::call_off(context, id, request).await,
-        Route::Availability if method == Method::OPTIONS => Ok(availability::preflight()),
-        Route::Availability => availability::get(context, request).await,
+        Route::Availability | Route::AvailabilityList if method == Method::OPTIONS => {
+            Ok(preflight())
+        }
+        Route::Availability | Route::AvailabilityList => {
+            availability::get(context, route, request).await
+        }
         Route::Changes => changes::read(context, query).await,
         Route::ChangesSnapshot => feed_snapshot::read(context, query).await,
         Route::Flows => flows::read(context, query).await,

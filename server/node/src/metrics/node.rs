@@ -143,6 +143,9 @@ impl NodeCollector {
         let help = "Promotions that have neither ended nor been deleted";
         let open = node.read_view().open_count() as u64;
         page.gauge("promotions_open", help, open)?;
+        let help = "Availability requests that this node's replica could not answer, and passed to the leader";
+        let leader_reads = self.service.availability_leader_reads();
+        page.counter("availability_leader_reads", help, leader_reads)?;
         let help = "Order ids, pins and addresses in the Bloom filters used for early refusals";
         page.gauge("filter_keys", help, node.filter_keys())
     }

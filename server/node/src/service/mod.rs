@@ -15,6 +15,7 @@ mod recent_reads;
 mod redis_nodes;
 mod refusal_counter;
 mod sale;
+mod storefront;
 mod submission;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,6 +40,7 @@ use self::order_list::ListingCache;
 use self::recent_reads::RecentReads;
 use self::redis_nodes::RedisNodes;
 use self::refusal_counter::RefusalCounter;
+use self::storefront::LeaderReadLimit;
 
 pub use admission::{GrabPermit, NotAdmitted};
 pub use call_off::CalledOff;
@@ -50,6 +52,7 @@ pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use redis_nodes::{RedisNode, RedisTopology};
 pub(crate) use refusal_counter::RefusalObserver;
 pub use sale::RequestError;
+pub(crate) use storefront::{AvailabilityList, Storefront};
 pub use submission::{ReplyTo, Submission, SubmissionResults};
 
 /// Maximum number of promotions requested from a shard at a time. This many fit in one peer message
@@ -81,6 +84,7 @@ struct Shared {
     /// One permit for each confirm or cancel of a running batch.
     closing_requests: Semaphore,
     recent_reads: RecentReads,
+    leader_reads: LeaderReadLimit,
     redis_nodes: RedisNodes,
 }
 
@@ -153,7 +157,8 @@ impl Service {
             request_timeout,
             listings: ListingCache::default(),
             closing_requests: Semaphore::new(batch::CLOSING_REQUESTS_MAX),
-            recent_reads: RecentReads::default(),
+            recent_reads: RecentReads::new(node.clone()),
+            leader_reads: LeaderReadLimit::default(),
             redis_nodes: RedisNodes::default(),
         };
         let service = Service {
@@ -366,6 +371,11 @@ impl Service {
     /// The committed counters of all promotions.
     pub fn read_view(&self) -> &ReadView {
         self.node.read_view()
+    }
+
+    /// The reads that the local replica serves if it is recent enough.
+    pub(crate) fn recent_reads(&self) -> &RecentReads {
+        &self.shared.recent_reads
     }
 
     /// Whether the node is about to stop.

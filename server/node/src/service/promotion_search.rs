@@ -8,10 +8,11 @@ use futures::future::join_all;
 use qiang_engine::command::Code;
 use qiang_engine::promotion::{Promotion, PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Refusal};
+use qiang_raft::{SkuLookup, SkuSelection};
 
 use super::{LIST_CHUNK_MAX, Service, as_read};
 
-/// How many promotions a search by SKU examines before it returns a cursor. SKUs have no index.
+/// How many promotions a search by SKU examines before it returns a cursor.
 const EXAMINED_MAX: usize = 4096;
 
 /// The conditions that a promotion must all meet.
@@ -49,9 +50,11 @@ impl Service {
         wanted: usize,
     ) -> Result<FoundPromotions, Refusal> {
         let views = if !filter.ids.is_empty() {
-            self.find_by_ids(filter, after.as_ref()).await?
-        } else if filter.sku_id.is_some() {
-            return self.find_by_sku(filter, after, wanted).await;
+            let ids = filter.ids.iter().filter(|id| Some(*id) > after.as_ref());
+            self.read_matching(filter, &ids.cloned().collect::<Vec<_>>())
+                .await?
+        } else if let Some(sku_id) = &filter.sku_id {
+            return self.find_by_sku(filter, sku_id, after, wanted).await;
         } else {
             self.list_promotions(filter.state, after, wanted).await?
         };
@@ -98,17 +101,13 @@ impl Service {
         }
     }
 
-    async fn find_by_ids(
+    /// Reads the promotions `ids`, and returns those that match `filter`.
+    async fn read_matching(
         &self,
         filter: &PromotionFilter,
-        after: Option<&PromotionId>,
+        ids: &[PromotionId],
     ) -> Result<Vec<PromotionView>, Refusal> {
-        let mut reads = Vec::new();
-        for id in &filter.ids {
-            if Some(id) > after {
-                reads.push(self.read_promotion(id));
-            }
-        }
+        let reads: Vec<_> = ids.iter().map(|id| self.read_promotion(id)).collect();
         let mut views = Vec::new();
         for read in join_all(reads).await {
             views.extend(read?);
@@ -122,6 +121,37 @@ impl Service {
     }
 
     async fn find_by_sku(
+        &self,
+        filter: &PromotionFilter,
+        sku_id: &str,
+        after: Option<PromotionId>,
+        wanted: usize,
+    ) -> Result<FoundPromotions, Refusal> {
+        let lookup = SkuLookup {
+            sku_ids: vec![sku_id.to_owned()],
+            selection: SkuSelection::All {
+                after: after.clone(),
+                limit: EXAMINED_MAX,
+            },
+        };
+        let matches = self.node.leader_reads().find_by_sku(lookup).await;
+        let Some(ids) = matches.and_then(|mut matches| matches.pop()) else {
+            return self.scan_for_sku(filter, after, wanted).await;
+        };
+        let mut found = FoundPromotions::default();
+        for chunk in ids.chunks(LIST_CHUNK_MAX) {
+            found.views.extend(self.read_matching(filter, chunk).await?);
+            if found.views.len() >= wanted {
+                return Ok(found);
+            }
+        }
+        found.resume_after = ids.get(EXAMINED_MAX - 1).cloned();
+        Ok(found)
+    }
+
+    /// Searches without the leader's index. Unlike a lookup in the index, the commands of a scan
+    /// wait for an election, can be relayed, and are understood by a leader of an older version.
+    async fn scan_for_sku(
         &self,
         filter: &PromotionFilter,
         mut after: Option<PromotionId>,

@@ -1,4 +1,4 @@
-//! Promotion reads with bounded staleness, served from a replica's read view.
+//! Decides whether the local replica is recent enough to serve reads with bounded staleness.
 //!
 //! A replica cannot tell by itself whether it is behind, because it knows only the commits that it
 //! has received. So while clients are reading, the node regularly fetches the leader's commit
@@ -8,17 +8,12 @@
 //! Invariant: a read includes every change that was acknowledged at least [`STALENESS_MAX`]
 //! earlier.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use qiang_engine::availability::Availability;
-use qiang_engine::promotion::PromotionView;
-use qiang_engine::{PromotionId, Refusal, UnixMs};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
-
-use super::Service;
+use crossbeam::atomic::AtomicCell;
+use qiang_raft::{Node, ReadView};
+use tokio::time::{Instant, sleep};
 
 /// How long a checkpoint is valid. This is long enough for two fetches, even if each waits for an
 /// unreachable node.
@@ -27,23 +22,26 @@ const STALENESS_MAX: Duration = Duration::from_secs(2);
 /// The minimum time between the starts of two checkpoint fetches.
 const FETCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum number of reads that wait for the leader at a time. These reads may be public, and they
-/// must not fill the queue that grabs use.
-const LEADER_READS_MAX: usize = 64;
+/// How long after the start of a fetch reads wait for the replica to reach that checkpoint. It
+/// covers a round trip between data centres, and the delay with which a follower learns of commits.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// The state that all reads of a node share.
-pub(super) struct RecentReads {
-    checkpoints: Mutex<Checkpoints>,
-    leader_reads: Semaphore,
+/// How often a waiting read checks whether the replica has caught up.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Reads from the local replica. Clones share their checkpoints.
+#[derive(Clone)]
+pub(crate) struct RecentReads {
+    node: Node,
+    shared: Arc<Shared>,
 }
 
-impl Default for RecentReads {
-    fn default() -> Self {
-        RecentReads {
-            checkpoints: Mutex::default(),
-            leader_reads: Semaphore::new(LEADER_READS_MAX),
-        }
-    }
+#[derive(Default)]
+struct Shared {
+    checkpoints: Mutex<Checkpoints>,
+    /// A checkpoint's commit index, and the time until which reads may rely on it without looking
+    /// at `checkpoints`. So nearly all reads take no lock.
+    shortcut: AtomicCell<Option<(u64, Instant)>>,
 }
 
 #[derive(Debug, Default)]
@@ -55,10 +53,10 @@ struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Whether a replica that has applied the log up to `index` is recent enough at `now`.
-    fn is_recent(&self, index: u64, now: Instant) -> bool {
-        let mut fetched = self.fetched.iter();
-        fetched.any(|(at, commit)| now <= *at + STALENESS_MAX && index >= *commit)
+    /// The newest checkpoint that is valid at `now`, among those that `index` has reached.
+    fn reached(&self, index: u64, now: Instant) -> Option<(Instant, u64)> {
+        let mut fetched = self.fetched.iter().copied();
+        fetched.rfind(|(at, commit)| now <= *at + STALENESS_MAX && index >= *commit)
     }
 
     /// Returns true if a fetch is due. The caller must then call [`Self::end_fetch`].
@@ -68,7 +66,8 @@ impl Checkpoints {
             return false;
         }
         self.fetched.retain(|(at, _)| now <= *at + STALENESS_MAX);
-        (self.is_fetching, self.last_fetch_at) = (true, Some(now));
+        self.is_fetching = true;
+        self.last_fetch_at = Some(now);
         true
     }
 
@@ -76,75 +75,66 @@ impl Checkpoints {
         self.is_fetching = false;
         self.fetched.extend(self.last_fetch_at.zip(commit_index));
     }
+
+    /// Whether the latest fetch may still make the replica recent soon.
+    fn is_worth_waiting(&self, now: Instant) -> bool {
+        let newest = self.fetched.last().map(|(at, _)| *at);
+        let has_failed = !self.is_fetching && newest != self.last_fetch_at;
+        let is_new = |at: Instant| now < at + CATCH_UP_TIMEOUT;
+        !has_failed && self.last_fetch_at.is_some_and(is_new)
+    }
 }
 
-impl Service {
-    /// Reads a promotion from a replica if possible, and otherwise from the leader. If the replica
-    /// lacks the promotion, the leader is queried, so a new promotion is found at once.
-    async fn recent_promotion(&self, id: &PromotionId) -> Result<Option<PromotionView>, Refusal> {
-        let read = async {
-            if let Some(promotion) = self.replica_promotion(id) {
-                return Ok(Some(promotion));
-            }
-            let _permit = self.shared.recent_reads.leader_reads.acquire().await;
-            self.read_promotion(id).await
-        };
-        let read = timeout_at(self.deadline(), read).await;
-        read.unwrap_or(Err(Refusal::Unavailable))
+impl RecentReads {
+    pub(super) fn new(node: Node) -> Self {
+        let shared = Arc::default();
+        RecentReads { node, shared }
     }
 
-    /// Reads a promotion and its pools like [`Self::recent_promotion`], and predicts whether a grab
-    /// would succeed. Also returns the time for which the prediction holds.
-    pub(crate) async fn recent_availability(
-        &self,
-        id: &PromotionId,
-    ) -> Result<Option<(PromotionView, Availability, UnixMs)>, Refusal> {
-        let Some(mut view) = self.recent_promotion(id).await? else {
-            return Ok(None);
-        };
-        let pools = view.promotion.terms.pools.iter();
-        let pools = try_join_all(pools.map(|pool| self.recent_promotion(pool))).await?;
-        // The pools were read after the promotion, and may have changed in between. Recompute
-        // `pool_remaining` from them, so that it agrees with the availability.
-        let remaining = |pool: &Option<PromotionView>| {
-            pool.as_ref()
-                .map_or(0, |it| it.promotion.counters.remaining)
-        };
-        view.pool_remaining.0 = pools.iter().map(remaining).min();
-        let now = self.now();
-        let availability = Availability::of(&view, &pools, now);
-        Ok(Some((view, availability, now)))
+    /// Calls `read` with the local read view. Returns `None` if the replica is not known to be
+    /// recent enough.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<T> {
+        let (result, index) = self.node.read_replica(read)?;
+        let is_recent = self.is_recent(index) || self.node.leader_reads().is_local();
+        is_recent.then_some(result)
     }
 
-    /// Reads a promotion from the local replica. Returns `None` if the replica does not have the
-    /// promotion, or is not known to be recent enough.
-    pub(crate) fn replica_promotion(&self, id: &PromotionId) -> Option<PromotionView> {
-        if self.checkpoints().begin_fetch(Instant::now()) {
-            let service = self.clone();
+    /// Waits briefly for the replica to become recent. After a time without reads, it lacks only a
+    /// checkpoint.
+    pub(super) async fn catch_up(&self) {
+        while self.read(|_| ()).is_none() && self.checkpoints().is_worth_waiting(Instant::now()) {
+            sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether a replica that has applied the log up to `index` is recent. Starts a fetch if one is
+    /// due.
+    fn is_recent(&self, index: u64) -> bool {
+        let now = Instant::now();
+        let shortcut = self.shared.shortcut.load();
+        if shortcut.is_some_and(|(commit, until)| index >= commit && now < until) {
+            return true;
+        }
+        let mut checkpoints = self.checkpoints();
+        let must_fetch = checkpoints.begin_fetch(now);
+        let reached = checkpoints.reached(index, now);
+        if let Some(((at, commit), last_fetch_at)) = reached.zip(checkpoints.last_fetch_at) {
+            let until = (at + STALENESS_MAX).min(last_fetch_at + FETCH_INTERVAL);
+            self.shared.shortcut.store(Some((commit, until)));
+        }
+        drop(checkpoints);
+        if must_fetch {
+            let reads = self.clone();
             qiang_raft::runtime::spawn(async move {
-                let commit_index = service.leader_commit_index().await;
-                service.checkpoints().end_fetch(commit_index);
+                let commit_index = reads.node.leader_reads().commit_index().await;
+                reads.checkpoints().end_fetch(commit_index);
             });
         }
-        let (promotion, index) = self.node.local_promotion(id)?;
-        let is_recent = self.checkpoints().is_recent(index, Instant::now());
-        is_recent.then_some(promotion)
-    }
-
-    /// The commit index of the sales log, if a leader with a quorum responds.
-    async fn leader_commit_index(&self) -> Option<u64> {
-        let reports = self.node.survey().await.into_values();
-        let reports = reports.filter_map(|(_, report)| report);
-        let reports = reports.filter(|report| report.fenced.is_none());
-        // All shards share one log, so the first shard stands for all.
-        let statuses = reports.filter_map(|report| report.groups.into_iter().next());
-        let leaders = statuses.filter(|sales| sales.leads && sales.has_quorum && sales.deciding);
-        let indexes = leaders.map(|sales| sales.committed_index.max(sales.applied_index));
-        indexes.max()
+        reached.is_some()
     }
 
     fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        let checkpoints = self.shared.recent_reads.checkpoints.lock();
+        let checkpoints = self.shared.checkpoints.lock();
         checkpoints.unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -156,17 +146,18 @@ mod tests {
     #[test]
     fn a_replica_is_recent_only_if_it_has_applied_a_valid_checkpoint() {
         let (mut checkpoints, start) = (Checkpoints::default(), Instant::now());
-        assert!(!checkpoints.is_recent(u64::MAX, start));
+        assert!(checkpoints.reached(u64::MAX, start).is_none());
         let later = start + FETCH_INTERVAL;
         for (at, commit_index) in [(start, 10), (later, 20)] {
             assert!(checkpoints.begin_fetch(at));
             checkpoints.end_fetch(Some(commit_index));
         }
-        assert!(!checkpoints.is_recent(9, later));
-        assert!(checkpoints.is_recent(10, later));
-        assert!(!checkpoints.is_recent(19, later + STALENESS_MAX));
-        assert!(checkpoints.is_recent(20, later + STALENESS_MAX));
-        assert!(!checkpoints.is_recent(20, later + 2 * STALENESS_MAX));
+        let is_recent = |index, now| checkpoints.reached(index, now).is_some();
+        assert!(!is_recent(9, later));
+        assert!(is_recent(10, later));
+        assert!(!is_recent(19, later + STALENESS_MAX));
+        assert!(is_recent(20, later + STALENESS_MAX));
+        assert!(!is_recent(20, later + 2 * STALENESS_MAX));
     }
 
     #[test]
@@ -177,5 +168,19 @@ mod tests {
         checkpoints.end_fetch(None);
         assert!(!checkpoints.begin_fetch(start));
         assert!(checkpoints.begin_fetch(start + FETCH_INTERVAL));
+    }
+
+    #[test]
+    fn reads_wait_only_for_a_new_fetch_that_has_not_failed() {
+        let mut checkpoints = Checkpoints::default();
+        let start = Instant::now();
+        checkpoints.begin_fetch(start);
+        assert!(checkpoints.is_worth_waiting(start));
+        checkpoints.end_fetch(Some(10));
+        assert!(checkpoints.is_worth_waiting(start));
+        assert!(!checkpoints.is_worth_waiting(start + CATCH_UP_TIMEOUT));
+        checkpoints.begin_fetch(start + FETCH_INTERVAL);
+        checkpoints.end_fetch(None);
+        assert!(!checkpoints.is_worth_waiting(start + FETCH_INTERVAL));
     }
 }

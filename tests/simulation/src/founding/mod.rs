@@ -301,8 +301,10 @@ impl Deployment {
 
     async fn check_all_have(&self, promotion: &PromotionId) -> Result<(), String> {
         let has = |host: &&Host| {
-            host.process()
-                .is_some_and(|it| it.node.local_promotion(promotion).is_some())
+            host.process().is_some_and(|it| {
+                let read = it.node.read_replica(|replica| replica.get(promotion));
+                matches!(read, Some((Some(_), _)))
+            })
         };
         let until = Instant::now() + SETTLE_WITHIN;
         while let Some(host) = self.hosts.iter().find(|host| !has(host)) {

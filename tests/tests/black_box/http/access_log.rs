@@ -208,3 +208,27 @@ fn an_access_log_that_cannot_be_written_is_reported() {
         warns.then_some(()).ok_or(log)
     });
 }
+
+#[test]
+fn the_line_of_a_batch_names_as_many_orders_as_configured() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let log = folder.path().join("access.log");
+    let node = Node::builder()
+        .env("QIANG_LOG__ACCESS", &log.display().to_string())
+        .env("QIANG_LOG__ACCESS_BATCH_ORDERS_MAX", "2")
+        .start();
+    let grabs = ["o-1", "o-2", "o-3"].map(|order| node.grab(order, "alice").of("A", 1).body());
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+        .expect(200);
+    let requests = json!([{"confirm": {"order_id": "o-4"}}, {}, {"grab": grabs[0]}]);
+    node.post("/v1/batch", &json!({"requests": requests}))
+        .expect(200);
+    wait_until(WITHIN, "both batches are logged", || {
+        let named = lines(&log, 2)
+            .into_iter()
+            .filter_map(|line| line.get("order_ids").cloned());
+        let named: Value = named.collect();
+        let is_expected = named == json!([["o-1", "o-2"], ["o-4", "o-1"]]);
+        is_expected.then_some(()).ok_or_else(|| named.to_string())
+    });
+}

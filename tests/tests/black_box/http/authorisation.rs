@@ -19,7 +19,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 20] = [
+const FOR_CLIENTS: [(&str, &str); 21] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
     ("POST", "/v1/batch"),
@@ -34,6 +34,7 @@ const FOR_CLIENTS: [(&str, &str); 20] = [
     ("GET", "/v1/events?wrong"),
     ("GET", "/v1/timeline"),
     ("GET", "/v1/availability?promotion_id=A"),
+    ("GET", "/v1/availability/list?promotion_id=A"),
     ("GET", "/v1/config"),
     ("GET", "/v1/config/history"),
     ("GET", "/v1/cluster"),

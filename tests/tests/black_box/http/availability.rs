@@ -48,7 +48,8 @@ fn availability_shows_the_state_the_stock_and_the_current_price() {
     let expected = json!({
         "promotion_id": "A", "state": "active", "remaining": 2, "available": 2,
         "buyable": true, "reason": null, "waiting_list_open": false, "draw_at": null,
-        "price_state": "promotion",
+        "total_quantity": 2, "limit_per_pin": null, "stale": false,
+        "price": sale["price"], "price_state": "promotion",
         "current_price_cents": 500, "currency": "CNY", "starts_at": null,
         "ends_at": sale["ends_at"], "server_time": response.header("qiang-server-time"),
     });
@@ -87,7 +88,7 @@ fn a_member_is_not_buyable_while_its_pool_is_not_on_sale() {
     let node = Node::start();
     let pool = node.promotion("pool").channels(&["web"]).create();
     let member = node.promotion("A").pools(&["pool"]).channels(&["app"]);
-    let member = member.waiting_list(9).create();
+    let member = member.waiting_list(9).price(900, 500).create();
     assert_refused_as_shown(&node, "channel_closed");
     member
         .patch(&json!({"channels": ["app", "web"]}))
@@ -98,6 +99,7 @@ fn a_member_is_not_buyable_while_its_pool_is_not_on_sale() {
     pool.call_off(false).expect(200);
     let shown = assert_refused_as_shown(&node, "ended");
     assert_eq!(shown["waiting_list_open"], false);
+    assert_eq!(shown["current_price_cents"], 900);
 }
 
 #[test]
@@ -122,14 +124,15 @@ fn the_etag_changes_with_the_stock_but_not_with_the_time() {
 }
 
 #[test]
-fn errors_name_their_cause_and_are_not_cacheable() {
+fn errors_name_their_cause_and_only_a_404_is_cacheable() {
     let node = Node::start();
     let unknown = node.get(PATH);
     unknown.refused(404, "promotion_not_found");
-    assert_eq!(unknown.header("cache-control"), Some("no-store"));
+    assert_eq!(unknown.header("cache-control"), Some("private, max-age=1"));
     for query in ["", "?promotion_id=", "?promotion_id=A&promotion_id=B"] {
         let response = node.get(&format!("/v1/availability{query}"));
         response.invalid_field("promotion_id");
+        assert_eq!(response.header("cache-control"), Some("no-store"));
     }
     node.delete(PATH).refused(405, "method_not_allowed");
 }
@@ -186,7 +189,12 @@ fn without_tokens_public_availability_keeps_the_guards_of_other_routes() {
         .start();
     node.promotion("A").create();
     let public = send(&node, "GET", PATH, "host: cdn.example");
-    assert_eq!(public.header("cache-control"), Some("public, max-age=1"));
+    assert_eq!(
+        public.header("cache-control"),
+        Some("public, max-age=1, stale-if-error=300")
+    );
+    let unknown = node.get("/v1/availability?promotion_id=B");
+    assert_eq!(unknown.header("cache-control"), Some("public, max-age=1"));
     send(&node, "GET", PATH, "host: a b").invalid_field("Host");
     send(&node, "GET", "/v1/promotions/A", "host: cdn.example").refused(403, "foreign_page");
     let headers = format!("host: node\r\norigin: {SHOP}\r\ncontent-length: 0");

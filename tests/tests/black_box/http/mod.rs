@@ -4,6 +4,7 @@ mod access_log;
 pub(crate) mod audit;
 mod authorisation;
 mod availability;
+mod availability_list;
 mod bad_input;
 mod client_tls;
 mod connections;

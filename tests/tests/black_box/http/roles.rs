@@ -51,6 +51,8 @@ const TABLE: &[(&str, &str)] = &[
     ("GET /v1/promotions/{}", EVERY_ROLE),
     ("GET /v1/availability", EVERY_ROLE),
     ("OPTIONS /v1/availability", PUBLIC),
+    ("GET /v1/availability/list", EVERY_ROLE),
+    ("OPTIONS /v1/availability/list", PUBLIC),
     ("GET /v1/events", EVERY_ROLE),
     ("POST /v1/promotions", "merchandiser"),
     ("POST /v1/promotions/import", "merchandiser"),

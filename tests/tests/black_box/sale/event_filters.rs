@@ -1,7 +1,7 @@
 //! Server-sent events for selected promotions, with and without their stock.
 
 use qiang_tests::Node;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Lines};
 use std::time::{Duration, Instant};
 use ureq::BodyReader;
@@ -25,6 +25,14 @@ impl Subscriber {
             lines: BufReader::new(body.into_reader()).lines(),
             last_id: last_id.to_owned(),
         }
+    }
+
+    /// The data of the next `availability` event.
+    fn next_availability(&mut self) -> Value {
+        let mut lines = self.lines.by_ref().map(|line| line.expect("a line"));
+        lines.find(|line| line == "event: availability");
+        let line = lines.next().expect("an open stream");
+        serde_json::from_str(line.strip_prefix("data: ").expect("data")).expect("JSON")
     }
 
     /// The next event, such as `sold_out A` or `remaining A 5`.
@@ -93,6 +101,62 @@ fn remaining_events_end_at_the_current_stock_and_are_rate_limited() {
     assert_eq!(subscriber.last_id, last_id);
     let mut resumed = Subscriber::new(&node, "promotion_id=A&remaining=true", &last_id);
     assert_eq!(resumed.next_event(), "remaining A 10");
+}
+
+#[test]
+fn every_change_of_what_a_page_shows_is_an_availability_event() {
+    let node = Node::start();
+    let pool = node.promotion("pool").create();
+    let sale = node
+        .promotion("A")
+        .pools(&["pool"])
+        .price(900, 500)
+        .create();
+    let mut subscriber = Subscriber::new(&node, "promotion_id=A&availability=true", "");
+    let mut expect_event = |field: &str, value: Value| {
+        let mut event = subscriber.next_availability();
+        assert_eq!(event[field], value, "{event}");
+        let mut shown = node.get("/v1/availability?promotion_id=A").expect(200);
+        shown["sku_ids"] = sale.view()["sku_ids"].take();
+        event["server_time"] = shown["server_time"].clone();
+        assert_eq!(event, shown);
+    };
+    expect_event("buyable", json!(true));
+    let price = json!({"original_cents": 900, "promotion_cents": 400, "currency": "CNY"});
+    sale.patch(&json!({"price": price})).expect(200);
+    expect_event("current_price_cents", json!(400));
+    sale.patch(&json!({"title": "not shown"})).expect(200);
+    sale.patch(&json!({"sku_ids": ["tea"]})).expect(200);
+    expect_event("sku_ids", json!(["tea"]));
+    pool.stop().expect(200);
+    expect_event("reason", json!("stopped"));
+    pool.resume().expect(200);
+    expect_event("buyable", json!(true));
+    pool.call_off(false).expect(200);
+    expect_event("current_price_cents", json!(900));
+}
+
+#[test]
+fn without_ids_availability_events_cover_all_open_promotions_until_they_close() {
+    let node = Node::start();
+    // A scan compares 256 promotions at a time.
+    let line = |number| format!(r#"{{"promotion_id":"P{number:03}","quantity":1}}"#);
+    let lines: Vec<String> = (0..300).map(line).collect();
+    node.post_text("/v1/promotions/import", &lines.join("\n"));
+    let mut subscriber = Subscriber::new(&node, "availability=true", "");
+    let mut next = || {
+        let event = subscriber.next_availability();
+        json!([event["promotion_id"], event["state"]])
+    };
+    for number in 0..300 {
+        assert_eq!(next(), json!([format!("P{number:03}"), "active"]));
+    }
+    for id in ["P001", "P299"] {
+        node.promotion_by_id(id).delete().expect(200);
+        assert_eq!(next(), json!([id, "deleted"]));
+    }
+    node.promotion("A").starts_in_ms(3_600_000).create();
+    assert_eq!(next(), json!(["A", "scheduled"]));
 }
 
 #[test]

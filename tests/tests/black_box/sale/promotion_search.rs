@@ -58,7 +58,7 @@ fn filters_combine_with_each_other_and_with_pagination() {
 }
 
 #[test]
-fn a_search_by_sku_among_many_promotions_continues_at_its_cursor() {
+fn a_search_by_sku_among_many_promotions_needs_one_request() {
     let node = Node::start();
     let line = |number| format!(r#"{{"promotion_id":"P{number}","quantity":1}}"#);
     let lines: Vec<String> = (0..5_000).map(line).collect();
@@ -67,10 +67,7 @@ fn a_search_by_sku_among_many_promotions_continues_at_its_cursor() {
         assert_eq!(imported.text.matches("created").count(), 1_000);
     }
     node.promotion("Z").with("sku_ids", json!(["x"])).create();
-    let first = page(&node, "sku_id=x");
-    assert_eq!(first[0], json!([]));
-    let rest = format!("sku_id=x&after={}", first[1].as_str().expect("a cursor"));
-    assert_eq!(page(&node, &rest), json!([["Z"], null]));
+    assert_eq!(page(&node, "sku_id=x"), json!([["Z"], null]));
 }
 
 #[test]

@@ -33,6 +33,7 @@ pub enum Route<'a> {
     PromotionCallOff(&'a str),
     PromotionDiscard(&'a str),
     Availability,
+    AvailabilityList,
     Changes,
     ChangesSnapshot,
     Flows,
@@ -65,6 +66,7 @@ impl<'a> Route<'a> {
             "/v1/sheets/preview" => Route::SheetPreview,
             "/v1/promotions" => Route::Promotions,
             "/v1/availability" => Route::Availability,
+            "/v1/availability/list" => Route::AvailabilityList,
             "/v1/changes" => Route::Changes,
             "/v1/changes/snapshot" => Route::ChangesSnapshot,
             "/v1/flows" => Route::Flows,
@@ -136,6 +138,7 @@ impl<'a> Route<'a> {
             Route::PromotionCallOff(_) => "promotion_call_off",
             Route::PromotionDiscard(_) => "promotion_discard",
             Route::Availability => "availability",
+            Route::AvailabilityList => "availability_list",
             Route::Changes => "changes",
             Route::ChangesSnapshot => "changes_snapshot",
             Route::Flows => "flows",
@@ -174,7 +177,7 @@ impl<'a> Route<'a> {
             Route::Promotions => "GET, HEAD, POST",
             Route::Promotion(IMPORT) => "GET, HEAD, POST, PATCH, DELETE",
             Route::Promotion(_) => "GET, HEAD, PATCH, DELETE",
-            Route::Availability => "GET, HEAD, OPTIONS",
+            Route::Availability | Route::AvailabilityList => "GET, HEAD, OPTIONS",
             Route::Config => "GET, HEAD, PUT",
             Route::Cluster(cluster) => cluster.allow(),
             Route::Order(_) => "GET, HEAD, PATCH",
@@ -196,6 +199,11 @@ impl<'a> Route<'a> {
             | Route::OpenApi
             | Route::Unknown => "GET, HEAD",
         }
+    }
+
+    /// Whether this is one of the routes for product pages, which may be public.
+    pub fn is_availability(self) -> bool {
+        matches!(self, Route::Availability | Route::AvailabilityList)
     }
 
     /// Whether a request may wait for new data before it responds (long polling).

@@ -23,6 +23,28 @@ pub(crate) struct AccessLog {
     /// One in this many ordinary requests is logged. 0 means none.
     sample: u32,
     slow: Duration,
+    batch_orders_max: usize,
+}
+
+/// The orders that a line names.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct LoggedOrders {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order_id: Option<OrderId>,
+    /// The orders of a batch's valid elements.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    order_ids: Vec<OrderId>,
+}
+
+impl LoggedOrders {
+    /// For a request that is about at most one order.
+    pub(crate) fn one(order_id: Option<OrderId>) -> Self {
+        let order_ids = Vec::new();
+        LoggedOrders {
+            order_id,
+            order_ids,
+        }
+    }
 }
 
 /// A completed request.
@@ -53,8 +75,8 @@ struct AccessLine<'a> {
     duration_ms: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     token_name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    order_id: Option<OrderId>,
+    #[serde(flatten)]
+    orders: LoggedOrders,
     #[serde(skip_serializing_if = "Option::is_none")]
     request_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,16 +96,13 @@ impl AccessLog {
             writer: AccessLogWriter::start(&section.access)?,
             sample: section.access_sample,
             slow: Duration::from_millis(section.access_slow_ms),
+            batch_orders_max: section.access_batch_orders_max,
         }))
     }
 
-    /// Logs a request if it is slow, has failed or is sampled. `order_id` is called only for a
+    /// Logs a request if it is slow, has failed or is sampled. `orders` is called only for a
     /// logged request.
-    pub(crate) fn record(
-        &self,
-        entry: &AccessEntry<'_>,
-        order_id: impl FnOnce() -> Option<OrderId>,
-    ) {
+    pub(crate) fn record(&self, entry: &AccessEntry<'_>, orders: impl FnOnce() -> LoggedOrders) {
         let is_sampled = || self.sample != 0 && rand::random_ratio(1, self.sample);
         if !(entry.has_failed() || entry.is_slower_than(self.slow) || is_sampled()) {
             return;
@@ -98,12 +117,24 @@ impl AccessLog {
             code: entry.code,
             duration_ms: entry.took.as_micros() as f64 / 1000.0,
             token_name: entry.token_name,
-            order_id: order_id(),
+            orders: orders(),
             request_id: entry.ids.request_id.as_deref(),
             trace_id: entry.ids.trace_id.as_deref(),
         };
         let line = serde_json::to_vec(&line).expect("all keys are strings");
         self.writer.push(line);
+    }
+
+    /// The orders that the line of a batch names. `parse` is called only if it names any.
+    pub(crate) fn batch_orders<I: Iterator<Item = OrderId>>(
+        &self,
+        parse: impl FnOnce() -> I,
+    ) -> LoggedOrders {
+        let mut orders = LoggedOrders::default();
+        if self.batch_orders_max > 0 {
+            orders.order_ids.extend(parse().take(self.batch_orders_max));
+        }
+        orders
     }
 
     /// Reopens the file, so that it can be rotated.
@@ -156,7 +187,7 @@ mod tests {
             token_name: None,
             ids: &RequestIds::default(),
         };
-        (0..count).for_each(|_| log.record(&entry, || None));
+        (0..count).for_each(|_| log.record(&entry, LoggedOrders::default));
         log.flush();
         std::fs::read_to_string(&file).unwrap().lines().count()
     }

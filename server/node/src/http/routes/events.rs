@@ -19,6 +19,7 @@ use qiang_engine::{PromotionId, UnixMs};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 
+use super::availability_events::send_availability;
 use crate::frontend::connection::probes::Probes;
 use crate::frontend::event_feed::{
     EventFeed, LastStates, MESSAGES_MAX, StateChange, remaining_message,
@@ -60,6 +61,7 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     let mut query = Query::parse_with_repeats(request.query, &["promotion_id"])?;
     let ids: BTreeSet<PromotionId> = query.take_ids("promotion_id")?;
     let with_remaining = query.take_flag("remaining")?;
+    let with_availability = query.take_flag("availability")?;
     query.finish()?;
     if with_remaining && ids.is_empty() {
         let what = "needs at least one promotion_id";
@@ -78,6 +80,7 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
         tokio::select! {
             () = send_events(feed, &ids, last_sent, to) => {}
             () = send_remaining(&service, &ids, &end), if with_remaining => {}
+            () = send_availability(&service, &ids, &end), if with_availability => {}
             () = probe(probes, &end) => {}
             () = wait_past_phase(&mut phase, Phase::Serving) => {
                 let _ = end.send_timeout(Ok(Bytes::new()), STALL_TIMEOUT).await;
@@ -109,7 +112,11 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
     loop {
         let mut text = String::new();
         for (id, last_sent) in ids.iter().zip(&mut last_sent) {
-            if let Some(view) = service.replica_promotion(id) {
+            if let Some(view) = service
+                .recent_reads()
+                .read(|replica| replica.view(id))
+                .flatten()
+            {
                 let stock = (view.promotion.counters.remaining, view.available());
                 if last_sent.replace(stock) != Some(stock) {
                     text += &remaining_message(&view, service.now());

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod availability;
+mod availability_events;
 pub(crate) mod batches;
 pub(crate) mod changes;
 pub(crate) mod cluster;

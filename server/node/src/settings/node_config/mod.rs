@@ -19,6 +19,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_raft::peer::TlsFiles;
 use serde::{Deserialize, Serialize};
 
+use crate::settings::maybe_number::MaybeNumber;
 use crate::settings::origins::Origins;
 use crate::settings::peer_list::PeerList;
 
@@ -108,9 +109,16 @@ section! {
         request_timeout_ms: u64 = 5_000,
         /// How long requests in flight may take to finish during a graceful shutdown.
         drain_timeout_ms: u64 = 10_000,
-        /// Whether anyone may read GET /v1/availability, without a token and under any host name.
-        /// All other routes stay protected.
+        /// Whether anyone may read GET /v1/availability and /v1/availability/list, without a token
+        /// and under any host name. All other routes stay protected.
         availability_public: bool = false,
+        /// If availability is public, a caller without a token finds by SKU the running sales and
+        /// those that start within this time, and sees their prices. If empty, it finds no sale by
+        /// SKU, and sees a sale's price only from its start.
+        availability_preview_ms: MaybeNumber = MaybeNumber(None),
+        /// If availability is public, a caller without a token sees higher counts as this number.
+        /// If empty, it sees the exact counts.
+        availability_count_max: MaybeNumber = MaybeNumber(None),
         /// The origins whose pages may read GET /v1/availability (CORS), such as
         /// `https://shop.example`. Give one origin or a list, or "*" for all. If empty, none may.
         availability_origins: Origins = Origins::default(),
@@ -253,6 +261,9 @@ section! {
         access_sample: u32 = 1,
         /// A request that takes at least this long counts as slow.
         access_slow_ms: u64 = 1_000,
+        /// The line of a batch names up to this many of its orders. The client libraries send
+        /// grabs in batches. With 0, no orders are named, and a logged batch is not parsed again.
+        access_batch_orders_max: usize = 0,
     }
 }
 

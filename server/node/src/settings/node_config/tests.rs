@@ -281,6 +281,14 @@ fn availability_settings_are_validated() {
     );
     let key = "QIANG_HTTP__AVAILABILITY_PUBLIC";
     refused(load("", &[(key, "yes")], &[]), &[key, "true or false"]);
+    let key = "QIANG_HTTP__AVAILABILITY_PREVIEW_MS";
+    let file = "[http]\navailability_preview_ms = 0\n";
+    let from_file = load(file, &[], &[]).unwrap().config.http;
+    assert_eq!(from_file.availability_preview_ms.0, Some(0));
+    assert_eq!(load("", &[(key, "0")], &[]).unwrap().config.http, from_file);
+    for wrong in ["-1", "soon", "9223372036854775808"] {
+        refused(load("", &[(key, wrong)], &[]), &[key, "whole number"]);
+    }
 }
 
 #[test]

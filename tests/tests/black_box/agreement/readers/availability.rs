@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::agreement::report::Report;
 use crate::agreement::sale::Sale;
-use crate::agreement::state::{State, remove, replicated, select};
+use crate::agreement::state::{State, list, number, remove, replicated, select};
 
 /// The fields that are the same as in the promotion.
 const SHARED: &[&str] = &[
@@ -16,6 +16,7 @@ const SHARED: &[&str] = &[
     "available",
     "price_state",
     "current_price_cents",
+    "price",
     "starts_at",
     "ends_at",
 ];
@@ -30,7 +31,18 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         let mut expected = select(promotion, SHARED);
         expected["currency"] = promotion["price"]["currency"].clone();
         expected["draw_at"] = promotion["draw"]["at"].clone();
+        expected["limit_per_pin"] = promotion["limits"]["per_pin"].clone();
+        let units = ["remaining", "held", "confirmed"].map(|field| number(&promotion[field]));
+        expected["total_quantity"] = json!(units.iter().sum::<i64>());
+        expected["stale"] = json!(false);
         let mut found = read(&sale.node, id);
+        // The promotion's own price follows only its state. A page also considers its pools.
+        let is_in_draw = found["reason"] == "draw_pending" && found["waiting_list_open"] == true;
+        if found["buyable"] == false && !is_in_draw {
+            expected["price_state"] = json!("original");
+            expected["current_price_cents"] = promotion["price"]["original_cents"].clone();
+        }
+        check_listed(sale, promotion, &found, report);
         remove(
             &mut found,
             &["server_time", "buyable", "reason", "waiting_list_open"],
@@ -48,5 +60,34 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         let mut stale = replicated(stale);
         remove(&mut stale, &["stale"]);
         report.compare("stale reads", id, promotion, &stale);
+    }
+}
+
+/// Checks that a list by SKU shows an open promotion as `/v1/availability` does.
+fn check_listed(sale: &Sale, promotion: &Value, single: &Value, report: &mut Report) {
+    let is_closed = promotion["state"] == "ended" || promotion["state"] == "deleted";
+    for sku_id in list(&promotion["sku_ids"]) {
+        let sku_id = sku_id.as_str().expect("a SKU");
+        let path = format!("/v1/availability/list?sku_id={sku_id}");
+        let listed = sale.node.get(&path).expect(200);
+        let entries = list(&listed["promotions"]);
+        let is_it = |entry: &&Value| entry["promotion_id"] == promotion["promotion_id"];
+        let found = entries.iter().find(is_it).cloned();
+        // A SKU gives only ten running and ten coming promotions.
+        if found.is_none() && entries.len() >= 10 {
+            continue;
+        }
+        let mut expected = Value::Null;
+        if !is_closed {
+            expected = single.clone();
+            expected["sku_ids"] = json!([sku_id]);
+            expected["server_time"] = listed["server_time"].clone();
+        }
+        report.compare(
+            "availability list",
+            sku_id,
+            &expected,
+            &found.unwrap_or_default(),
+        );
     }
 }

@@ -1274,7 +1274,8 @@ public final class Details {
          * The error code that such a grab would get from the promotion or a pool: <code>not_started</code>,
          * <code>ended</code>, <code>stopped</code>, <code>deleted</code>, <code>channel_closed</code>,
          * <code>draw_pending</code>, <code>sold_out</code>, or <code>promotion_not_found</code> if a pool was
-         * purged. Null if <code>buyable</code>.
+         * purged. In a stale response, <code>unavailable</code> unless one of these applies. Null if
+         * <code>buyable</code>.
          */
         public String reason() {
             return json.string("reason");
@@ -1300,6 +1301,54 @@ public final class Details {
 
         public Instant getDrawAt() {
             return drawAt();
+        }
+
+        /** Both amounts. Null if the promotion has no price, or if a caller without a token may not see it yet. */
+        public Price price() {
+            return json.object("price", Price::new);
+        }
+
+        public Price getPrice() {
+            return price();
+        }
+
+        /** All units of the sale, sold or not. */
+        public Long totalQuantity() {
+            return json.longOrNull("total_quantity");
+        }
+
+        public Long getTotalQuantity() {
+            return totalQuantity();
+        }
+
+        /** The most units for one buyer. Null if there is no such limit. */
+        public Long limitPerPin() {
+            return json.longOrNull("limit_per_pin");
+        }
+
+        public Long getLimitPerPin() {
+            return limitPerPin();
+        }
+
+        /** True if the node has no leader, so the fields may be out of date. Only lists can be stale. */
+        public Boolean stale() {
+            return json.flagOrNull("stale");
+        }
+
+        public Boolean getStale() {
+            return stale();
+        }
+
+        /**
+         * In a list, the requested SKUs under which the promotion was found. Absent from
+         * <code>/v1/availability</code>.
+         */
+        public List<String> skuIds() {
+            return json.strings("sku_ids");
+        }
+
+        public List<String> getSkuIds() {
+            return skuIds();
         }
     }
 
@@ -1992,6 +2041,44 @@ public final class Details {
 
         public List<KeyHash> getKeyHashes() {
             return keyHashes();
+        }
+    }
+
+    public static final class AvailabilityList extends JsonView {
+        AvailabilityList(JsonObject json) {
+            super(json);
+        }
+
+        /** Takes the fields as the HTTP API has them, for example in a test. */
+        public static AvailabilityList of(Map<String, ?> fields) {
+            return new AvailabilityList(JsonObject.copyOf(fields));
+        }
+
+        /** Sorted by start time. Unknown ids and SKUs without a promotion add nothing. */
+        public List<Availability> promotions() {
+            return json.objects("promotions", Availability::new);
+        }
+
+        public List<Availability> getPromotions() {
+            return promotions();
+        }
+
+        /** True if the node has no leader. The list may then be out of date, and nothing is buyable. */
+        public boolean stale() {
+            return json.flag("stale");
+        }
+
+        public boolean getStale() {
+            return stale();
+        }
+
+        /** When this body was created. */
+        public Instant serverTime() {
+            return json.time("server_time");
+        }
+
+        public Instant getServerTime() {
+            return serverTime();
         }
     }
 }

@@ -1,0 +1,141 @@
+//! The queries of `/v1/availability` and `/v1/availability/list`.
+//!
+//! Invariant: a list is parsed as [`Query`] would parse each of its parameters. SKUs that need no
+//! decoding only take a shorter way, because a listing page sends dozens with every view.
+
+use std::borrow::Cow;
+
+use qiang_engine::PromotionId;
+use qiang_engine::ids::check_id;
+use qiang_engine::limits::ID_BYTES_MAX;
+
+use super::query::Query;
+use crate::Problem;
+
+/// The most promotion ids and SKUs in one request, together.
+pub const LIST_PARAMETERS_MAX: usize = 100;
+
+/// The bytes that are valid anywhere in an id, and stand for themselves in a query.
+const LITERAL: [bool; 256] = {
+    let mut literal = [false; 256];
+    let mut byte = b'!';
+    while byte <= b'~' {
+        literal[byte as usize] = !matches!(byte, b'&' | b'%' | b'+');
+        byte += 1;
+    }
+    literal
+};
+
+/// The promotions and SKUs that a page asks for.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct AvailabilityQuery<'a> {
+    pub promotion_ids: Vec<PromotionId>,
+    pub sku_ids: Vec<Cow<'a, str>>,
+}
+
+impl<'a> AvailabilityQuery<'a> {
+    /// Parses the query of `/v1/availability`.
+    ///
+    /// # Errors
+    /// 400, naming the parameter.
+    pub fn parse_one(query: Option<&str>) -> Result<PromotionId, Problem> {
+        let mut query = Query::parse(query)?;
+        let id = query.take_id("promotion_id")?;
+        query.finish()?;
+        id.ok_or_else(|| Problem::invalid("promotion_id", "this parameter is required"))
+    }
+
+    /// Parses the query of `/v1/availability/list`.
+    ///
+    /// # Errors
+    /// 400, naming the parameter.
+    pub fn parse_list(query: Option<&'a str>) -> Result<Self, Problem> {
+        let mut rest = query.unwrap_or_default();
+        let mut list = AvailabilityQuery {
+            promotion_ids: Vec::new(),
+            sku_ids: Vec::with_capacity(LIST_PARAMETERS_MAX),
+        };
+        while !rest.is_empty() {
+            let sku_count = list.sku_ids.len();
+            if let Some((sku_id, after)) = split_literal_sku(rest) {
+                list.sku_ids.push(Cow::Borrowed(sku_id));
+                rest = after;
+            } else {
+                let (parameter, after) = rest.split_once('&').unwrap_or((rest, ""));
+                list.add(parameter)?;
+                rest = after;
+            }
+            if list.promotion_ids.len() + list.sku_ids.len() > LIST_PARAMETERS_MAX {
+                return Err(too_many(list.sku_ids.len() > sku_count));
+            }
+        }
+        Ok(list)
+    }
+
+    fn add(&mut self, parameter: &str) -> Result<(), Problem> {
+        let mut query = Query::parse(Some(parameter))?;
+        self.promotion_ids
+            .extend(query.take_id::<PromotionId>("promotion_id")?);
+        if let Some(sku_id) = query.take("sku_id") {
+            check_id(&sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
+            self.sku_ids.push(Cow::Owned(sku_id));
+        }
+        query.finish()
+    }
+}
+
+/// If `query` starts with a valid SKU that needs no decoding, returns it and the other parameters.
+#[inline]
+fn split_literal_sku(query: &str) -> Option<(&str, &str)> {
+    let text = query.strip_prefix("sku_id=")?;
+    let length = text.bytes().position(|byte| !LITERAL[usize::from(byte)]);
+    let (sku_id, after) = text.split_at(length.unwrap_or(text.len()));
+    let after = if after.is_empty() {
+        after
+    } else {
+        after.strip_prefix('&')?
+    };
+    let is_valid = (1..=ID_BYTES_MAX).contains(&sku_id.len());
+    is_valid.then_some((sku_id, after))
+}
+
+#[cold]
+fn too_many(is_sku: bool) -> Problem {
+    let name = if is_sku { "sku_id" } else { "promotion_id" };
+    let what = format!(
+        "at most {LIST_PARAMETERS_MAX} promotion ids and SKUs together are allowed in one request"
+    );
+    Problem::invalid(name, &what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skus_and_promotion_ids_are_decoded_in_order() {
+        let query = "sku_id=a=1&&promotion_id=P%201&sku_id=b+c&sku%5Fid=%E8%8C%B6&sku_id=d&";
+        let list = AvailabilityQuery::parse_list(Some(query)).unwrap();
+        assert_eq!(list.sku_ids, ["a=1", "b c", "茶", "d"]);
+        assert_eq!(list.promotion_ids, [PromotionId::new("P 1").unwrap()]);
+    }
+
+    #[test]
+    fn an_invalid_list_names_its_parameter() {
+        let full = "sku_id=a&promotion_id=b&".repeat(LIST_PARAMETERS_MAX / 2);
+        AvailabilityQuery::parse_list(Some(&full)).unwrap();
+        for (query, field) in [
+            (format!("{full}sku_id=c"), "sku_id"),
+            (format!("{full}promotion_id=c"), "promotion_id"),
+            (format!("sku_id={}", "x".repeat(129)), "sku_id"),
+            ("sku_id=&sku_id=a".to_owned(), "sku_id"),
+            ("sku_id=a%0A".to_owned(), "sku_id"),
+            ("sku_id=a%f".to_owned(), "sku_id"),
+            ("promotion_id".to_owned(), "promotion_id"),
+            ("sku_id=a&colour=red".to_owned(), "colour"),
+        ] {
+            let problem = AvailabilityQuery::parse_list(Some(&query)).unwrap_err();
+            assert_eq!(problem.field(), field, "{query}");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! `GET /v1/availability` and `GET /v1/availability/list`: promotions as product pages show them,
+//! cacheable by a CDN. The fast path serves a request if the replica can answer it at once, and
+//! hyper serves all others.
+//!
+//! Invariants:
+//! - The `ETag` depends only on the fields that the caller sees. So it is the same on every node,
+//!   and reveals no hidden change.
+//! - Only a response that shows no more than the public may see is allowed in a shared cache.
+
+mod encoded;
+
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
+use qiang_api::reply::json_writer::write_json;
+use qiang_api::reply::response::{Media, Reply};
+use qiang_api::reply::time::write_time;
+use qiang_api::request::availability_query::AvailabilityQuery;
+use qiang_api::{Problem, Route};
+use qiang_engine::command::Code;
+use qiang_engine::{PromotionId, Rejection};
+use smallvec::SmallVec;
+
+use self::encoded::{Encoded, Fingerprint};
+use super::ServerContext;
+use crate::auth::{Auth, Caller, ClientIdentity};
+use crate::service::{AvailabilityList, Storefront};
+
+/// The header that repeats `server_time`. After a 304, a cache keeps its old body but updates its
+/// headers, so only this header has the current time.
+const SERVER_TIME: &str = "qiang-server-time";
+
+/// The response headers that a page of another origin may read.
+const EXPOSED_HEADERS: &str = "age, etag, qiang-server-time, retry-after";
+
+const CACHE_CONTROL: &str = "cache-control";
+
+/// For five minutes, a CDN may hide the errors of an outage behind its last response.
+const CACHE_PUBLIC: &str = "public, max-age=1, stale-if-error=300";
+const CACHE_PUBLIC_NOT_FOUND: &str = "public, max-age=1";
+const CACHE_PRIVATE: &str = "private, max-age=1";
+
+/// What a request asks for.
+enum Target<'a> {
+    One(PromotionId),
+    List(AvailabilityQuery<'a>),
+}
+
+/// A valid request to either route.
+pub(crate) struct AvailabilityRequest<'a> {
+    storefront: Storefront<'a>,
+    target: Target<'a>,
+    /// Whether the caller gets the public view.
+    is_public: bool,
+    /// The value of `If-None-Match`, or nothing.
+    known_tags: &'a [u8],
+}
+
+impl<'a> AvailabilityRequest<'a> {
+    /// Parses a request. The caller has already authorized its route.
+    ///
+    /// # Errors
+    /// 400, naming the parameter; 401 for a list with an unknown token.
+    pub(crate) fn parse(
+        context: &'a ServerContext,
+        identity: &ClientIdentity,
+        route: Route<'_>,
+        query: Option<&'a str>,
+        known_tags: &'a [u8],
+    ) -> Result<Self, Problem> {
+        let target = if route == Route::Availability {
+            Target::One(AvailabilityQuery::parse_one(query)?)
+        } else if *identity == ClientIdentity::UnknownToken {
+            // The public view may be empty. A shop whose token was revoked must not take that for
+            // the end of its sales.
+            return Err(Problem::unknown_token());
+        } else {
+            Target::List(AvailabilityQuery::parse_list(query)?)
+        };
+        let is_public = gets_public_view(&context.auth, identity);
+        let disclosure = context.auth.availability_public.filter(|_| is_public);
+        let storefront = context
+            .service
+            .storefront(disclosure.unwrap_or(Disclosure::FULL));
+        Ok(AvailabilityRequest {
+            storefront,
+            target,
+            is_public,
+            known_tags,
+        })
+    }
+
+    /// Responds from the replica, and writes the body to `body`, which must be empty. Returns
+    /// `None` if the request must wait for another node.
+    pub(crate) fn try_reply(&self, body: &mut Vec<u8>) -> Option<Reply> {
+        Some(match &self.target {
+            Target::One(id) => self.reply_one(&self.storefront.try_one(id)?, body),
+            Target::List(query) => self.reply_list(query, &self.storefront.try_list(query)?, body),
+        })
+    }
+
+    /// Responds, after asking the leader if necessary.
+    ///
+    /// # Errors
+    /// 404 for a single unknown promotion; 503 if neither the leader nor the replica can answer.
+    pub(crate) async fn reply(&self) -> Result<Reply, Problem> {
+        let mut body = Vec::new();
+        let reply = match &self.target {
+            Target::One(id) => {
+                let not_found = || Rejection::new(Code::PromotionNotFound, Some(id.clone()));
+                let view = self.storefront.one(id).await?.ok_or_else(not_found)?;
+                self.reply_one(&view, &mut body)
+            }
+            Target::List(query) => {
+                self.reply_list(query, &self.storefront.list(query).await?, &mut body)
+            }
+        };
+        let body = body.into();
+        Ok(Reply { body, ..reply })
+    }
+
+    fn reply_one(&self, view: &AvailabilityView, body: &mut Vec<u8>) -> Reply {
+        let time = write_time(self.storefront.now);
+        let tag = Encoded::with(view, self.is_public, |encoded| {
+            body.extend_from_slice(&encoded.fields);
+            encoded.entity_tag.clone()
+        });
+        end_object(&time, body);
+        self.head(tag, &time, body)
+    }
+
+    fn reply_list(
+        &self,
+        query: &AvailabilityQuery<'_>,
+        list: &AvailabilityList,
+        body: &mut Vec<u8>,
+    ) -> Reply {
+        let time = write_time(self.storefront.now);
+        let mut fingerprint = Fingerprint::default().then(1 + u128::from(list.is_stale));
+        body.extend_from_slice(b"{\"promotions\":[");
+        for (number, (view, sku_positions)) in list.entries.iter().enumerate() {
+            if number > 0 {
+                body.push(b',');
+            }
+            let own = Encoded::with(view, self.is_public, |encoded| {
+                body.extend_from_slice(&encoded.fields);
+                encoded.fingerprint
+            });
+            // A tag belongs to one URL, so the positions of the SKUs stand for their ids.
+            fingerprint = fingerprint.then(own.0).then(sku_positions.0);
+            let mut sku_ids = SmallVec::<[&str; 8]>::new();
+            for sku_id in sku_positions
+                .iter()
+                .map(|position| &*query.sku_ids[position])
+            {
+                if !sku_ids.contains(&sku_id) {
+                    sku_ids.push(sku_id);
+                }
+            }
+            body.extend_from_slice(b",\"sku_ids\":");
+            write_json(sku_ids.as_slice(), body);
+            end_object(&time, body);
+        }
+        body.extend_from_slice(b"],\"stale\":");
+        write_json(&list.is_stale, body);
+        end_object(&time, body);
+        self.head(fingerprint.entity_tag(), &time, body)
+    }
+
+    /// The status and the headers. If the client already has the body, it is dropped.
+    fn head(&self, tag: HeaderValue, time: &[u8], body: &mut Vec<u8>) -> Reply {
+        let mut reply = Reply::new(200, Media::Json, Bytes::new());
+        if has_tag(self.known_tags, tag.as_bytes()) {
+            reply.status = 304;
+            body.clear();
+        }
+        let time = HeaderValue::from_bytes(time).expect("a time is printable ASCII");
+        reply.computed_headers.push(("etag", tag));
+        reply.computed_headers.push((SERVER_TIME, time));
+        reply
+    }
+}
+
+/// Whether the caller is one of the public. On a public node without tokens, every caller is.
+fn gets_public_view(auth: &Auth, identity: &ClientIdentity) -> bool {
+    auth.availability_public.is_some() && !matches!(identity, ClientIdentity::Token(_))
+}
+
+/// Appends `server_time` and the closing brace.
+fn end_object(time: &[u8], body: &mut Vec<u8>) {
+    body.extend_from_slice(b",\"server_time\":\"");
+    body.extend_from_slice(time);
+    body.extend_from_slice(b"\"}");
+}
+
+/// Whether `If-None-Match` matches `tag`, by the weak comparison of RFC 9110, section 13.1.2.
+fn has_tag(known_tags: &[u8], tag: &[u8]) -> bool {
+    fn opaque(tag: &[u8]) -> &[u8] {
+        tag.strip_prefix(b"W/").unwrap_or(tag)
+    }
+    let known = known_tags.split(|byte| *byte == b',');
+    known
+        .map(<[u8]>::trim_ascii)
+        .any(|known| known == b"*" || opaque(known) == opaque(tag))
+}
+
+/// Responds to a CORS preflight request. The response permits nothing unless
+/// [`add_shared_headers`] also allows the origin.
+pub(crate) fn preflight() -> Reply {
+    Reply {
+        allow: Some(Route::Availability.allow()),
+        headers: &[
+            ("access-control-allow-methods", "GET, HEAD"),
+            (
+                "access-control-allow-headers",
+                "authorization, if-none-match",
+            ),
+            ("access-control-max-age", "600"),
+        ],
+        ..Reply::new(204, Media::Text, Bytes::new())
+    }
+}
+
+/// Adds the CORS and cache headers. Error responses need them too, so that a page can read errors.
+pub(crate) fn add_shared_headers(
+    auth: &Auth,
+    identity: &ClientIdentity,
+    caller: &Caller<'_>,
+    reply: &mut Reply,
+) {
+    let origins = &auth.availability_origins;
+    if let Some(origin) = origins.allow(caller.origin) {
+        reply.add_header("access-control-allow-origin", origin);
+        reply.add_header("access-control-expose-headers", EXPOSED_HEADERS);
+    }
+    // Vary by origin even if this one is not allowed. Otherwise a cache could serve this response,
+    // which has no CORS headers, to an allowed origin. Likewise, a caller with a token must not get
+    // the public view from a cache.
+    let has_two_views = auth.availability_public.is_some() && auth.needs_tokens();
+    let vary = match (origins.varies(), has_two_views) {
+        (true, true) => Some("origin, authorization"),
+        (true, false) => Some("origin"),
+        (false, true) => Some("authorization"),
+        (false, false) => None,
+    };
+    let cache_control = match (reply.status, gets_public_view(auth, identity)) {
+        (204, _) => None,
+        (200 | 304, true) => Some(CACHE_PUBLIC),
+        (404, true) => Some(CACHE_PUBLIC_NOT_FOUND),
+        (200 | 304 | 404, false) => Some(CACHE_PRIVATE),
+        _ => Some("no-store"),
+    };
+    for (name, value) in [("vary", vary), (CACHE_CONTROL, cache_control)] {
+        let header = value.map(|value| (name, HeaderValue::from_static(value)));
+        reply.computed_headers.extend(header);
+    }
+}

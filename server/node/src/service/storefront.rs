@@ -1,0 +1,296 @@
+//! Reads the availability of promotions for product pages, by id and by SKU.
+//!
+//! A recent replica answers by itself, also if it finds nothing. A lagging replica asks the leader.
+//! Without a leader, a list comes from the replica as it is, and is marked as stale.
+//!
+//! Invariant: a list never comes from a replica that has not caught up since the node started. Such
+//! a replica could report that a SKU has no promotion only because it has not loaded it yet.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
+use qiang_api::request::availability_query::{AvailabilityQuery, LIST_PARAMETERS_MAX};
+use qiang_engine::promotion::PromotionView;
+use qiang_engine::{PromotionId, Refusal, UnixMs};
+use qiang_raft::{LeaderContact, ReadView, SkuLookup, SkuSelection};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use super::Service;
+
+/// The most running promotions that one SKU adds to a list, and the most coming ones.
+const PROMOTIONS_PER_SKU_MAX: usize = 10;
+
+/// Maximum number of reads that wait for the leader at a time. These reads may be public, and they
+/// must not fill the queue that grabs use.
+const LEADER_READS_MAX: usize = 64;
+
+/// How long a list waits for a leader that this node has no direct contact with. It is enough to
+/// relay a request through another node.
+const UNCERTAIN_LEADER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// How often a read that waits for the leader checks whether there still is one.
+const CONTACT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Some of the SKUs of a request. Bit `n` stands for the SKU at position `n`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct SkuPositions(pub(crate) u128);
+
+const _: () = assert!(LIST_PARAMETERS_MAX <= u128::BITS as usize);
+
+impl SkuPositions {
+    /// The positions, ascending.
+    pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
+        let mut rest = self.0;
+        std::iter::from_fn(move || {
+            let lowest = rest.trailing_zeros() as usize;
+            rest &= rest.checked_sub(1)?;
+            Some(lowest)
+        })
+    }
+}
+
+/// Promotions, each with the requested SKUs under which it was found.
+type Matches = Vec<(PromotionId, SkuPositions)>;
+
+/// The result of a request for a list.
+#[derive(Debug)]
+pub(crate) struct AvailabilityList {
+    /// Sorted by start time and id.
+    pub(crate) entries: Vec<(AvailabilityView, SkuPositions)>,
+    pub(crate) is_stale: bool,
+}
+
+impl AvailabilityList {
+    fn new(
+        mut entries: Vec<(AvailabilityView, SkuPositions)>,
+        query: &AvailabilityQuery<'_>,
+    ) -> Self {
+        // The index knows only a promotion's own times, so it may have found a secret sale.
+        entries.retain_mut(|(view, sku_positions)| {
+            if !view.is_revealed() {
+                *sku_positions = SkuPositions::default();
+            }
+            view.is_revealed() || query.promotion_ids.contains(view.promotion_id())
+        });
+        // The entries are already sorted by id, and the sort is stable.
+        entries.sort_by_key(|(view, _)| view.terms().starts_at);
+        let is_stale = false;
+        AvailabilityList { entries, is_stale }
+    }
+
+    fn into_stale(mut self) -> Self {
+        self.is_stale = true;
+        for (view, _) in &mut self.entries {
+            view.mark_stale();
+        }
+        self
+    }
+}
+
+/// Limits and counts the reads that go to the leader.
+pub(super) struct LeaderReadLimit {
+    permits: Semaphore,
+    requests: AtomicU64,
+}
+
+impl Default for LeaderReadLimit {
+    fn default() -> Self {
+        LeaderReadLimit {
+            permits: Semaphore::new(LEADER_READS_MAX),
+            requests: AtomicU64::new(0),
+        }
+    }
+}
+
+/// Reads availabilities for one kind of reader, as they are at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Storefront<'a> {
+    service: &'a Service,
+    disclosure: Disclosure,
+    pub(crate) now: UnixMs,
+}
+
+impl Service {
+    /// Starts reading availabilities as they are now.
+    pub(crate) fn storefront(&self, disclosure: Disclosure) -> Storefront<'_> {
+        Storefront {
+            service: self,
+            disclosure,
+            now: self.now(),
+        }
+    }
+
+    /// How many availability requests this node has passed on to the leader.
+    pub(crate) fn availability_leader_reads(&self) -> u64 {
+        self.shared.leader_reads.requests.load(Ordering::Relaxed)
+    }
+}
+
+impl Storefront<'_> {
+    /// Reads a promotion without waiting. `None` unless the replica is recent and has it.
+    pub(crate) fn try_one(self, id: &PromotionId) -> Option<AvailabilityView> {
+        let recent = self.service.recent_reads();
+        recent.read(|replica| self.one_in(replica, id))?
+    }
+
+    /// Reads a promotion. If the replica lacks it, the leader is queried, so a new promotion is
+    /// found at once.
+    pub(crate) async fn one(self, id: &PromotionId) -> Result<Option<AvailabilityView>, Refusal> {
+        self.service.recent_reads().catch_up().await;
+        if let Some(view) = self.try_one(id) {
+            return Ok(Some(view));
+        }
+        let timeout = self.service.request_timeout();
+        self.ask_leader(self.one_on_leader(id), timeout).await
+    }
+
+    /// Reads a list without waiting. `None` unless the replica is recent.
+    pub(crate) fn try_list(self, query: &AvailabilityQuery<'_>) -> Option<AvailabilityList> {
+        let recent = self.service.recent_reads();
+        recent.read(|replica| self.list_in(replica, query))
+    }
+
+    /// Reads a list.
+    pub(crate) async fn list(
+        self,
+        query: &AvailabilityQuery<'_>,
+    ) -> Result<AvailabilityList, Refusal> {
+        let node = self.service.node();
+        if node.leader_reads().contact() != LeaderContact::Lost {
+            self.service.recent_reads().catch_up().await;
+        }
+        if let Some(list) = self.try_list(query) {
+            return Ok(list);
+        }
+        let read = self.ask_leader(self.list_on_leader(query), UNCERTAIN_LEADER_TIMEOUT);
+        read.await.or_else(|refusal| {
+            let list = node.read_complete_replica(|replica| self.list_in(replica, query));
+            list.map(AvailabilityList::into_stale).ok_or(refusal)
+        })
+    }
+
+    /// Reads a promotion from `replica`, however recent that is.
+    pub(crate) fn one_in(self, replica: &ReadView, id: &PromotionId) -> Option<AvailabilityView> {
+        let view = replica.view_without_pools(id)?;
+        let pools = view.promotion.terms.pools.iter();
+        let pools: Vec<_> = pools.map(|pool| replica.view_without_pools(pool)).collect();
+        Some(AvailabilityView::new(
+            view,
+            &pools,
+            self.now,
+            self.disclosure,
+        ))
+    }
+
+    fn list_in(self, replica: &ReadView, query: &AvailabilityQuery<'_>) -> AvailabilityList {
+        let mut by_sku = Matches::new();
+        if let Some(selection) = self.selection() {
+            for (position, sku_id) in query.sku_ids.iter().enumerate() {
+                let add = |id: &PromotionId| by_sku.push((id.clone(), SkuPositions(1 << position)));
+                replica.find_by_sku(sku_id, &selection, add);
+            }
+        }
+        let matches = merge(by_sku, &query.promotion_ids);
+        let mut entries = Vec::with_capacity(matches.len());
+        for (id, sku_positions) in matches {
+            entries.extend(self.one_in(replica, &id).map(|view| (view, sku_positions)));
+        }
+        AvailabilityList::new(entries, query)
+    }
+
+    /// The promotions of a SKU that the reader may find. `None` if it may find none.
+    fn selection(self) -> Option<SkuSelection> {
+        self.disclosure.preview_ms.map(|_| SkuSelection::Current {
+            now: self.now,
+            starts_by: self.disclosure.horizon(self.now),
+            limit: PROMOTIONS_PER_SKU_MAX,
+        })
+    }
+
+    /// Runs a read on the leader. It fails as soon as this node loses contact with the majority,
+    /// and after `uncertain_timeout` unless the node has direct contact with the leader.
+    async fn ask_leader<T>(
+        self,
+        read: impl Future<Output = Result<T, Refusal>>,
+        uncertain_timeout: Duration,
+    ) -> Result<T, Refusal> {
+        let started_at = Instant::now();
+        let timeout = || match self.service.node().leader_reads().contact() {
+            LeaderContact::Direct => self.service.request_timeout(),
+            LeaderContact::Uncertain => uncertain_timeout,
+            LeaderContact::Lost => Duration::ZERO,
+        };
+        let timed_out = async {
+            while started_at.elapsed() < timeout() {
+                sleep(CONTACT_POLL_INTERVAL).await;
+            }
+        };
+        let counted_read = async {
+            let requests = &self.service.shared.leader_reads.requests;
+            requests.fetch_add(1, Ordering::Relaxed);
+            read.await
+        };
+        tokio::select! {
+            biased;
+            () = timed_out => Err(Refusal::Unavailable),
+            result = counted_read => result,
+        }
+    }
+
+    async fn list_on_leader(
+        self,
+        query: &AvailabilityQuery<'_>,
+    ) -> Result<AvailabilityList, Refusal> {
+        let mut by_sku = Matches::new();
+        if let Some(selection) = self.selection().filter(|_| !query.sku_ids.is_empty()) {
+            let sku_ids = query.sku_ids.iter().map(ToString::to_string).collect();
+            let lookup = SkuLookup { sku_ids, selection };
+            let _permit = self.service.shared.leader_reads.permits.acquire().await;
+            let found = self.service.node().leader_reads().find_by_sku(lookup).await;
+            for (position, ids) in found.ok_or(Refusal::Unavailable)?.into_iter().enumerate() {
+                by_sku.extend(ids.into_iter().map(|id| (id, SkuPositions(1 << position))));
+            }
+        }
+        let matches = merge(by_sku, &query.promotion_ids);
+        let reads: Vec<_> = matches.iter().map(|it| self.one_on_leader(&it.0)).collect();
+        let views = try_join_all(reads).await?.into_iter().zip(&matches);
+        let entries = views.filter_map(|(view, (_, sku_positions))| Some((view?, *sku_positions)));
+        Ok(AvailabilityList::new(entries.collect(), query))
+    }
+
+    async fn one_on_leader(self, id: &PromotionId) -> Result<Option<AvailabilityView>, Refusal> {
+        let Some(view) = self.promotion_on_leader(id).await? else {
+            return Ok(None);
+        };
+        let pools = view.promotion.terms.pools.iter();
+        let pools = try_join_all(pools.map(|pool| self.promotion_on_leader(pool))).await?;
+        Ok(Some(AvailabilityView::new(
+            view,
+            &pools,
+            self.now,
+            self.disclosure,
+        )))
+    }
+
+    async fn promotion_on_leader(self, id: &PromotionId) -> Result<Option<PromotionView>, Refusal> {
+        let _permit = self.service.shared.leader_reads.permits.acquire().await;
+        self.service.read_promotion(id).await
+    }
+}
+
+/// Adds the promotions that were requested by id. The result has each promotion once, sorted by id.
+fn merge(mut matches: Matches, ids: &[PromotionId]) -> Matches {
+    matches.extend(ids.iter().map(|id| (id.clone(), SkuPositions::default())));
+    matches.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    matches.dedup_by(|(id, sku_positions), (kept_id, kept_positions)| {
+        let is_same = id == kept_id;
+        if is_same {
+            kept_positions.0 |= sku_positions.0;
+        }
+        is_same
+    });
+    matches
+}
