@@ -10,7 +10,8 @@ An adapter reads one JSON command per line, runs all commands concurrently, and 
 have the field names of the HTTP API. `error` is "api", "unavailable", "unknown", "cancelled", "argument" or "other".
 
 A client that is opened with `hook` records its attempts, which the op "attempts" returns. With `"hook": "fail"`, the
-hook throws. With `token_file`, the token is a callback that reads this file.
+hook throws. With `token_file`, the token is a callback that reads this file. With `traceparent`, the client's callback
+for the trace context returns that value.
 """
 
 import asyncio

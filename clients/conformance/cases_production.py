@@ -81,6 +81,18 @@ async def test_errors_and_refusals_carry_the_id_of_their_last_request(t: Fixture
     assert len(ids) == len(mock.requests) and all(re.fullmatch("[0-9a-f-]{32,36}", one) for one in ids), ids
 
 
+async def test_requests_carry_a_valid_trace_context(t: Fixture) -> None:
+    valid = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+    for traceparent, expected in ((valid, valid), (f"{valid}\n{valid}", None)):
+        mock = await t.mock()
+        c = await t.client(mock, traceparent=traceparent)
+        mock.handler = Request.succeed
+        await c.grab("o")
+        mock.handler = lambda request: request.respond(200, PROMOTION)
+        await c("get_promotion", "P")
+        assert [request.headers.get("traceparent") for request in mock.requests] == [expected, expected]
+
+
 async def test_the_hook_reports_each_attempt(t: Fixture) -> None:
     dead, first, second = t.dead_node(), await t.mock(), await t.mock()
     first.handler = Request.drop

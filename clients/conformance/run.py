@@ -17,6 +17,7 @@ import cases_fair
 import cases_mock
 import cases_production
 import cases_runtime
+import cases_storefront
 import failover
 from adapters import Adapter
 from cluster import demo, secure_node
@@ -35,6 +36,7 @@ CASES: dict[str, Case] = {
         ("mock", cases_mock),
         ("production", cases_production),
         ("runtime", cases_runtime),
+        ("storefront", cases_storefront),
     )
     for name, case in vars(module).items()
     if name.startswith("test_")

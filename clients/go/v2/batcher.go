@@ -24,6 +24,8 @@ const (
 type entry struct {
 	json     []byte
 	deadline time.Time
+	// traceparent is sent if this entry is the first of its batch.
+	traceparent string
 	// reply has room for the result and for the expiry. The first counts.
 	reply chan *reply
 
@@ -61,6 +63,7 @@ func (b *batcher) send(ctx context.Context, deadline time.Time, body []byte) rep
 		return failure("the request was not sent", false)
 	}
 	e := &entry{json: body, deadline: deadline, reply: make(chan *reply, 2), batchSizeMax: batchRequestsMax}
+	e.traceparent = b.transport.traceparent(ctx)
 	b.mu.Lock()
 	b.queue = append(b.queue, e)
 	b.expireBy(deadline)
@@ -172,7 +175,9 @@ func (b *batcher) sendBatch(batch []*entry) {
 	body = append(body[:len(body)-1], "]}"...)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	whole := b.transport.exchange(ctx, request{method: http.MethodPost, path: batchPath, body: body, trace: batch[0].trace})
+	whole := b.transport.exchange(ctx, request{
+		method: http.MethodPost, path: batchPath, body: body, trace: batch[0].trace, traceparent: batch[0].traceparent,
+	})
 
 	b.mu.Lock()
 	delete(b.sent, batch[0])

@@ -50,6 +50,9 @@ type Config struct {
 	// OnAttempt receives each attempt with the context of its call, for your metrics or traces. It
 	// must not block, and may be called concurrently.
 	OnAttempt func(context.Context, Attempt)
+	// Traceparent returns the W3C trace context for the context of a call, or "". It must not block,
+	// and may be called concurrently.
+	Traceparent func(context.Context) string
 	// Logger receives failures of background work. The default is slog.Default().
 	Logger *slog.Logger
 }
@@ -126,6 +129,7 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 func (c *Client) execute(ctx context.Context, deadline time.Time, req request) (reply, error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+	req.traceparent = c.transport.traceparent(ctx)
 	kind := idempotent
 	if req.method == http.MethodGet {
 		kind = read

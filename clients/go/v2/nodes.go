@@ -3,6 +3,7 @@ package qiang
 import (
 	"cmp"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"net/url"
 	"slices"
@@ -53,6 +54,29 @@ func (n *nodes) pick(wanted *node) *node {
 		return choice
 	}
 	return slices.MinFunc(n.all, func(a, b *node) int { return a.avoidUntil.Compare(b.avoidUntil) })
+}
+
+// pickAny returns a random node that has not failed recently. If all have, it returns the one whose
+// last failure is oldest.
+func (n *nodes) pickAny() *node {
+	if healthy := n.healthy(); len(healthy) > 0 {
+		return healthy[rand.N(len(healthy))]
+	}
+	return n.pick(nil)
+}
+
+func (n *nodes) healthy() []*node {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	return slices.DeleteFunc(slices.Clone(n.all), func(one *node) bool { return one.avoidUntil.After(now) })
+}
+
+// served records a response that does not name the leader.
+func (n *nodes) served(from *node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	from.avoidUntil = time.Time{}
 }
 
 func (n *nodes) responded(from *node, leader string) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"net/url"
 )
 
 // CreatePromotion creates a promotion. Creating it again with the same values is not an error.
@@ -128,8 +129,29 @@ func (c *Client) DeletePromotion(ctx context.Context, id string) (Promotion, err
 // Availability reads the state, stock and price for a product page. The data can be up to 2 s old.
 func (c *Client) Availability(ctx context.Context, promotionID string) (availability Availability, err error) {
 	path := "/v1/availability?" + query("promotion_id", promotionID).Encode()
-	_, err = c.call(ctx, request{method: http.MethodGet, path: path}, &availability)
+	_, err = c.call(ctx, request{method: http.MethodGet, path: path, anyNode: true}, &availability)
 	return availability, err
+}
+
+// AvailabilityList reads the running and coming promotions of some SKUs, and some promotions by id.
+// The data can be up to 2 s old. It is older, and Stale, only if no node has a leader.
+func (c *Client) AvailabilityList(ctx context.Context, wanted AvailabilityQuery) (AvailabilityList, error) {
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
+	defer cancel()
+	values := url.Values{"sku_id": wanted.SkuIDs, "promotion_id": wanted.PromotionIDs}
+	req := request{method: http.MethodGet, path: "/v1/availability/list?" + values.Encode(), anyNode: true}
+	for {
+		var list AvailabilityList
+		from, err := c.call(ctx, req, &list)
+		if err != nil || !list.Stale {
+			return list, err
+		}
+		// The node may be cut off from a cluster that still sells.
+		c.transport.nodes.failed(from)
+		if len(c.transport.nodes.healthy()) == 0 {
+			return list, nil
+		}
+	}
 }
 
 func (c *Client) onPromotion(ctx context.Context, id, action string, req request) (response Promotion, err error) {

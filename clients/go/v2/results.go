@@ -72,6 +72,14 @@ type PromotionFilter struct {
 	State        string
 }
 
+// AvailabilityQuery has up to 100 ids, of both kinds together.
+type AvailabilityQuery struct {
+	_ extensible
+
+	SkuIDs       []string
+	PromotionIDs []string
+}
+
 // SinglePrice returns a price without a higher original price.
 func SinglePrice(cents int64, currency string) *Price {
 	return &Price{OriginalCents: cents, PromotionCents: cents, Currency: currency}

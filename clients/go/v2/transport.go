@@ -27,6 +27,8 @@ const (
 	longPollCheck = time.Second
 	// preallocatedBytesMax limits the trust in Content-Length.
 	preallocatedBytesMax = 1 << 20
+	// traceparentBytesMin is the length of a W3C trace context of the first version.
+	traceparentBytesMin = 55
 )
 
 type request struct {
@@ -39,6 +41,10 @@ type request struct {
 	wait time.Duration
 	// node is used unless it fails.
 	node *node
+	// anyNode spreads such requests over the nodes, because each answers them from its own replica.
+	anyNode bool
+	// traceparent is the W3C trace context of the caller, or empty.
+	traceparent string
 	// contentType is application/json if it is empty.
 	contentType string
 	// trace, unless it is nil, follows the request from node to node.
@@ -84,7 +90,7 @@ func (t *transport) exchange(ctx context.Context, req request) reply {
 	replies := make(chan reply, copiesMax)
 	silent := make(chan struct{}, copiesMax)
 	for copies := 1; ; copies++ {
-		target := t.nodes.pick(req.node)
+		target := t.target(req)
 		if req.trace != nil {
 			req.trace.Store(&trace{target, header.Get("X-Request-Id")})
 		}
@@ -106,6 +112,26 @@ func (t *transport) exchange(ctx context.Context, req request) reply {
 	}
 }
 
+func (t *transport) target(req request) *node {
+	if req.anyNode {
+		return t.nodes.pickAny()
+	}
+	return t.nodes.pick(req.node)
+}
+
+// traceparent returns the trace context of a call. An invalid one is dropped, so that a faulty tracer
+// cannot fail the call.
+func (t *transport) traceparent(ctx context.Context) string {
+	if t.config.Traceparent == nil {
+		return ""
+	}
+	value := t.config.Traceparent(ctx)
+	if len(value) < traceparentBytesMin || strings.Trim(value, "0123456789abcdef-") != "" {
+		return ""
+	}
+	return value
+}
+
 // header returns the headers that all copies of a request share.
 func (t *transport) header(req request) (header http.Header, err error) {
 	token := t.config.Token
@@ -118,6 +144,9 @@ func (t *transport) header(req request) (header http.Header, err error) {
 		"Content-Type": {cmp.Or(req.contentType, "application/json")},
 		"User-Agent":   {userAgent},
 		"X-Request-Id": {fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())},
+	}
+	if req.traceparent != "" {
+		header.Set("Traceparent", req.traceparent)
 	}
 	if token != "" {
 		header.Set("Authorization", "Bearer "+token)
@@ -176,6 +205,8 @@ func (t *transport) send(ctx context.Context, target *node, req request, header 
 	}
 	if result.isNodeFailure() {
 		t.nodes.failed(target)
+	} else if req.anyNode {
+		t.nodes.served(target)
 	} else {
 		t.nodes.responded(target, response.Header.Get("Qiang-Leader"))
 	}

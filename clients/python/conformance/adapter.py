@@ -51,6 +51,8 @@ def open_client(client: str, args: dict[str, Any]) -> Any:
         options["token"] = Path(args["token_file"]).read_text
     if "hook" in args:
         options["on_attempt"] = on_attempt
+    if "traceparent" in args:
+        options["traceparent"] = lambda: args["traceparent"]
     if "ca" in args:
         options["ssl"] = ssl.create_default_context(cafile=args["ca"])
         # This is the default from Python 3.13 on.

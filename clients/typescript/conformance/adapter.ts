@@ -40,6 +40,7 @@ function open(name: string, args: Arguments): qiang.Client {
     hedgeDelayMs: args.hedge_delay_ms,
     cancelAbandoned: args.cancel_abandoned,
     onAttempt: args.hook && onAttempt,
+    getTraceparent: () => args.traceparent,
   });
 }
 
@@ -76,6 +77,7 @@ async function execute(
     call_off_promotion: () => client.callOffPromotion(id, body, options),
     delete_promotion: () => client.deletePromotion(id, options),
     availability: () => client.availability(id, options),
+    availability_list: () => client.availabilityList(body, options),
     changes: () => readFeed(client, body, options.signal),
   };
   const operation = operations[op];

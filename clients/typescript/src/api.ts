@@ -93,3 +93,9 @@ export interface PromotionFilter {
   sku_id?: string;
   state?: PromotionState;
 }
+
+/** Up to 100 ids, of both kinds together. */
+export interface AvailabilityQuery {
+  sku_ids?: readonly string[];
+  promotion_ids?: readonly string[];
+}

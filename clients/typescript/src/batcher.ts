@@ -78,7 +78,7 @@ export class Batcher {
 
   async #sendBatch(batch: Entry[]): Promise<void> {
     const deadline = Math.max(...batch.map((entry) => entry.call.deadline));
-    const call = new Call(Math.max(1, deadline - performance.now()));
+    const call = new Call(Math.max(1, deadline - performance.now()), undefined, batch[0]?.call.traceparent);
     const body = `{"requests":[${batch.map((entry) => entry.json).join(",")}]}`;
     const trace: Trace = {};
     for (const entry of batch) entry.call.trace = trace;

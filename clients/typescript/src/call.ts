@@ -25,6 +25,8 @@ export class Call {
   constructor(
     timeoutMs: number,
     readonly signal?: AbortSignal,
+    /** The W3C trace context of the caller. */
+    readonly traceparent?: string,
   ) {
     checkDuration("timeoutMs", timeoutMs);
     this.deadline = performance.now() + timeoutMs;

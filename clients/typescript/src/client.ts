@@ -14,6 +14,8 @@ import { type Request, routeOf, Transport } from "./transport.js";
 const CANCEL_TIMEOUT_MS = 60_000;
 /** The pause before a feed tries again after all nodes have failed. */
 const FEED_PAUSE_MS = 1000;
+/** Any other value is not sent, so that a faulty tracer cannot fail a call. */
+const TRACEPARENT = /^[0-9a-f-]{55,}$/;
 
 export interface ClientOptions {
   /** The bearer token. */
@@ -33,6 +35,8 @@ export interface ClientOptions {
   fetch?: typeof fetch | undefined;
   /** Receives each attempt, for your metrics or traces. */
   onAttempt?: ((attempt: api.Attempt) => void) | undefined;
+  /** Returns the W3C trace context of the current call. */
+  getTraceparent?: (() => string | undefined) | undefined;
   /** Receives failures of background work. The default is `console.warn`. */
   onWarning?: ((message: string) => void) | undefined;
 }
@@ -223,7 +227,27 @@ export class Client {
   /** The state, stock and price for a product page. The data can be up to 2 s old. */
   async availability(promotionId: string, options?: api.CallOptions): Promise<api.Availability> {
     const path = `/v1/availability?${query({ promotion_id: promotionId })}`;
-    return bodyOf(await this.#request({ method: "GET", path }, options));
+    return bodyOf(await this.#request({ method: "GET", path, anyNode: true }, options));
+  }
+
+  /**
+   * The running and coming promotions of some SKUs, and some promotions by id. The data can be up to 2 s old. It is
+   * older, and `stale`, only if no node has a leader.
+   */
+  async availabilityList(wanted: api.AvailabilityQuery, options?: api.CallOptions): Promise<api.AvailabilityList> {
+    const path = `/v1/availability/list?${query({ sku_id: wanted.sku_ids, promotion_id: wanted.promotion_ids })}`;
+    const { nodes } = this.#transport;
+    const call = this.#newCall(options);
+    try {
+      for (;;) {
+        const list = bodyOf<api.AvailabilityList>(await this.#execute({ method: "GET", path, anyNode: true }, call));
+        // The node may be cut off from a cluster that still sells.
+        if (list.stale && call.trace?.node) nodes.failed(call.trace.node);
+        if (!(list.stale && nodes.healthy().length)) return list;
+      }
+    } finally {
+      call.finish();
+    }
   }
 
   /**
@@ -266,7 +290,8 @@ export class Client {
 
   #newCall(options: api.CallOptions | undefined): Call {
     if (this.#closing) throw new UnavailableError("the request was not executed: the client is closed");
-    return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal);
+    const traceparent = this.#options.getTraceparent?.()?.match(TRACEPARENT)?.[0];
+    return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal, traceparent);
   }
 
   async #onOrder(

@@ -27,8 +27,24 @@ export class Nodes {
     return this.all.reduce((best, other) => (other.avoidUntil < best.avoidUntil ? other : best));
   }
 
-  responded(node: Node, leader: string | null): void {
+  /** A random node that has not failed recently. If all have, the one whose last failure is oldest. */
+  pickAny(): Node {
+    const healthy = this.healthy();
+    return this.pick(healthy[Math.floor(Math.random() * healthy.length)]);
+  }
+
+  healthy(): Node[] {
+    const now = performance.now();
+    return this.all.filter((node) => node.avoidUntil <= now);
+  }
+
+  /** Records a response that does not name the leader. */
+  served(node: Node): void {
     node.avoidUntil = 0;
+  }
+
+  responded(node: Node, leader: string | null): void {
+    this.served(node);
     this.#preferred = this.all.find((other) => other.address === leader?.toLowerCase()) ?? node;
   }
 

@@ -26,6 +26,8 @@ export interface Request {
   node?: Node | undefined;
   /** The default is `application/json`. */
   contentType?: string;
+  /** Every node answers it from its own replica, so such requests are spread over the nodes. */
+  anyNode?: boolean;
 }
 
 type Headers = Record<string, string> & { "x-request-id": string };
@@ -59,6 +61,7 @@ export class Transport {
       "user-agent": USER_AGENT,
       "x-request-id": randomUUID(),
     };
+    if (call.traceparent) headers.traceparent = call.traceparent;
     try {
       const token = this.#token;
       if (token !== undefined) headers.authorization = authorization(typeof token === "function" ? token() : token);
@@ -70,7 +73,7 @@ export class Transport {
     const used: Node[] = [];
     const first = await call.wait<[Reply, Trace]>(async (deliver) => {
       while (!done.signal.aborted && used.length < (request.once ? 1 : COPIES_MAX)) {
-        const node = this.nodes.pick(request.node);
+        const node = request.anyNode ? this.nodes.pickAny() : this.nodes.pick(request.node);
         used.push(node);
         call.trace = Object.assign(trace, { node, requestId: headers["x-request-id"] });
         void this.#send(node, request, headers, done.signal).then(deliver);
@@ -107,7 +110,7 @@ export class Transport {
 
   async #send(
     node: Node,
-    { method, path, body }: Request,
+    { method, path, body, anyNode }: Request,
     headers: Headers,
     signal: AbortSignal,
   ): Promise<[Reply, Trace]> {
@@ -130,6 +133,7 @@ export class Transport {
     }
     if (signal.aborted) return [reply, { node, requestId }];
     if (isNodeFailure(reply)) this.nodes.failed(node);
+    else if (anyNode) this.nodes.served(node);
     else this.nodes.responded(node, leader);
     return [reply, { node, requestId }];
   }

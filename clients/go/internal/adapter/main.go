@@ -35,7 +35,8 @@ type arguments struct {
 	HedgeDelayMs              time.Duration `json:"hedge_delay_ms"`
 	CancelAbandoned           bool          `json:"cancel_abandoned"`
 	TokenFile                 string        `json:"token_file"`
-	Hook                      string
+	Hook, Traceparent         string
+	SkuIDs                    []string  `json:"sku_ids"`
 	OrderID                   string    `json:"order_id"`
 	PromotionID               string    `json:"promotion_id"`
 	PromotionIDs              []string  `json:"promotion_ids"`
@@ -83,6 +84,7 @@ func open(name string, args arguments) error {
 		Timeout:         args.TimeoutMs * time.Millisecond,
 		HedgeDelay:      args.HedgeDelayMs * time.Millisecond,
 		CancelAbandoned: args.CancelAbandoned,
+		Traceparent:     func(context.Context) string { return args.Traceparent },
 	}
 	if args.TokenFile != "" {
 		config.TokenFunc = func() (string, error) {
@@ -183,6 +185,8 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		return c.CreatePromotion(ctx, promotion)
 	case "get_promotion":
 		return c.GetPromotion(ctx, args.ID)
+	case "availability_list":
+		return c.AvailabilityList(ctx, qiang.AvailabilityQuery{SkuIDs: args.SkuIDs, PromotionIDs: args.PromotionIDs})
 	case "list_promotions":
 		filter := qiang.PromotionFilter{PromotionIDs: args.PromotionIDs, SkuID: args.SkuID, State: args.State}
 		return collect(c.ListPromotions(ctx, filter), 0)

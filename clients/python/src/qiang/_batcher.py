@@ -98,7 +98,7 @@ class Batcher:
         if not batch:
             return
         body = '{"requests":[' + ",".join([entry.json for entry in batch]) + "]}"
-        call = Call(max(entry.call.deadline for entry in batch))
+        call = Call(max(entry.call.deadline for entry in batch), batch[0].call.traceparent)
         reply = await self._transport.exchange(Request("POST", "/v1/batch", body), call, trace)
 
         if len(batch) > 1 and reply.status in (400, 413):

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import datetime
 from ssl import SSLContext
@@ -19,13 +20,15 @@ from ._reply import Call, Reply, Trace
 from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Waiting
 from ._retry import Effect, Retrier
 from ._transport import Request, Transport
-from ._types import Availability, Order, Problem, Promotion, PromotionTerms
+from ._types import Availability, AvailabilityList, Order, Problem, Promotion, PromotionTerms
 
 # How long the cancel of an abandoned grab is retried in the background.
 CANCEL_TIMEOUT_S = 60.0
 # The pause before a feed tries again after all nodes have failed.
 FEED_PAUSE_S = 1.0
 MERGE_PATCH = "application/merge-patch+json"
+# Any other value is not sent, so that a faulty tracer cannot fail a call.
+TRACEPARENT = re.compile("[0-9a-f-]{55,}")
 
 _log = logging.getLogger("qiang")
 
@@ -44,6 +47,7 @@ class AsyncClient:
         cancel_abandoned: Whether to cancel a grab that may still be granted after its call has ended. This is safe
             only if you never repeat a grab, because an aborted repeat would cancel the first grant.
         on_attempt: Receives each attempt, for your metrics or traces. It must not block.
+        traceparent: Returns the W3C trace context of the current call, or None. It must not block.
     """
 
     def __init__(
@@ -56,6 +60,7 @@ class AsyncClient:
         hedge_delay: float = 0.3,
         cancel_abandoned: bool = False,
         on_attempt: Callable[[Attempt], object] | None = None,
+        traceparent: Callable[[], str | None] | None = None,
     ) -> None:
         self._timeout = _positive("timeout", timeout)
         self._transport = Transport(Nodes(nodes), _positive("hedge_delay", hedge_delay), token, ssl)
@@ -64,6 +69,7 @@ class AsyncClient:
         self._orders = OrderQueues()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._cancel_abandoned = cancel_abandoned
+        self._traceparent = traceparent
         self._cancels: set[asyncio.Task[None]] = set()
         self._closing = False
 
@@ -325,8 +331,25 @@ class AsyncClient:
 
     async def availability(self, promotion_id: str, *, timeout: float | None = None) -> Availability:
         """The state, stock and price for a product page. The data can be up to 2 s old."""
-        request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id))
+        request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id), any_node=True)
         return Availability.from_json(_body(await self._request(request, timeout)))
+
+    async def availability_list(
+        self, *, sku_ids: Sequence[str] = (), promotion_ids: Sequence[str] = (), timeout: float | None = None
+    ) -> AvailabilityList:
+        """The running and coming promotions of these SKUs, and these promotions: up to 100 ids together.
+
+        The data can be up to 2 s old. It is older, and `stale`, only if no node has a leader.
+        """
+        path = "/v1/availability/list?" + query(sku_id=sku_ids, promotion_id=promotion_ids)
+        call, nodes = self._new_call(timeout), self._transport.nodes
+        while True:
+            result = AvailabilityList.from_json(_body(await self._execute(Request("GET", path, any_node=True), call)))
+            if result.stale and call.trace and call.trace.node:
+                # The node may be cut off from a cluster that still sells.
+                nodes.failed(call.trace.node)
+            if not (result.stale and nodes.healthy()):
+                return result
 
     async def erase(self, pin: str, *, timeout: float | None = None) -> int:
         """Removes a buyer's account from its orders, and returns their number. It cannot be undone.
@@ -375,7 +398,8 @@ class AsyncClient:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._bind(loop)
-        return Call(loop.time() + timeout)
+        context = self._traceparent() if self._traceparent else None
+        return Call(loop.time() + timeout, context if context and TRACEPARENT.fullmatch(context) else None)
 
     def _bind(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = self._loop or loop

@@ -1,5 +1,6 @@
 """Chooses the node for each attempt. Requests go only to the configured nodes."""
 
+import random
 from collections.abc import Sequence
 from time import monotonic
 from urllib.parse import urlsplit
@@ -32,8 +33,20 @@ class Nodes:
         node = wanted or self._preferred
         return node if node.avoid_until <= monotonic() else min(self.all, key=lambda other: other.avoid_until)
 
-    def responded(self, node: Node, leader: str) -> None:
+    def pick_any(self) -> Node:
+        """A random node that has not failed recently. If all have, the one with the oldest failure."""
+        return self.pick(random.choice(self.healthy() or self.all))
+
+    def healthy(self) -> list[Node]:
+        now = monotonic()
+        return [node for node in self.all if node.avoid_until <= now]
+
+    def served(self, node: Node) -> None:
+        """Records a response that does not name the leader."""
         node.avoid_until = 0.0
+
+    def responded(self, node: Node, leader: str) -> None:
+        self.served(node)
         self._preferred = next((other for other in self.all if other.address == leader.lower()), node)
 
     def failed(self, node: Node) -> None:

@@ -25,6 +25,8 @@ class Trace:
 class Call:
     # On the clock of the event loop.
     deadline: float
+    # The W3C trace context of the caller.
+    traceparent: str | None = None
     # An attempt got no definite response, so it may have taken effect, or may still do so.
     uncertain: bool = False
     # An attempt has been sent, and its reply has not been processed yet.

@@ -152,7 +152,8 @@ class Client:
     """The blocking form of `AsyncClient`, with the same arguments and methods.
 
     Share one client among all threads. It may be created before a fork: each process starts its own thread.
-    It also works with gevent. `token` and `on_attempt` are called on the client's thread.
+    It also works with gevent. `token` and `on_attempt` are called on the client's thread. So is `traceparent`,
+    but it sees the context variables of the caller.
     """
 
     def __init__(
@@ -165,6 +166,7 @@ class Client:
         hedge_delay: float = 0.3,
         cancel_abandoned: bool = False,
         on_attempt: Callable[[Attempt], object] | None = None,
+        traceparent: Callable[[], str | None] | None = None,
     ) -> None:
         self._new_client: Callable[[], AsyncClient] = lambda: AsyncClient(
             nodes,
@@ -174,6 +176,7 @@ class Client:
             hedge_delay=hedge_delay,
             cancel_abandoned=cancel_abandoned,
             on_attempt=on_attempt,
+            traceparent=traceparent,
         )
         self._new_client()  # Checks the arguments.
         # By process id. A child keeps its parent's worker, whose finalizers would close shared connections.
@@ -214,6 +217,7 @@ class Client:
     call_off_promotion = _blocking(AsyncClient.call_off_promotion)
     delete_promotion = _blocking(AsyncClient.delete_promotion)
     availability = _blocking(AsyncClient.availability)
+    availability_list = _blocking(AsyncClient.availability_list)
     erase = _blocking(AsyncClient.erase)
 
     def changes(

@@ -42,6 +42,8 @@ class Request:
     # Use this node unless it fails.
     node: Node | None = None
     content_type: str = "application/json"
+    # Every node answers it from its own replica, so such requests are spread over the nodes.
+    any_node: bool = False
 
     @property
     def route(self) -> str:
@@ -98,6 +100,8 @@ class Transport:
         if self.closed or now() >= call.deadline:
             return Reply.failure("the client is closed" if self.closed else "the request was not sent", False)
         headers = {"content-type": request.content_type, "x-request-id": secrets.token_hex(16)}
+        if call.traceparent:
+            headers["traceparent"] = call.traceparent
         try:
             if self._token is not None:
                 headers["authorization"] = _authorization(self._token() if callable(self._token) else self._token)
@@ -109,7 +113,7 @@ class Transport:
         try:
             while now() < call.deadline:
                 if len(copies) < (1 if request.once else COPIES_MAX):
-                    trace.node = node = self.nodes.pick(request.node)
+                    trace.node = node = self.nodes.pick_any() if request.any_node else self.nodes.pick(request.node)
                     copies.append(asyncio.create_task(self._send(node, request, headers)))
                     watchdog = asyncio.create_task(self._until_silent(node, request.wait_s, headers))
                 tasks: list[asyncio.Task[Any]] = [*copies, watchdog] if watchdog and not watchdog.done() else [*copies]
@@ -180,6 +184,8 @@ class Transport:
             request_id = response.headers.get("x-request-id", request_id)
         if reply.is_node_failure:
             self.nodes.failed(node)
+        elif request.any_node:
+            self.nodes.served(node)
         else:
             self.nodes.responded(node, leader)
         return reply, Trace(request_id, node)

@@ -207,6 +207,9 @@ final class Adapter {
                         () -> c.callOffPromotion(id, refund), () -> a.callOffPromotion(id, refund));
                 case "delete_promotion" -> either(() -> c.deletePromotion(id), () -> a.deletePromotion(id));
                 case "availability" -> either(() -> c.availability(id), () -> a.availability(id));
+                case "availability_list" -> either(
+                        () -> c.availabilityList(args.strings("sku_ids"), promotionIds),
+                        () -> a.availabilityList(args.strings("sku_ids"), promotionIds));
                 case "changes" -> inThread(() -> readFeed(c));
                 default -> throw new IllegalStateException("no operation " + op);
             };
@@ -278,6 +281,7 @@ final class Adapter {
             ifSet("cancel_abandoned", name -> builder.cancelAbandoned(args.flag(name)));
             ifSet("details", name -> clientsWithDetails.add(command.string("client")));
             ifSet("hold_results", name -> builder.executor(heldResults::add));
+            ifSet("traceparent", name -> builder.traceparentSupplier(() -> args.string(name)));
             ifSet("token_file", name -> builder.tokenSupplier(() -> {
                 try {
                     return Files.readString(Path.of(args.string(name)));

@@ -104,6 +104,12 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.availability(promotionId));
     }
 
+    /** See {@link QiangClient#availabilityList}. */
+    public CompletableFuture<Details.AvailabilityList> availabilityList(
+            Collection<String> skuIds, Collection<String> promotionIds) {
+        return session.async(timeout, () -> operations.availabilityList(skuIds, promotionIds));
+    }
+
     /** See {@link QiangClient#erase}. */
     public CompletableFuture<Long> erase(String pin) {
         return session.async(timeout, () -> operations.erase(pin));

@@ -93,7 +93,7 @@ final class Batcher {
         }
         Request request = Request.write("POST", "/v1/batch", body.toString(), Request.Effect.IDEMPOTENT);
         Operation<Reply> exchange = call -> transport.exchange(request, call, trace);
-        new Call(deadline).run(transport.loop, exchange).whenComplete((reply, error) -> {
+        new Call(deadline, batch.get(0).call.traceparent).run(transport.loop, exchange).whenComplete((reply, error) -> {
             senders--;
             deliver(batch, error == null ? reply : Reply.failure(error.toString(), true));
             startSender();

@@ -8,6 +8,9 @@ final class Call {
     /** On the scale of {@link System#nanoTime}. */
     final long deadline;
 
+    /** The W3C trace context of the caller, or null. */
+    final String traceparent;
+
     /** The deadline has passed, or the caller has aborted the call. */
     boolean expired;
 
@@ -27,8 +30,9 @@ final class Call {
 
     private CompletableFuture<?> waiting;
 
-    Call(long deadline) {
+    Call(long deadline, String traceparent) {
         this.deadline = deadline;
+        this.traceparent = traceparent;
     }
 
     /** Runs the call's work under its deadline. */

@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
+import java.util.concurrent.ThreadLocalRandom;
 
 /** Chooses the node for each attempt. Requests go only to the configured nodes. Used on the event loop. */
 final class Nodes {
@@ -51,8 +52,24 @@ final class Nodes {
         return Collections.min(all, Comparator.comparingLong(other -> other.avoidUntil));
     }
 
-    void responded(Node node, String leader) {
+    /** A random node that has not failed recently. If all have, the one with the oldest failure. */
+    Node pickAny() {
+        List<Node> healthy = healthy();
+        return healthy.isEmpty() ? pick(null) : healthy.get(ThreadLocalRandom.current().nextInt(healthy.size()));
+    }
+
+    List<Node> healthy() {
+        long now = System.nanoTime();
+        return all.stream().filter(node -> node.avoidUntil <= now).toList();
+    }
+
+    /** Records a response that does not name the leader. */
+    void served(Node node) {
         node.avoidUntil = Long.MIN_VALUE;
+    }
+
+    void responded(Node node, String leader) {
+        served(node);
         preferred = all.stream().filter(other -> other.address.equalsIgnoreCase(leader)).findAny().orElse(node);
     }
 

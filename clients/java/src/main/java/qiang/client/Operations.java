@@ -88,7 +88,7 @@ final class Operations {
     private void cancelAbandoned(String orderId, List<Map<String, Object>> items, OrderQueues.Ticket ticket) {
         List<?> promotionIds = items.stream().map(item -> item.get("promotion_id")).distinct().toList();
         Map<String, ?> cancel = Map.of("order_id", orderId, "reason", "downstream", "promotion_ids", promotionIds);
-        new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS)
+        new Call(System.nanoTime() + CANCEL_TIMEOUT_NANOS, null)
                 .run(transport.loop, call -> ticket.inTurn(call, () -> batched("cancel", cancel).apply(call)))
                 .thenApply(Operations::orderResult)
                 .exceptionally(error -> {
@@ -204,8 +204,27 @@ final class Operations {
     }
 
     Operation<Availability> availability(String promotionId) {
-        Request request = Request.read("/v1/availability" + Encoding.query(Map.of("promotion_id", promotionId)));
+        String query = Encoding.query(Map.of("promotion_id", promotionId));
+        Request request = Request.readFromAnyNode("/v1/availability" + query);
         return call -> send(request).apply(call).thenApply(reply -> Availability.of(reply.bodyOrThrow()));
+    }
+
+    Operation<Details.AvailabilityList> availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
+        String query = Encoding.query(Map.of("sku_id", List.copyOf(skuIds), "promotion_id", List.copyOf(promotionIds)));
+        Request request = Request.readFromAnyNode("/v1/availability/list" + query);
+        return call -> freshestList(request, call);
+    }
+
+    private CompletableFuture<Details.AvailabilityList> freshestList(Request request, Call call) {
+        return send(request).apply(call).thenCompose(reply -> {
+            Details.AvailabilityList list = new Details.AvailabilityList(reply.bodyOrThrow());
+            if (list.stale()) {
+                // The node may be cut off from a cluster that still sells.
+                transport.nodes.failed(reply.node());
+            }
+            boolean triesAnother = list.stale() && !transport.nodes.healthy().isEmpty();
+            return triesAnother ? freshestList(request, call) : CompletableFuture.completedFuture(list);
+        });
     }
 
     /** Adds the response to the result of an operation. */

@@ -142,6 +142,14 @@ public final class QiangClient implements AutoCloseable {
     }
 
     /**
+     * The running and coming promotions of some SKUs, and some promotions by id: up to 100 ids together. The data can
+     * be up to 2 s old. It is older, and {@code stale}, only if no node has a leader.
+     */
+    public Details.AvailabilityList availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
+        return session.block(timeout, operations.availabilityList(skuIds, promotionIds));
+    }
+
+    /**
      * Removes a buyer's account from its orders, and returns their number. It cannot be undone. While the account has
      * held or waiting orders, it throws an {@link ApiException} with the code {@code open_orders}.
      */
@@ -239,6 +247,7 @@ public final class QiangClient implements AutoCloseable {
     public static final class Builder {
         final List<String> nodes;
         Supplier<String> tokens = () -> null;
+        Supplier<String> traceparents = () -> null;
         Consumer<Attempt> onAttempt;
         SSLContext sslContext;
         Duration hedgeDelay = Duration.ofMillis(300);
@@ -265,6 +274,12 @@ public final class QiangClient implements AutoCloseable {
         /** Receives each attempt, for metrics or traces. It runs on the client's own thread, and must not block. */
         public Builder onAttempt(Consumer<Attempt> hook) {
             onAttempt = hook;
+            return this;
+        }
+
+        /** Returns the W3C trace context of the current call, or null. It runs on the thread that makes the call. */
+        public Builder traceparentSupplier(Supplier<String> traceparents) {
+            this.traceparents = Objects.requireNonNull(traceparents, "traceparents");
             return this;
         }
 

@@ -9,11 +9,13 @@ import java.util.regex.Pattern;
  * @param body JSON, or null
  * @param longPoll how long the node may hold the request
  * @param node if not null, this node is used unless it fails
+ * @param anyNode every node answers the request from its own replica, so such requests are spread over the nodes
  */
 record Request(
         String method, String path, String contentType, String body, Effect effect, Duration longPoll,
-        Nodes.Node node) {
+        Nodes.Node node, boolean anyNode) {
     private static final String JSON = "application/json";
+    private static final String MERGE_PATCH = "application/merge-patch+json";
     private static final Pattern ID = Pattern.compile("^(/v1/[^/]+/)[^/]+");
 
     enum Effect {
@@ -26,19 +28,23 @@ record Request(
     }
 
     static Request read(String path, Duration longPoll, Nodes.Node node) {
-        return new Request("GET", path, JSON, null, Effect.READ, longPoll, node);
+        return new Request("GET", path, JSON, null, Effect.READ, longPoll, node, false);
     }
 
     static Request read(String path) {
         return read(path, Duration.ZERO, null);
     }
 
+    static Request readFromAnyNode(String path) {
+        return new Request("GET", path, JSON, null, Effect.READ, Duration.ZERO, null, true);
+    }
+
     static Request write(String method, String path, String body, Effect effect) {
-        return new Request(method, path, JSON, body, effect, Duration.ZERO, null);
+        return new Request(method, path, JSON, body, effect, Duration.ZERO, null, false);
     }
 
     static Request mergePatch(String path, String body) {
-        return new Request("PATCH", path, "application/merge-patch+json", body, Effect.ONCE, Duration.ZERO, null);
+        return new Request("PATCH", path, MERGE_PATCH, body, Effect.ONCE, Duration.ZERO, null, false);
     }
 
     /** The method and the path, without ids. */

@@ -10,6 +10,7 @@ import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 
 /**
  * Connects callers to the event loop.
@@ -23,12 +24,16 @@ final class Session {
     /** Idle threads end at once. This bounds the wait for a callback of the application that still runs. */
     private static final long THREADS_END_NANOS = Duration.ofSeconds(5).toNanos();
 
+    /** Any other value is not sent, so that a faulty tracer cannot fail a call. */
+    private static final Pattern TRACEPARENT = Pattern.compile("[0-9a-f-]{55,}");
+
     final Operations operations;
     private final Threads threads;
     private final EventLoop loop;
     private final Transport transport;
     private final OrderQueues orders;
     private final Executor callbacks;
+    private final Supplier<String> traceparents;
     private volatile boolean closing;
 
     Session(QiangClient.Builder options) {
@@ -45,6 +50,7 @@ final class Session {
         orders = new OrderQueues(loop);
         operations = new Operations(transport, orders, options.cancelAbandoned);
         callbacks = options.executor != null ? options.executor : threads.callbacks;
+        traceparents = options.traceparents;
     }
 
     boolean isClosing() {
@@ -53,7 +59,7 @@ final class Session {
 
     /** An interrupt has the same effect as reaching the timeout, and stays set. */
     <T> T block(Duration timeout, Operation<T> operation) {
-        Call call = new Call(System.nanoTime() + timeout.toNanos());
+        Call call = newCall(timeout);
         CompletableFuture<T> result = new CompletableFuture<>();
         start(call, operation, Runnable::run, result);
         try {
@@ -78,7 +84,7 @@ final class Session {
 
     /** Cancelling the returned future has the same effect as reaching the timeout. */
     <T> CompletableFuture<T> async(Duration timeout, Supplier<Operation<T>> operation) {
-        Call call = new Call(System.nanoTime() + timeout.toNanos());
+        Call call = newCall(timeout);
         CompletableFuture<T> result = new CompletableFuture<>();
         try {
             start(call, operation.get(), callbacks, result);
@@ -91,6 +97,13 @@ final class Session {
             }
         });
         return result;
+    }
+
+    /** Runs on the caller's thread, which has the trace context. */
+    private Call newCall(Duration timeout) {
+        String traceparent = traceparents.get();
+        boolean isValid = traceparent != null && TRACEPARENT.matcher(traceparent).matches();
+        return new Call(System.nanoTime() + timeout.toNanos(), isValid ? traceparent : null);
     }
 
     private <T> void start(Call call, Operation<T> operation, Executor completer, CompletableFuture<T> result) {

@@ -79,7 +79,7 @@ final class Transport {
             return CompletableFuture.completedFuture(Reply.failure("the token callback failed: " + error, false));
         }
         call.trace = trace;
-        Exchange exchange = new Exchange(request, token, trace, call.newWait());
+        Exchange exchange = new Exchange(request, token, call, trace);
         exchange.sendCopy();
         open.add(exchange);
         return exchange.first.thenApply(reply -> {
@@ -138,6 +138,7 @@ final class Transport {
     private final class Exchange {
         private final Request request;
         private final String token;
+        private final String traceparent;
         private final Trace trace;
         private final String requestId = newRequestId();
         private final CompletableFuture<Reply> first;
@@ -150,11 +151,12 @@ final class Transport {
 
         private long stalledAt;
 
-        Exchange(Request request, String token, Trace trace, CompletableFuture<Reply> first) {
+        Exchange(Request request, String token, Call call, Trace trace) {
             this.request = request;
             this.token = token;
             this.trace = trace;
-            this.first = first;
+            traceparent = call.traceparent;
+            first = call.newWait();
             trace.requestId = requestId;
         }
 
@@ -163,12 +165,15 @@ final class Transport {
                     .header("Content-Type", request.contentType())
                     .header("User-Agent", USER_AGENT)
                     .header("X-Request-Id", requestId);
+            if (traceparent != null) {
+                builder.header("traceparent", traceparent);
+            }
             return token == null ? builder : builder.header("Authorization", "Bearer " + token);
         }
 
         void sendCopy() {
             copies++;
-            node = nodes.pick(request.node());
+            node = request.anyNode() ? nodes.pickAny() : nodes.pick(request.node());
             trace.node = node;
             stalledAt = System.nanoTime() + request.longPoll().toNanos() + STALL_DELAYS * hedgeDelay.toNanos();
             BodyPublisher body =
@@ -196,6 +201,8 @@ final class Transport {
             trace.requestId = id;
             if (reply.isNodeFailure()) {
                 nodes.failed(from);
+            } else if (request.anyNode()) {
+                nodes.served(from);
             } else {
                 nodes.responded(from, leader);
             }
