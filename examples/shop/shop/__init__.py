@@ -1,1 +1,1 @@
-"""A small storefront that sells one product through qiang. Start reading at checkout.py."""
+"""A small storefront with flash sales on qiang. Start reading at offers.py and checkout.py."""

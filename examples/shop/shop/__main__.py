@@ -13,11 +13,16 @@ from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 
 from aiohttp import web
-from qiang import ApiError, AsyncClient, Limits, Price, Promotion, QiangError
+from qiang import ApiError, AsyncClient, Limits, Price, QiangError
 
 from . import checkout
+from .catalogue import CURRENCY, PRODUCTS
 from .database import Database
 from .web import create_app
+
+SLOT_LENGTH = timedelta(hours=2)
+# The sale price of each product, for each time slot.
+SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900}]
 
 
 class StartError(Exception):
@@ -34,8 +39,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--qiang", metavar="URL", action="append", help="a node of a running cluster; repeat it for each node")
     add("--demo-port", metavar="PORT", type=port, default=7420, help="without --qiang: the demo cluster's first port")
     add("--database", metavar="FILE", default=":memory:", help="with --qiang: keep the orders in this SQLite file")
-    add("--promotion", metavar="ID", default="earbuds", help="the promotion to sell (default: %(default)s)")
-    add = parser.add_argument_group("terms of the promotion, if it does not exist yet").add_argument
+    add("--stock", type=int, default=100, help="each product's units in a new warehouse (default: %(default)s)")
+    add = parser.add_argument_group("terms of the promotions, if they do not exist yet").add_argument
     add("--units", type=int, default=5, help="default: %(default)s")
     add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
     add("--pay-within", metavar="SECONDS", type=seconds, default=30, help="default: %(default)s")
@@ -79,39 +84,43 @@ async def demo_cluster(base_port: int) -> AsyncIterator[list[str]]:
         await demo.wait()
 
 
-async def find_or_create_promotion(qiang: AsyncClient, arguments: argparse.Namespace) -> Promotion:
-    try:
-        return await qiang.get_promotion(arguments.promotion)
-    except ApiError as error:
-        if error.code != "promotion_not_found":
-            raise
-    starts_at = datetime.now(UTC) + timedelta(seconds=arguments.starts_in)
-    return await qiang.create_promotion(
-        arguments.promotion,
-        title="Wireless earbuds",
-        quantity=arguments.units,
-        starts_at=starts_at,
-        ends_at=starts_at + timedelta(hours=2),
-        limits=Limits(per_pin=1),
-        payment_timeout_ms=arguments.pay_within * 1000,
-        price=Price(original_cents=39_900, promotion_cents=19_900, currency="CNY"),
-    )
+async def plan_sales(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
+    """Creates the promotions of both time slots, unless an earlier run has created them."""
+    first_start = datetime.now(UTC) + timedelta(seconds=arguments.starts_in)
+    for number, prices in enumerate(SLOTS):
+        starts_at = first_start + number * SLOT_LENGTH
+        for sku, sale_cents in prices.items():
+            product = PRODUCTS[sku]
+            try:
+                await qiang.get_promotion(f"{sku}-sale")
+            except ApiError as error:
+                if error.code != "promotion_not_found":
+                    raise
+                await qiang.create_promotion(
+                    f"{sku}-sale",
+                    title=product.title,
+                    sku_ids=[sku],
+                    quantity=arguments.units,
+                    starts_at=starts_at,
+                    ends_at=starts_at + SLOT_LENGTH,
+                    limits=Limits(per_pin=1),
+                    payment_timeout_ms=arguments.pay_within * 1000,
+                    price=Price(original_cents=product.usual_cents, promotion_cents=sale_cents, currency=CURRENCY),
+                )
 
 
 async def serve(arguments: argparse.Namespace) -> None:
     async with contextlib.AsyncExitStack() as stack:
         nodes = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
         qiang = await stack.enter_async_context(AsyncClient(nodes, token=os.environ.get("QIANG_TOKEN")))
-        promotion = await find_or_create_promotion(qiang, arguments)
+        await plan_sales(qiang, arguments)
         try:
             db = Database(arguments.database)
+            db.fill_warehouse(arguments.stock)
         except sqlite3.Error as error:
             raise StartError(f"cannot open the database {arguments.database}: {error}") from None
-        stocked = db.stock_product(promotion.promotion_id, promotion.quantity + promotion.added)
-        if stocked != promotion.promotion_id:
-            raise StartError(f"{arguments.database} belongs to the promotion {stocked}. Choose another --database")
 
-        runner = web.AppRunner(create_app(qiang, db, promotion), access_log=None)
+        runner = web.AppRunner(create_app(qiang, db), access_log=None)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", arguments.port).start()
@@ -122,7 +131,7 @@ async def serve(arguments: argparse.Namespace) -> None:
         # If a task fails, for example after the cluster was restored from a backup, the shop must stop selling.
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(checkout.settle_payments(qiang, db))
-            tasks.create_task(checkout.follow_returns(qiang, db, promotion.promotion_id))
+            tasks.create_task(checkout.follow_returns(qiang, db))
 
 
 async def serve_until_stopped(arguments: argparse.Namespace) -> None:

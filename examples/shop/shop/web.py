@@ -10,10 +10,13 @@ from pathlib import Path
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from qiang import AsyncClient, Promotion, QiangError
+from qiang import AsyncClient, Availability, QiangError
 
 from . import checkout
+from .cart import is_offered, parse_cart
+from .catalogue import CURRENCY, PRODUCTS, Product
 from .database import Database
+from .offers import Offers, best_offer
 
 STATIC = Path(__file__).parent.parent / "static"
 
@@ -23,7 +26,8 @@ ID = "[0-9a-z]{1,32}"
 log = logging.getLogger("shop")
 
 
-def create_app(qiang: AsyncClient, db: Database, promotion: Promotion) -> web.Application:
+def create_app(qiang: AsyncClient, db: Database) -> web.Application:
+    offers = Offers(qiang)
     routes = web.RouteTableDef()
     order_path = f"/api/orders/{{key:{ID}}}"
 
@@ -46,30 +50,33 @@ def create_app(qiang: AsyncClient, db: Database, promotion: Promotion) -> web.Ap
 
     @routes.get("/api/page")
     async def page(request: web.Request) -> web.Response:
-        """The page polls this route. Any node serves availability from its own memory."""
+        """The page polls this route."""
         buyer = buyer_of(request)
-        now = await qiang.availability(promotion.promotion_id)
-        price = promotion.price
-        product = {
-            "title": promotion.title or promotion.promotion_id,
-            "state": now.state,
-            "remaining": now.remaining,
-            "units": max(promotion.quantity + promotion.added, now.remaining),
-            "sale_cents": price and price.promotion_cents,
-            "usual_cents": price.original_cents if price and price.original_cents > price.promotion_cents else None,
-            "currency": now.currency,
-            "starts_at": now.starts_at and now.starts_at.isoformat(),
-            "ends_at": now.ends_at and now.ends_at.isoformat(),
+        current = await offers.current()
+        body = {
+            "buyer": buyer,
+            "now": current.server_time.isoformat(),
+            "currency": CURRENCY,
+            "stale": current.stale,
+            "products": [shown(product, best_offer(sku, current)) for sku, product in PRODUCTS.items()],
+            "order": db.latest_order(buyer),
         }
-        body = {"buyer": buyer, "now": now.server_time.isoformat(), "product": product, "order": db.latest_order(buyer)}
         return web.json_response(body)
 
     @routes.put(order_path)
     async def buy(request: web.Request) -> web.Response:
         order_id, buyer = order_id_of(request), buyer_of(request)
+        try:
+            cart = parse_cart(await request.json())
+        except ValueError as error:
+            return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
+        # A resent request gets its order, even if the sale has ended since.
+        if not db.order(order_id):
+            current = await offers.current()
+            if not all(is_offered(line, current) for line in cart):
+                return order_response(order_id, "unavailable" if current.stale else "price_changed")
         # Behind a proxy, take the address from the header that your proxy sets.
-        refusal = await checkout.buy(qiang, db, promotion.promotion_id, order_id, buyer, str(request.remote))
-        return order_response(order_id, refusal)
+        return order_response(order_id, await checkout.buy(qiang, db, order_id, buyer, str(request.remote), cart))
 
     @routes.post(f"{order_path}/pay")
     async def pay(request: web.Request) -> web.Response:
@@ -81,12 +88,35 @@ def create_app(qiang: AsyncClient, db: Database, promotion: Promotion) -> web.Ap
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        return order_response(order_id, await checkout.cancel(qiang, order_id))
+        return order_response(order_id, await checkout.cancel(qiang, db, order_id))
 
     routes.static("/static", STATIC)
     app = web.Application(middlewares=[report_outage])
     app.add_routes(routes)
     return app
+
+
+def shown(product: Product, offer: Availability | None) -> dict[str, object]:
+    """A product with its sale, and with the price and the promotion at which it goes into the cart."""
+    sale_offer = offer if offer and offer.price_state == "promotion" else None
+    return {
+        "sku": product.sku,
+        "title": product.title,
+        "usual_cents": product.usual_cents,
+        "price_cents": sale_offer.current_price_cents if sale_offer else product.usual_cents,
+        "promotion_id": sale_offer and sale_offer.promotion_id,
+        "buyable": sale_offer.buyable if sale_offer else True,
+        "sale": offer
+        and {
+            "reason": offer.reason,
+            "sale_cents": offer.price and offer.price.promotion_cents,
+            "available": offer.available,
+            "total": offer.total_quantity,
+            "limit": offer.limit_per_pin,
+            "starts_at": offer.starts_at and offer.starts_at.isoformat(),
+            "ends_at": offer.ends_at and offer.ends_at.isoformat(),
+        },
+    }
 
 
 def buyer_of(request: web.Request) -> str:

@@ -1,48 +1,52 @@
-// The product page. It polls the shop for the sale and for the buyer's latest order.
+// The sale page and its cart. It polls the shop for the products and for the buyer's latest order.
 //
-// Invariant: the page never decides that a sale has started or an order has expired. It shows what the shop reports.
+// Invariants:
+// - The page never decides that a sale has started or an order has expired. It shows what the shop reports.
+// - An order carries the prices that the cart shows.
 
-/**
- * @typedef {object} Product
- * @property {string} title
- * @property {string} state
- * @property {number} remaining
- * @property {number} units
- * @property {number | null} sale_cents
- * @property {number | null} usual_cents
- * @property {string | null} currency
- * @property {string | null} starts_at
- * @property {string | null} ends_at
- */
+import { countdown, elementOf, find, money, setText } from "./display.js";
+import { drawShelves } from "./shelves.js";
+
+/** @typedef {import("./shelves.js").Product} Product */
 
 /**
  * @typedef {object} Order
  * @property {string} order_id
  * @property {"held" | "confirmed" | "returned"} state
  * @property {"none" | "paid" | "refunded"} payment
- * @property {number | null} price_cents
+ * @property {number | null} total_cents
  * @property {string | null} pay_by
  * @property {string | null} reason
  */
 
-/** @typedef {{ buyer: string, now: string, product: Product, order: Order | null }} Page */
+/**
+ * @typedef {object} Page
+ * @property {string} buyer
+ * @property {string} now
+ * @property {string} currency
+ * @property {boolean} stale
+ * @property {Product[]} products
+ * @property {Order | null} order
+ */
 
 const POLL_MS = 500;
+const QUANTITY_MAX = 99;
 
 /** @type {Record<string, string | undefined>} */
 const REFUSALS = {
   sold_out: "Sold out. Units come back when other buyers do not pay.",
+  out_of_stock: "Some of these goods are out of stock.",
+  price_changed: "A price has changed. Please check your cart.",
   not_started: "The sale has not started yet.",
-  pin_limit: "This offer is limited to one per buyer.",
+  pin_limit: "You have reached the limit per buyer for a sale in your cart.",
   order_confirmed: "This order is already paid.",
   order_returned: "This order has ended. Please try again.",
   rate_limited: "Too many buyers at once. Please try again.",
   unavailable: "We could not complete your request. Please try again.",
 };
 
-/** @type {Record<string, string | undefined>} */
-const BUY_LABELS = { active: "Buy now", scheduled: "Starts soon", sold_out: "Sold out", stopped: "Paused" };
-
+/** The quantity of each SKU. */
+const cart = /** @type {Map<string, number>} */ (new Map());
 /** @type {Page | undefined} */
 let page;
 /** How far the server's clock is ahead of this one. */
@@ -59,26 +63,13 @@ function newKey() {
   return crypto.randomUUID().slice(0, 8);
 }
 
-/** @type {(id: string) => HTMLElement} */
-const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
-
-/** @type {(id: string, text: string) => void} */
-function setText(id, text) {
-  if (byId(id).textContent !== text) byId(id).textContent = text;
-}
-
-/** @type {(cents: number | null, currency: string | null) => string} */
-function money(cents, currency) {
-  if (cents === null || !currency) return "";
-  const format = new Intl.NumberFormat("en", { style: "currency", currency, currencyDisplay: "narrowSymbol" });
-  return format.format(cents / 10 ** (format.resolvedOptions().maximumFractionDigits ?? 2));
-}
-
-/** @type {(until: string) => string} */
-function countdown(until) {
-  const seconds = Math.max(0, Math.ceil((Date.parse(until) - Date.now() - clockOffsetMs) / 1000));
-  const parts = [seconds / 3600, (seconds / 60) % 60, seconds % 60];
-  return parts.map((part) => String(Math.floor(part)).padStart(2, "0")).join(":");
+/** @type {(products: Product[]) => (Product & { quantity: number })[]} */
+function linesOf(products) {
+  return products.flatMap((product) => {
+    const limit = (product.promotion_id ? product.sale?.limit : null) ?? QUANTITY_MAX;
+    const quantity = Math.min(cart.get(product.sku) ?? 0, limit);
+    return quantity ? { ...product, quantity } : [];
+  });
 }
 
 /** @type {(order: Order) => string} */
@@ -90,45 +81,52 @@ function statusOf({ state, payment, reason }) {
   return reason === "expired" ? "Your reservation has expired." : "Your order is cancelled.";
 }
 
-/** @type {(product: Product) => void} */
-function drawProduct({ title, state, remaining, units, sale_cents, usual_cents, currency, starts_at, ends_at }) {
-  const isOver = state === "ended" || state === "deleted";
-  const until = state === "scheduled" ? starts_at : isOver ? null : ends_at;
-  setText("title", title);
-  setText("phase", state === "scheduled" ? "Starts in" : isOver ? "Ended" : until ? "Ends in" : "While stock lasts");
-  setText("countdown", until ? countdown(until) : "");
-  setText("price", money(sale_cents, currency));
-  setText("usual-price", money(usual_cents, currency));
-  const percentOff = sale_cents !== null && usual_cents ? Math.floor(100 - (100 * sale_cents) / usual_cents) : 0;
-  setText("discount", percentOff > 0 ? `${percentOff}% off` : "");
-  setText("stock", `${remaining} of ${units} left`);
-  Object.assign(byId("bar"), { max: units, value: remaining });
-  setText("buy", BUY_LABELS[state] ?? "The sale has ended");
-  byId("buy").toggleAttribute("disabled", isBusy || state !== "active");
+/** @type {(page: Page) => void} */
+function drawCart({ products, currency, order }) {
+  const lines = linesOf(products);
+  for (const { sku } of products) {
+    if (!lines.some((line) => line.sku === sku)) document.getElementById(`line-${sku}`)?.remove();
+  }
+  for (const { sku, title, quantity, price_cents, promotion_id } of lines) {
+    const line = elementOf("line", sku, find("#cart"));
+    setText(find(".name", line), `${quantity} × ${title}${promotion_id ? " (sale)" : ""}`);
+    setText(find(".amount", line), money(quantity * price_cents, currency));
+    find("button", line).dataset.sku = sku;
+  }
+  const total = lines.reduce((sum, line) => sum + line.quantity * line.price_cents, 0);
+  setText(find("#total"), lines.length ? money(total, currency) : "");
+  find("#empty").hidden = lines.length > 0;
+  const canBuy = lines.length > 0 && lines.every((line) => line.buyable) && order?.state !== "held";
+  find("#buy").toggleAttribute("disabled", isBusy || !canBuy);
 }
 
-/** @type {(order: Order | null, currency: string | null) => void} */
-function drawOrder(order, currency) {
-  const isConfirmed = order?.state === "confirmed";
+/** @type {(page: Page, now: number) => void} */
+function drawOrder({ order, currency }, now) {
   const message = refusal || (order ? statusOf(order) : "");
-  setText("message", message);
-  byId("message").hidden = !message;
-  byId("message").classList.toggle("good", !refusal && order?.payment === "paid");
-  byId("buy").hidden = order?.state === "held";
-  byId("payment").hidden = !(order?.state === "held" && order.payment === "none");
-  byId("steps").dataset.step = isConfirmed ? "3" : order?.state === "held" ? "2" : "1";
-  setText("pay", `Pay ${money(order?.price_cents ?? null, currency)}`);
-  setText("pay-within", order?.pay_by ? countdown(order.pay_by).replace(/^00:/, "") : "");
-  for (const id of ["pay", "cancel"]) byId(id).toggleAttribute("disabled", isBusy);
+  setText(find("#message"), message);
+  find("#message").hidden = !message;
+  find("#message").classList.toggle("good", !refusal && order?.payment === "paid");
+  find("#payment").hidden = !(order?.state === "held" && order.payment === "none");
+  setText(find("#pay"), `Pay ${money(order?.total_cents ?? 0, currency)}`);
+  setText(find("#pay-within"), order?.pay_by ? countdown(order.pay_by, now).replace(/^00:/, "") : "");
+  for (const button of ["#pay", "#cancel"]) find(button).toggleAttribute("disabled", isBusy);
 }
 
 /** @returns {void} */
 function draw() {
   if (!page) return;
-  document.querySelector("main")?.removeAttribute("hidden");
-  setText("buyer", `Buyer ${page.buyer.slice(0, 6)}`);
-  drawProduct(page.product);
-  drawOrder(page.order, page.product.currency);
+  const now = Date.now() + clockOffsetMs;
+  find("main").hidden = false;
+  find("#paused").hidden = !page.stale;
+  setText(find("#buyer"), `Buyer ${page.buyer.slice(0, 6)}`);
+  drawShelves(page.products, page.currency, now);
+  drawCart(page);
+  drawOrder(page, now);
+}
+
+/** @type {(before: Product[], after: Product[]) => boolean} */
+function hasHigherPrice(before, after) {
+  return linesOf(before).some((line) => after.some((it) => it.sku === line.sku && it.price_cents > line.price_cents));
 }
 
 /** @returns {Promise<void>} */
@@ -142,30 +140,31 @@ async function refresh() {
     /** @type {Page} */
     const latest = await response.json();
     if (number !== refreshes) return;
+    if (page && hasHigherPrice(page.products, latest.products)) refusal = REFUSALS.price_changed ?? "";
     page = latest;
     clockOffsetMs = Date.parse(page.now) - Date.now();
-    byId("outage").hidden = true;
+    find("#outage").hidden = true;
   } catch {
-    byId("outage").hidden = false;
+    find("#outage").hidden = false;
   }
   draw();
 }
 
 /**
- * Sends one action of the buyer. Returns whether the shop responded.
- * @type {(method: string, path: string) => Promise<boolean>}
+ * Sends one action of the buyer. Once its outcome is known, `onResponse` learns whether the shop has accepted it.
+ * @type {(method: string, path: string, body?: object, onResponse?: (isAccepted: boolean) => void) => Promise<void>}
  */
-async function act(method, path) {
+async function act(method, path, body, onResponse) {
   [isBusy, refusal] = [true, ""];
   draw();
   try {
-    const response = await fetch(`api/${path}`, { method });
+    const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
     const { code } = await response.json();
     if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
-    return true;
+    // After a 503, the grab may still be granted, so a retry must use the same order id.
+    if (response.status !== 503) onResponse?.(response.ok);
   } catch {
     refusal = REFUSALS.unavailable ?? "";
-    return false;
   } finally {
     await refresh();
     isBusy = false;
@@ -173,15 +172,38 @@ async function act(method, path) {
   }
 }
 
-/** @type {(action: string) => Promise<boolean>} */
+/** @type {(action: string) => Promise<void>} */
 const actOnOrder = (action) => act("POST", `orders/${page?.order?.order_id.split("-")[1]}/${action}`);
 
-byId("buy").addEventListener("click", async () => {
-  if (await act("PUT", `orders/${orderKey}`)) orderKey = newKey();
+/** @type {(selector: string, change: (sku: string) => void) => void} */
+function onProductClick(selector, change) {
+  find(selector).addEventListener("click", ({ target }) => {
+    const sku = target instanceof HTMLButtonElement && target.dataset.sku;
+    if (!sku) return;
+    change(sku);
+    refusal = "";
+    draw();
+  });
+}
+
+onProductClick(".shelves", (sku) => cart.set(sku, (cart.get(sku) ?? 0) + 1));
+onProductClick("#cart", (sku) => cart.delete(sku));
+find("#buy").addEventListener("click", () => {
+  const lines = linesOf(page?.products ?? []);
+  const body = lines.map(({ sku, quantity, price_cents, promotion_id }) => ({
+    sku,
+    quantity,
+    price_cents,
+    promotion_id,
+  }));
+  return act("PUT", `orders/${orderKey}`, body, (isAccepted) => {
+    orderKey = newKey();
+    if (isAccepted) cart.clear();
+  });
 });
-byId("pay").addEventListener("click", () => actOnOrder("pay"));
-byId("cancel").addEventListener("click", () => actOnOrder("cancel"));
-byId("switch").addEventListener("click", () => act("POST", "sign-in"));
+find("#pay").addEventListener("click", () => actOnOrder("pay"));
+find("#cancel").addEventListener("click", () => actOnOrder("cancel"));
+find("#switch").addEventListener("click", () => act("POST", "sign-in"));
 
 setInterval(draw, 250);
 for (;;) {

@@ -78,10 +78,21 @@ impl Shop {
 
     /// Sends a request of the buyer `buyer` to `/api/PATH`. Returns the response body.
     fn call(&self, buyer: &str, method: &str, path: &str) -> Value {
+        self.send(buyer, method, path, &Value::Null)
+    }
+
+    /// Submits a cart as the order `BUYER-KEY`.
+    fn buy(&self, buyer: &str, key: u32, cart: &[Value]) -> Value {
+        self.send(buyer, "PUT", &format!("orders/{key}"), &json!(cart))
+    }
+
+    fn send(&self, buyer: &str, method: &str, path: &str, body: &Value) -> Value {
         let url = format!("{}/api/{path}", self.url());
         let cookie = format!("buyer={buyer}");
         let arguments = ["-sS", "--noproxy", "*", "-X", method, "-b", &cookie, &url];
-        let run = run(Command::new("curl").args(arguments));
+        let run = run(Command::new("curl")
+            .args(arguments)
+            .args(["-d", &body.to_string()]));
         serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{run}"))
     }
 
@@ -113,9 +124,14 @@ impl Drop for Shop {
     }
 }
 
+/// One unit in a cart.
+fn line(sku: &str, price_cents: u64, promotion_id: Option<&str>) -> Value {
+    json!({"sku": sku, "quantity": 1, "price_cents": price_cents, "promotion_id": promotion_id})
+}
+
 /// Moves the deadline of the only held order to the near future, so that qiang expires the order.
 fn expire_held_order(qiang: &Client) {
-    let path = "/v1/orders?promotion_id=earbuds&state=held";
+    let path = "/v1/orders?promotion_id=earbuds-sale&state=held";
     let held = qiang.get(path).expect(200);
     let id = held["orders"][0]["order_id"].as_str().expect("an order");
     wait_until(WITHIN, "the deadline is moved", || {
@@ -140,37 +156,47 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let terms = ["--units=2", "--starts-in=3600", "--pay-within=600"];
     let mut shop = Shop::start(&[&[demo_port.as_str()], &terms[..]].concat());
     let qiang = Client::new(&format!("127.0.0.1:{}", port + 3));
-    let earbuds = qiang.promotion_by_id("earbuds");
+    let earbuds = qiang.promotion_by_id("earbuds-sale");
 
-    page.visit(&shop.url())
-        .sees("Wireless earbuds")
-        .sees("¥199.00 ¥399.00")
-        .sees("Starts in 00:5");
-    page.until("return front.querySelector('#buy').disabled");
-    earbuds.patch(&json!({"starts_at": null})).expect(200);
-    page.sees("Ends in").sees("2 of 2 left");
+    let on_sale = "Add for ¥199.00: Wireless earbuds";
+    let left = |units: u32| format!("Wireless earbuds ¥199.00 ¥399.00 50% off {units} of 2 left");
 
-    page.press("Buy now").sees("Reserved for you");
-    page.sees("1 of 2 left");
+    page.visit(&shop.url()).sees("Starts in 00:5");
+    page.sees(&format!("{} Limit 1 per buyer Add for ¥399.00", left(2)));
+    page.does_not_see("¥999.00");
+    for id in ["earbuds-sale", "speaker-sale"] {
+        let sale = qiang.promotion_by_id(id);
+        sale.patch(&json!({"starts_at": null})).expect(200);
+    }
+    page.sees("Ends in").sees("Smartwatch ¥999.00 ¥1,299.00");
+
+    page.press(on_sale).press("Check out");
+    page.sees("Reserved for you").sees(&left(1));
     expire_held_order(&qiang);
-    page.sees("Your reservation has expired")
-        .sees("2 of 2 left");
+    page.sees("Your reservation has expired").sees(&left(2));
 
-    page.press("Buy now").press("Cancel the order");
-    page.sees("Your order is cancelled").sees("2 of 2 left");
+    page.press(on_sale).press("Check out");
+    page.press("Cancel the order");
+    page.sees("Your order is cancelled").sees(&left(2));
 
-    page.press("Buy now").sees("Reserved for you").reload();
+    page.press(on_sale).press("Add for ¥29.00: Charging cable");
+    page.press("Check out").sees("Reserved for you").reload();
     let leader = shop.printed("node 1 has pid").parse().ok();
     let leader = leader.and_then(Pid::from_raw).expect("a process id");
     kill_process(leader, Signal::KILL).expect("a signal reaches the node");
-    page.press("Pay ¥199.00").sees("Your order is confirmed");
-    page.press("Buy now").sees("one per buyer");
+    page.press("Pay ¥228.00").sees("Your order is confirmed");
+    page.press(on_sale).press("Check out");
+    page.sees("reached the limit per buyer");
 
     qiang
         .grab("o-1", "bob")
-        .of("earbuds", 1)
+        .of("earbuds-sale", 1)
         .granted_within(WITHIN);
-    page.sees("0 of 2 left").sees("Sold out");
+    page.sees(&format!(
+        "{} Sold out at this price Add for ¥399.00",
+        left(0)
+    ));
+    page.sees("A price has changed").sees("Your cart ¥399.00");
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
     assert_eq!(counters, [4, 2, 1]);
 
@@ -191,26 +217,34 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
         format!("--qiang=http://{}", node.http_address()),
         format!("--database={}/shop.db", database.path().display()),
     ];
-    let terms = ["--units=2", "--starts-in=0", "--pay-within=600"];
+    let terms = [
+        "--units=2",
+        "--stock=2",
+        "--starts-in=0",
+        "--pay-within=600",
+    ];
+    let earbuds = [line("earbuds", 19_900, Some("earbuds-sale"))];
     let arguments = [&[arguments[0].as_str(), &arguments[1]], &terms[..]].concat();
     let shop = Shop::start(&arguments);
     for buyer in ["ann", "ann", "bob"] {
-        assert_eq!(shop.call(buyer, "PUT", "orders/1")["state"], "held");
+        assert_eq!(shop.buy(buyer, 1, &earbuds)["state"], "held");
     }
-    assert_eq!(node.promotion_by_id("earbuds").number("granted"), 2);
+    assert_eq!(node.promotion_by_id("earbuds-sale").number("granted"), 2);
     let foreign = shop.call("eve", "POST", "orders/1/pay");
     assert_eq!(foreign["code"], "order_not_found");
 
     // The promotion now offers a unit that the warehouse does not have.
     let more = json!({"add_quantity": 1});
-    node.promotion_by_id("earbuds").patch(&more).expect(200);
-    assert_eq!(shop.call("cat", "PUT", "orders/1")["code"], "sold_out");
+    node.promotion_by_id("earbuds-sale")
+        .patch(&more)
+        .expect(200);
+    assert_eq!(shop.buy("cat", 1, &earbuds)["code"], "out_of_stock");
     assert_eq!(node.order("cat-1").view()["reason"], "stock");
 
     // Both buyers pay while qiang is down. The shop crashes, and bob's order ends meanwhile.
     node.kill();
     // The shop serves a resent request from its own database.
-    assert_eq!(shop.call("ann", "PUT", "orders/1")["state"], "held");
+    assert_eq!(shop.buy("ann", 1, &earbuds)["state"], "held");
     for buyer in ["ann", "bob"] {
         assert_eq!(shop.call(buyer, "POST", "orders/1/pay")["payment"], "paid");
     }
@@ -223,8 +257,8 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     shop.wait_for_order("bob", "returned", "refunded");
     assert_eq!(node.order("ann-1").state(), "confirmed");
     // The warehouse has got back bob's unit, and none for cat's order.
-    assert_eq!(shop.call("dan", "PUT", "orders/1")["state"], "held");
-    assert_eq!(shop.call("eve", "PUT", "orders/1")["code"], "sold_out");
+    assert_eq!(shop.buy("dan", 1, &earbuds)["state"], "held");
+    assert_eq!(shop.buy("eve", 1, &earbuds)["code"], "sold_out");
 
     let refund = json!({"reason": "user", "refund": true});
     node.order("ann-1").cancel_with(&refund).expect(200);
@@ -232,14 +266,71 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
 }
 
 #[test]
-fn the_checkout_guide_shows_the_code_of_the_shop() {
+fn the_shop_charges_only_the_prices_that_it_has_shown() {
+    if !has_python_venv() {
+        return skip_missing("python3-venv");
+    }
+    let mut node = Node::start();
+    let url = format!("--qiang=http://{}", node.http_address());
+    let shop = Shop::start(&[&url, "--starts-in=0", "--stock=1"]);
+    let sale = node.promotion_by_id("earbuds-sale");
+    let price = json!({"original_cents": 39_900, "promotion_cents": 24_900, "currency": "CNY"});
+    sale.patch(&json!({"price": price})).expect(200);
+    let wrong_lines = [
+        line("earbuds", 19_900, Some("earbuds-sale")),
+        line("smartwatch", 24_900, Some("earbuds-sale")),
+        line("mug", 1, None),
+    ];
+    for (key, wrong) in (1..).zip(wrong_lines) {
+        assert_eq!(shop.buy("ann", key, &[wrong])["code"], "price_changed");
+    }
+    assert_eq!(shop.buy("ann", 4, &[json!({})])["code"], "invalid_cart");
+    assert_eq!(sale.remaining(), 5);
+    let mug = [line("mug", 4_500, None)];
+    let cart = [
+        line("earbuds", 24_900, Some("earbuds-sale")),
+        mug[0].clone(),
+    ];
+    assert_eq!(shop.buy("ann", 5, &cart)["total_cents"], 29_400);
+    assert_eq!(shop.buy("bob", 1, &mug)["code"], "out_of_stock");
+    shop.call("ann", "POST", "orders/5/cancel");
+    shop.wait_for_order("ann", "returned", "none");
+
+    // Without qiang, the page keeps its prices, and ordinary goods still sell.
+    wait_until(WITHIN, "the page has the new price", || {
+        let product = shop.call("bob", "GET", "page")["products"][0].take();
+        (product["price_cents"] == 24_900)
+            .then_some(())
+            .ok_or(product.to_string())
+    });
+    node.kill();
+    let page = wait_until(WITHIN, "the page is stale", || {
+        let page = shop.call("bob", "GET", "page");
+        (page["stale"] == true)
+            .then(|| page.clone())
+            .ok_or(page.to_string())
+    });
+    assert_eq!(page["products"][0]["price_cents"], 24_900);
+    assert_eq!(page["products"][0]["buyable"], false);
+    assert_eq!(shop.buy("bob", 2, &mug)["state"], "held");
+    shop.call("bob", "POST", "orders/2/pay");
+    shop.wait_for_order("bob", "confirmed", "paid");
+}
+
+#[test]
+fn the_guides_show_the_code_of_the_shop() {
     let read = |path: &str| fs::read_to_string(format!("{ROOT}/{path}")).expect("a file");
-    let code = read("examples/shop/shop/checkout.py");
-    for page in ["docs/guides/checkout.md", "docs/zh-CN/checkout.md"] {
+    let code = ["checkout", "offers"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
+    let code = code.concat();
+    for (page, blocks_min) in [
+        ("docs/guides/checkout.md", 3),
+        ("docs/zh-CN/checkout.md", 3),
+        ("docs/guides/product-pages.md", 2),
+    ] {
         let text = read(page);
         let blocks = text.split("```python\n").skip(1);
         let blocks: Vec<&str> = blocks.filter_map(|rest| rest.split("```").next()).collect();
-        assert!(blocks.len() >= 3, "{page}");
+        assert!(blocks.len() >= blocks_min, "{page}");
         for block in blocks {
             assert!(
                 code.contains(block),

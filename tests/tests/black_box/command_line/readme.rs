@@ -69,6 +69,7 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
         "draws",
         "pools",
         "purchase-limits",
+        "product-pages",
     ] {
         let page = format!("docs/guides/{guide}.md");
         reader.walk(&page, &DocExamples::parse(&read(&page)).blocks);

@@ -1,0 +1,64 @@
+"""The cart that a browser submits. Each line has the price that the buyer saw, and the shop never charges another.
+
+Invariant: the browser is not trusted. A usual price is checked here, and a sale price against the grant.
+"""
+
+from dataclasses import dataclass
+
+from qiang import AvailabilityList, Granted
+
+from .catalogue import CURRENCY, PRODUCTS
+from .offers import offers_of
+
+QUANTITY_MAX = 99
+
+
+@dataclass(frozen=True)
+class Line:
+    sku: str
+    quantity: int
+    price_cents: int
+    # None for goods at the usual price, which qiang never sees.
+    promotion_id: str | None
+
+
+def parse_cart(body: object) -> list[Line]:
+    """Raises ValueError unless the body is a list of lines with different products."""
+    lines = [_parse_line(line) for line in body] if isinstance(body, list) else []
+    if not lines or len({line.sku for line in lines}) < len(lines):
+        raise ValueError("a cart needs one line for each of its products")
+    return lines
+
+
+def _parse_line(line: object) -> Line:
+    match line:
+        case {
+            "sku": str(sku),
+            "quantity": int(quantity),
+            "price_cents": int(cents),
+            "promotion_id": str() | None as sale,
+        }:
+            if sku in PRODUCTS and 1 <= quantity <= QUANTITY_MAX:
+                return Line(sku, quantity, cents, sale)
+    raise ValueError(f"not a line of a cart: {line}")
+
+
+def is_offered(line: Line, offers: AvailabilityList) -> bool:
+    """Whether the line has its product's usual price, or names one of that product's sales."""
+    if line.promotion_id is None:
+        return line.price_cents == PRODUCTS[line.sku].usual_cents
+    return any(offer.promotion_id == line.promotion_id for offer in offers_of(line.sku, offers))
+
+
+def sale_items(cart: list[Line]) -> dict[str, int]:
+    """The units of each promotion. Several products can share one."""
+    items: dict[str, int] = {}
+    for line in cart:
+        if line.promotion_id is not None:
+            items[line.promotion_id] = items.get(line.promotion_id, 0) + line.quantity
+    return items
+
+
+def has_shown_prices(cart: list[Line], grab: Granted) -> bool:
+    granted = {item.promotion_id: (item.price_cents, item.currency) for item in grab.items}
+    return all(granted[line.promotion_id] == (line.price_cents, CURRENCY) for line in cart if line.promotion_id)

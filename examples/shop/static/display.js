@@ -1,0 +1,36 @@
+// Formats prices and times, and changes elements of the page.
+
+/** @type {(selector: string, within?: ParentNode) => HTMLElement} */
+export const find = (selector, within = document) => /** @type {HTMLElement} */ (within.querySelector(selector));
+
+/** @type {(element: HTMLElement, text: string) => void} */
+export function setText(element, text) {
+  if (element.textContent !== text) element.textContent = text;
+}
+
+/**
+ * The element of a product, which is made from a template when it is first needed. It is then kept, so that drawing
+ * the page never swallows a click.
+ * @type {(template: string, sku: string, list: HTMLElement) => HTMLElement}
+ */
+export function elementOf(template, sku, list) {
+  const id = `${template}-${sku}`;
+  const { content } = /** @type {HTMLTemplateElement} */ (find(`#${template}`));
+  const element = document.getElementById(id) ?? /** @type {HTMLElement} */ (find("li", content).cloneNode(true));
+  element.id = id;
+  if (element.parentElement !== list) list.append(element);
+  return element;
+}
+
+/** @type {(cents: number, currency: string) => string} */
+export function money(cents, currency) {
+  const format = new Intl.NumberFormat("en", { style: "currency", currency, currencyDisplay: "narrowSymbol" });
+  return format.format(cents / 10 ** (format.resolvedOptions().maximumFractionDigits ?? 2));
+}
+
+/** @type {(until: string, now: number) => string} */
+export function countdown(until, now) {
+  const seconds = Math.max(0, Math.ceil((Date.parse(until) - now) / 1000));
+  const parts = [seconds / 3600, (seconds / 60) % 60, seconds % 60];
+  return parts.map((part) => String(Math.floor(part)).padStart(2, "0")).join(":");
+}

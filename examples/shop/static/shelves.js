@@ -1,0 +1,78 @@
+// The products, on three shelves: the running sale, the next time slot, and the rest.
+//
+// Invariant: a button shows the price at which its product goes into the cart.
+
+import { countdown, elementOf, find, money, setText } from "./display.js";
+
+/**
+ * @typedef {object} Sale
+ * @property {string | null} reason Why nothing can be bought at the sale price.
+ * @property {number} sale_cents
+ * @property {number} available
+ * @property {number} total
+ * @property {number | null} limit
+ * @property {string | null} starts_at
+ * @property {string | null} ends_at
+ */
+
+/**
+ * @typedef {object} Product
+ * @property {string} sku
+ * @property {string} title
+ * @property {number} usual_cents
+ * @property {number} price_cents The price in the cart.
+ * @property {string | null} promotion_id Null while the product sells at its usual price.
+ * @property {boolean} buyable
+ * @property {Sale | null} sale
+ */
+
+/** @type {(times: (string | null | undefined)[]) => string | undefined} */
+const earliest = (times) => times.flatMap((time) => time ?? []).sort()[0];
+
+/** @type {(sale: Sale) => string} */
+function noteOf({ reason, limit }) {
+  if (reason === "sold_out") return "Sold out at this price";
+  if (reason && reason !== "not_started") return "Not on sale right now";
+  return limit === null ? "" : `Limit ${limit} per buyer`;
+}
+
+/** @type {(card: HTMLElement, product: Product, sale: Sale | null, currency: string) => void} */
+function drawProduct(card, { sku, title, usual_cents, price_cents, buyable }, sale, currency) {
+  const image = find("img", card);
+  if (!image.hasAttribute("src")) image.setAttribute("src", `static/${sku}.svg`);
+  const cents = sale?.sale_cents ?? usual_cents;
+  const percentOff = Math.floor(100 - (100 * cents) / usual_cents);
+  setText(find("h3", card), title);
+  setText(find("strong", card), money(cents, currency));
+  setText(find("s", card), cents < usual_cents ? money(usual_cents, currency) : "");
+  setText(find(".discount", card), percentOff > 0 ? `${percentOff}% off` : "");
+  setText(find(".note", card), sale ? noteOf(sale) : "");
+  find(".stock", card).hidden = !sale;
+  if (sale) {
+    Object.assign(find("progress", card), { max: Math.max(sale.total, 1), value: sale.available });
+    setText(find(".stock span", card), `${sale.available} of ${sale.total} left`);
+  }
+  const button = find("button", card);
+  setText(button, `Add for ${money(price_cents, currency)}`);
+  button.ariaLabel = `Add for ${money(price_cents, currency)}: ${title}`;
+  button.dataset.sku = sku;
+  button.toggleAttribute("disabled", !buyable);
+}
+
+/** @type {(products: Product[], currency: string, now: number) => void} */
+export function drawShelves(products, currency, now) {
+  const sales = products.flatMap(({ sale }) => sale ?? []);
+  const coming = sales.filter(({ reason }) => reason === "not_started");
+  const running = sales.filter((sale) => !coming.includes(sale));
+  const startsAt = earliest(coming.map((sale) => sale.starts_at));
+  const endsAt = earliest(running.map((sale) => sale.ends_at));
+  for (const product of products) {
+    const { sku, sale } = product;
+    const isNext = sale && coming.includes(sale) && sale.starts_at === startsAt;
+    const shelf = sale && running.includes(sale) ? "running" : isNext ? "next" : "everyday";
+    drawProduct(elementOf("product", sku, find(`#${shelf} ul`)), product, shelf === "everyday" ? null : sale, currency);
+  }
+  setText(find("#running .clock"), endsAt ? `Ends in ${countdown(endsAt, now)}` : "While stock lasts");
+  setText(find("#next .clock"), startsAt ? `Starts in ${countdown(startsAt, now)}` : "");
+  for (const shelf of ["#running", "#next", "#everyday"]) find(shelf).hidden = !find(`${shelf} li`);
+}
