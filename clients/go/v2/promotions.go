@@ -3,6 +3,7 @@ package qiang
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -140,18 +141,24 @@ func (c *Client) AvailabilityList(ctx context.Context, wanted AvailabilityQuery)
 	defer cancel()
 	values := url.Values{"sku_id": wanted.SkuIDs, "promotion_id": wanted.PromotionIDs}
 	req := request{method: http.MethodGet, path: "/v1/availability/list?" + values.Encode(), anyNode: true}
-	for {
+	var last AvailabilityList
+	for range c.transport.nodes.all {
 		var list AvailabilityList
 		from, err := c.call(ctx, req, &list)
+		if last.Stale && errors.Is(err, ErrUnavailable) {
+			break
+		}
 		if err != nil || !list.Stale {
 			return list, err
 		}
+		last = list
 		// The node may be cut off from a cluster that still sells.
 		c.transport.nodes.failed(from)
 		if len(c.transport.nodes.healthy()) == 0 {
-			return list, nil
+			break
 		}
 	}
+	return last, nil
 }
 
 func (c *Client) onPromotion(ctx context.Context, id, action string, req request) (response Promotion, err error) {

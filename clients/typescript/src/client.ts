@@ -238,13 +238,17 @@ export class Client {
     const path = `/v1/availability/list?${query({ sku_id: wanted.sku_ids, promotion_id: wanted.promotion_ids })}`;
     const { nodes } = this.#transport;
     const call = this.#newCall(options);
+    let list: api.AvailabilityList | undefined;
     try {
-      for (;;) {
-        const list = bodyOf<api.AvailabilityList>(await this.#execute({ method: "GET", path, anyNode: true }, call));
+      for (let tries = 1; ; tries++) {
+        list = bodyOf<api.AvailabilityList>(await this.#execute({ method: "GET", path, anyNode: true }, call));
         // The node may be cut off from a cluster that still sells.
         if (list.stale && call.trace?.node) nodes.failed(call.trace.node);
-        if (!(list.stale && nodes.healthy().length)) return list;
+        if (!(list.stale && tries < nodes.all.length && nodes.healthy().length)) return list;
       }
+    } catch (error) {
+      if (list && error instanceof UnavailableError) return list;
+      throw error;
     } finally {
       call.finish();
     }

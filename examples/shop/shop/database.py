@@ -4,6 +4,7 @@ Invariant: each method is one transaction, and calling it again changes nothing.
 """
 
 import sqlite3
+from collections.abc import Collection
 from datetime import UTC, datetime, timedelta
 from typing import Literal, TypedDict, cast
 
@@ -102,7 +103,7 @@ class Database:
             if not (order and order["is_ordinary"]):
                 return False
             if order["payment"] == "none":
-                self._return_order(order_id, "user", restocks_sale_goods=True)
+                self._return_order(order_id, "user")
             return True
 
     def settle_ordinary_orders(self) -> None:
@@ -112,7 +113,7 @@ class Database:
                 if order["payment"] == "paid":
                     self._sql.execute("UPDATE orders SET state = 'confirmed' WHERE order_id = ?", (order["order_id"],))
                 elif datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC):
-                    self._return_order(order["order_id"], "expired", restocks_sale_goods=True)
+                    self._return_order(order["order_id"], "expired")
 
     def record_payment(self, order_id: str) -> None:
         """Puts the order in the outbox."""
@@ -140,18 +141,22 @@ class Database:
     def close_order(self, change: Change, position: FeedPosition) -> None:
         """Applies an `order.returned` change, and stores the position after it."""
         with self._sql:
-            self._return_order(str(change.order_id), change.reason, restocks_sale_goods=change.raw["restocked"])
+            order = self.order(str(change.order_id))
+            # An order without sale goods may have the id of an earlier grab whose response was lost.
+            if not (order and order["is_ordinary"]):
+                off_sale = () if change.raw["restocked"] else change.missing or [it.promotion_id for it in change.items]
+                self._return_order(str(change.order_id), change.reason, off_sale)
             self._sql.execute("UPDATE feed SET cursor = ?, history = ?", (position.cursor, position.history))
 
-    def _return_order(self, order_id: str, reason: str | None, *, restocks_sale_goods: bool) -> None:
+    def _return_order(self, order_id: str, reason: str | None, off_sale: Collection[str] = ()) -> None:
         order = self.order(order_id)
         # Restore only stock that was deducted, and that can be sold again.
         if order and order["state"] != "returned":
-            self._sql.execute(
-                "UPDATE stock SET units = units + quantity FROM lines"
-                " WHERE order_id = ? AND lines.sku = stock.sku AND (? OR promotion_id IS NULL)",
-                (order_id, restocks_sale_goods),
-            )
+            for line in self._sql.execute("SELECT * FROM lines WHERE order_id = ?", (order_id,)).fetchall():
+                if line["promotion_id"] not in off_sale:
+                    self._sql.execute(
+                        "UPDATE stock SET units = units + ? WHERE sku = ?", (line["quantity"], line["sku"])
+                    )
         # The change can overtake the response to the grab. The new row then keeps the order from being created.
         self._sql.execute(
             "INSERT INTO orders (order_id, state, reason) VALUES (?, 'returned', ?)"

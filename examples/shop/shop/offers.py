@@ -58,9 +58,10 @@ def offers_of(sku: str, offers: AvailabilityList) -> list[Availability]:
 
 
 def best_offer(sku: str, offers: AvailabilityList) -> Availability | None:
-    """qiang picks no winner. This shop prefers the lowest price on sale, and otherwise the earliest sale."""
+    """qiang picks no winner. This shop prefers the lowest price on sale, then the next sale, then the last one."""
     own = offers_of(sku, offers)
     on_sale = [offer for offer in own if offer.price_state == "promotion"]
     if on_sale:
         return min(on_sale, key=lambda offer: (not offer.buyable, offer.current_price_cents))
-    return own[0] if own else None
+    coming = (offer for offer in own if offer.reason == "not_started")
+    return next(coming, own[-1] if own else None)

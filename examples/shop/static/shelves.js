@@ -31,7 +31,7 @@ const earliest = (times) => times.flatMap((time) => time ?? []).sort()[0];
 
 /** @type {(sale: Sale) => string} */
 function noteOf({ reason, limit }) {
-  if (reason === "sold_out") return "Sold out at this price";
+  if (reason === "sold_out") return "The sale has sold out";
   if (reason && reason !== "not_started") return "Not on sale right now";
   return limit === null ? "" : `Limit ${limit} per buyer`;
 }
@@ -40,7 +40,8 @@ function noteOf({ reason, limit }) {
 function drawProduct(card, { sku, title, usual_cents, price_cents, buyable }, sale, currency) {
   const image = find("img", card);
   if (!image.hasAttribute("src")) image.setAttribute("src", `static/${sku}.svg`);
-  const cents = sale?.sale_cents ?? usual_cents;
+  // A coming sale announces its price. After a sell-out or a stop, the usual price is back.
+  const cents = sale?.reason === "not_started" ? sale.sale_cents : price_cents;
   const percentOff = Math.floor(100 - (100 * cents) / usual_cents);
   setText(find("h3", card), title);
   setText(find("strong", card), money(cents, currency));

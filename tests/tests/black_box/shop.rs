@@ -192,10 +192,7 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
         .grab("o-1", "bob")
         .of("earbuds-sale", 1)
         .granted_within(WITHIN);
-    page.sees(&format!(
-        "{} Sold out at this price Add for ¥399.00",
-        left(0)
-    ));
+    page.sees("Wireless earbuds ¥399.00 0 of 2 left The sale has sold out Add for ¥399.00");
     page.sees("A price has changed").sees("Your cart ¥399.00");
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
     assert_eq!(counters, [4, 2, 1]);

@@ -343,13 +343,17 @@ class AsyncClient:
         """
         path = "/v1/availability/list?" + query(sku_id=sku_ids, promotion_id=promotion_ids)
         call, nodes = self._new_call(timeout), self._transport.nodes
-        while True:
-            result = AvailabilityList.from_json(_body(await self._execute(Request("GET", path, any_node=True), call)))
-            if result.stale and call.trace and call.trace.node:
-                # The node may be cut off from a cluster that still sells.
-                nodes.failed(call.trace.node)
-            if not (result.stale and nodes.healthy()):
-                return result
+        request = Request("GET", path, any_node=True)
+        result = AvailabilityList.from_json(_body(await self._execute(request, call)))
+        with contextlib.suppress(UnavailableError):
+            for _ in nodes.all[1:]:
+                if result.stale and call.trace and call.trace.node:
+                    # The node may be cut off from a cluster that still sells.
+                    nodes.failed(call.trace.node)
+                if not (result.stale and nodes.healthy()):
+                    break
+                result = AvailabilityList.from_json(_body(await self._execute(request, call)))
+        return result
 
     async def erase(self, pin: str, *, timeout: float | None = None) -> int:
         """Removes a buyer's account from its orders, and returns their number. It cannot be undone.

@@ -212,18 +212,20 @@ final class Operations {
     Operation<Details.AvailabilityList> availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
         String query = Encoding.query(Map.of("sku_id", List.copyOf(skuIds), "promotion_id", List.copyOf(promotionIds)));
         Request request = Request.readFromAnyNode("/v1/availability/list" + query);
-        return call -> freshestList(request, call);
+        return call -> freshestList(request, call, transport.nodes.all.size());
     }
 
-    private CompletableFuture<Details.AvailabilityList> freshestList(Request request, Call call) {
+    private CompletableFuture<Details.AvailabilityList> freshestList(Request request, Call call, int triesLeft) {
         return send(request).apply(call).thenCompose(reply -> {
             Details.AvailabilityList list = new Details.AvailabilityList(reply.bodyOrThrow());
             if (list.stale()) {
                 // The node may be cut off from a cluster that still sells.
                 transport.nodes.failed(reply.node());
             }
-            boolean triesAnother = list.stale() && !transport.nodes.healthy().isEmpty();
-            return triesAnother ? freshestList(request, call) : CompletableFuture.completedFuture(list);
+            if (!list.stale() || triesLeft == 1 || transport.nodes.healthy().isEmpty()) {
+                return CompletableFuture.completedFuture(list);
+            }
+            return freshestList(request, call, triesLeft - 1).exceptionally(noOtherNodeResponded -> list);
         });
     }
 
