@@ -66,7 +66,7 @@ export -f make_empty ssh scp apt systemctl
 # Repeats a command until it succeeds, as a person would, and prints its last output.
 eventually() {
     local deadline=$((SECONDS + 60)) status=0
-    until "$@" &>"$home/output"; do
+    until "$@" >"$home/output" 2>"$home/command.log"; do
         ((SECONDS < deadline)) || { status=1; break; }
         sleep 0.3
     done

@@ -126,6 +126,8 @@ fn check_names_each_problem_with_its_remedy() {
     let coming = |id| node.promotion(id).starts_in_ms(3_600_000);
     coming("fine").per_pin(1).create();
     coming("unlimited").create();
+    node.promotion("pool").per_pin(1).create();
+    coming("member").pools(&["pool"]).create();
     node.promotion("far").starts_in_ms(50 * 3_600_000).create();
     let line = |checked: &Run, name: &str| {
         let mut lines = checked.stdout.lines();
@@ -142,12 +144,15 @@ fn check_names_each_problem_with_its_remedy() {
         "warning promotions unlimited has no limit per person. Correct it with `qiang promo update`"
     );
 
-    coming("dear").per_pin(1).price(100, 900).create();
+    let phone = |id| coming(id).per_pin(1).with("sku_ids", vec!["phone"]);
+    phone("dear").price(100, 900).create();
+    phone("twin").create();
     node.cli(&["promo", "stop", "fine"]).ok();
     node.cli(&["config", "set", "degraded=true"]).ok();
     let checked = node.cli(&["check", "--dc", "b"]);
     for (name, part) in [
         ("promotions", "dear costs more"),
+        ("promotions", "twin overlaps"),
         ("promotions", "fine is stopped"),
         ("switches", "degraded=false"),
         ("leader", "move-leaders --dc b"),

@@ -5,7 +5,7 @@
 mod corrections;
 pub(crate) mod import;
 mod merge_patch;
-mod same_sku;
+pub(crate) mod same_sku;
 pub(crate) mod sheets;
 
 use hyper::header::CONTENT_TYPE;

@@ -71,7 +71,7 @@ impl Sale<'_> {
 
 /// For each offer, some of the promotions that sell one of its SKUs at the same time from separate
 /// stock. An offer for an existing promotion keeps the terms that it does not have.
-pub(super) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
+pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
     let is_open = |own: &&Promotion| own.closed.is_none();
     let mut open: HashMap<_, _> = known
         .iter()

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use qiang_api::cluster_config::ClusterConfig;
 use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_api::reply::generation_view::StandingView;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 
 use super::findings::Findings;
@@ -31,6 +32,20 @@ pub(super) fn health(view: &ClusterView) -> CheckView {
             other.peer_address
         );
         found.fail(detail, SEE_STATUS);
+    }
+    for other in &view.other_generations {
+        let address = &other.http_address;
+        if other.stops_sales() {
+            found.fail(
+                format!("the generation at {address} sells instead"),
+                SEE_STATUS,
+            );
+        } else if other.standing == StandingView::Undecided {
+            found.warn(
+                format!("another generation was seen at {address}"),
+                SEE_STATUS,
+            );
+        }
     }
     if !view.shards.iter().all(|shard| shard.deciding) {
         found.fail("no leader accepts writes", SEE_STATUS);
@@ -131,7 +146,7 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
         let id = node.id;
         let bytes = node.memory_needed_bytes.zip(node.memory_budget_bytes);
         let percent =
-            bytes.and_then(|(needed, budget)| needed.saturating_mul(100).checked_div(budget));
+            bytes.map(|(needed, budget)| needed.saturating_mul(100).div_ceil(budget.max(1)));
         let remedy = "Give it more memory, or lower order_retention_ms";
         match percent {
             _ if node.memory_full == Some(true) => {
@@ -215,18 +230,19 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
             "Run `qiang config set degraded=false`",
         );
     }
-    let hold = view.expiry_hold.as_ref();
-    if let Some(hold) = hold.filter(|hold| hold.reason == "operator") {
-        found.fail(
-            format!("expiry is held until {}", hold.until),
-            "Run `qiang config set expiry_held_until=null`",
-        );
-    }
     for node in &view.nodes {
         if node.duty.as_deref() == Some("drained") {
             let id = node.id;
             let remedy = format!("Run `qiang raft drain {id} --undo`");
             found.fail(format!("node {id} is drained"), remedy);
+        }
+    }
+    if let Some(hold) = &view.expiry_hold {
+        let detail = format!("no unpaid order expires before {}", hold.until);
+        if hold.reason == "operator" {
+            found.fail(detail, "Run `qiang config set expiry_held_until=null`");
+        } else {
+            found.warn(detail, "This hold follows an outage, and ends by itself");
         }
     }
     if view

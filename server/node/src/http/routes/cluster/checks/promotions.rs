@@ -1,15 +1,19 @@
-//! The check of the coming promotions. It gives the same hints as an import.
+//! The check of the coming promotions. It gives the same hints as the console's calendar.
+
+use std::collections::BTreeSet;
 
 use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
-use qiang_engine::UnixMs;
-use qiang_engine::promotion::{PromotionState, PromotionView};
+use qiang_api::request::offer::Offer;
+use qiang_engine::promotion::{PromotionState, PromotionView, Terms};
+use qiang_engine::{PromotionId, Refusal};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
 use super::findings::Findings;
-use crate::service::Service;
+use crate::http::routes::promotions::same_sku::overlaps;
+use crate::service::{PromotionFilter, Service};
 
 /// A promotion is coming if it starts within this time: today, or at any time tomorrow.
 const COMING_WITHIN_MS: u64 = 48 * 3_600_000;
@@ -17,55 +21,107 @@ const COMING_WITHIN_MS: u64 = 48 * 3_600_000;
 /// The most scheduled promotions, and the most stopped ones, that one check reads.
 const READ_MAX: usize = 10_000;
 
+const CORRECT: &str = "Correct it with `qiang promo update`";
+
 pub(super) async fn check(service: &Service) -> CheckView {
-    let list = |state| service.list_promotions(Some(state), None, READ_MAX + 1);
-    let lists = tokio::try_join!(
-        list(PromotionState::Scheduled),
-        list(PromotionState::Stopped)
-    );
     let mut found = Findings::default();
-    let Ok((scheduled, stopped)) = lists else {
-        found.fail(
-            "they cannot be read",
-            "Check again when the cluster has a leader",
-        );
-        return found.into_check("promotions", "");
-    };
-    if scheduled.len().max(stopped.len()) > READ_MAX {
-        let detail = format!("only the first {READ_MAX} were read");
-        found.warn(detail, "Check the others on the console's Calendar page");
-    }
-    let now = service.now();
-    let is_coming = |view: &&PromotionView| {
-        let starts_at = view.promotion.terms.starts_at;
-        starts_at.is_some_and(|at| (now.0..now.0 + COMING_WITHIN_MS).contains(&at.0))
-    };
-    let coming: Vec<_> = scheduled.iter().chain(&stopped).filter(is_coming).collect();
-    for view in &coming {
-        examine(view, now, &mut found);
-        // Other requests share this thread.
-        tokio::task::consume_budget().await;
-    }
-    let detail = format!(
-        "no likely mistake in the {} of the next 48 hours",
-        coming.len()
-    );
+    let count = examine(service, &mut found).await.unwrap_or_else(|_| {
+        let remedy = "Check again when the cluster has a leader";
+        found.fail("they cannot be read", remedy);
+        0
+    });
+    let detail = format!("no likely mistake in the {count} of the next 48 hours");
     found.into_check("promotions", detail)
 }
 
-fn examine(view: &PromotionView, now: UnixMs, found: &mut Findings) {
-    let id = &view.promotion.id;
-    if view.promotion.stopped {
-        let remedy = "Run `qiang promo resume`, or delete the promotion";
-        found.fail(format!("{id} is stopped, so it will not start"), remedy);
-    }
-    let promotion = json!(PromotionJson::new(view, now));
-    for warning in Warning::all_of(&promotion, Time(now).timestamp()) {
-        let detail = format!("{id} {warning}");
-        let remedy = "Correct it with `qiang promo update`";
-        match warning {
-            Warning::PriceAboveOriginal => found.fail(detail, remedy),
-            _ => found.warn(detail, remedy),
+/// Adds the findings about the coming promotions. Returns their number.
+async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
+    let coming = read_coming(service, found).await?;
+    let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
+    let pools: BTreeSet<PromotionId> = pools.cloned().collect();
+    let limiting_pools = with_limit_per_pin(service, &pools).await?;
+    let overlapping = read_overlaps(service, &coming).await?;
+    let now = service.now();
+    for (view, others) in coming.iter().zip(overlapping) {
+        let id = &view.promotion.id;
+        if view.promotion.stopped {
+            let remedy = "Run `qiang promo resume`, or delete the promotion";
+            found.fail(format!("{id} is stopped, so it will not start"), remedy);
         }
+        // A pool only holds the stock of its members.
+        if pools.contains(id) {
+            continue;
+        }
+        let mut own_pools = view.promotion.terms.pools.iter();
+        let is_limited = own_pools.any(|pool| limiting_pools.contains(pool));
+        let promotion = json!(PromotionJson::new(view, now));
+        let mut warnings = Warning::all_of(&promotion, Time(now).timestamp());
+        warnings.extend((!others.is_empty()).then_some(Warning::Overlaps));
+        for warning in warnings {
+            match warning {
+                Warning::NoLimitPerPin if is_limited => {}
+                Warning::PriceAboveOriginal => found.fail(format!("{id} {warning}"), CORRECT),
+                _ => found.warn(format!("{id} {warning}"), CORRECT),
+            }
+        }
+        // Other requests share this thread.
+        tokio::task::consume_budget().await;
     }
+    Ok(coming.len())
+}
+
+async fn read_coming(
+    service: &Service,
+    found: &mut Findings,
+) -> Result<Vec<PromotionView>, Refusal> {
+    let mut views = Vec::new();
+    for state in [PromotionState::Scheduled, PromotionState::Stopped] {
+        let listed = service.list_promotions(Some(state), None, READ_MAX).await?;
+        if listed.len() == READ_MAX {
+            let detail = format!("only {READ_MAX} {} promotions were read", state.as_str());
+            found.warn(detail, "Check the others on the console's Calendar page");
+        }
+        views.extend(listed);
+    }
+    let now = service.now().0;
+    views.retain(|view| {
+        let starts_at = view.promotion.terms.starts_at;
+        starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0))
+    });
+    Ok(views)
+}
+
+/// Those of the promotions `ids` that have a limit per pin.
+async fn with_limit_per_pin(
+    service: &Service,
+    ids: &BTreeSet<PromotionId>,
+) -> Result<BTreeSet<PromotionId>, Refusal> {
+    if ids.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let filter = PromotionFilter {
+        ids: ids.clone(),
+        ..PromotionFilter::default()
+    };
+    let read = service.find_promotions(&filter, None, ids.len()).await?;
+    let promotions = read.views.into_iter().map(|view| view.promotion);
+    let limited = promotions.filter(|it| it.terms.limits.per_pin.is_some());
+    Ok(limited.map(|it| it.id).collect())
+}
+
+/// For each of the `coming` promotions, others that sell one of its SKUs at the same time.
+async fn read_overlaps(
+    service: &Service,
+    coming: &[PromotionView],
+) -> Result<Vec<Vec<String>>, Refusal> {
+    let offer = |view: &PromotionView| Offer {
+        promotion_id: view.promotion.id.clone(),
+        quantity: view.promotion.counters.original,
+        terms: Box::new(Terms::clone(&view.promotion.terms)),
+    };
+    let offers: Vec<Offer> = coming.iter().map(offer).collect();
+    let skus = offers.iter().flat_map(|offer| &offer.terms.sku_ids);
+    let skus: BTreeSet<&str> = skus.map(String::as_str).collect();
+    let known = service.promotions_of_skus(&skus).await?;
+    Ok(overlaps(&offers, &known, service.now()))
 }

@@ -29,6 +29,7 @@ fn healthy() -> Value {
     json!({
         "revision": 1, "preferred_dc": "a", "told_by": 1, "removed": [], "nodes": voters.map(node),
         "shards": [group], "meta": group, "sinks": readers, "archivers": readers,
+        "expiry_hold": null, "other_generations": [],
     })
 }
 
@@ -61,7 +62,14 @@ fn a_cluster_at_every_threshold_passes() {
 #[test]
 fn each_fault_fails_its_own_check() {
     let stalled = json!("2029-12-31T23:55:00Z");
+    let hold = json!({"until": NOW, "reason": "operator"});
+    let winner = json!([{
+        "generation": {"id": "g", "history": "h", "has_changes": true, "orders": 1},
+        "standing": "won", "newer": true, "node_id": 1, "peer_address": "", "http_address": "new:1",
+    }]);
     for (pointer, value, name, detail) in [
+        ("/expiry_hold", hold, "switches", "no unpaid order expires"),
+        ("/other_generations", winner, "nodes", "new:1"),
         ("/nodes/3/state", json!("unreachable"), "nodes", "node 4"),
         ("/shards/0/deciding", json!(false), "nodes", "no leader"),
         ("/nodes/3/voter", json!(false), "redundancy", "centre a"),
