@@ -98,6 +98,8 @@ sink:
   # The volume for the files of --reconcile: the lost orders, and a backup of the tables. It survives
   # `helm uninstall`. Default: the size and className of a node's volume.
   storage: {}
+  # Set it to false if your cluster cannot provision that volume. The files are then lost with the pod.
+  persistent: true
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   nodeSelector: {}

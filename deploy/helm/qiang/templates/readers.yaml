@@ -1,4 +1,5 @@
 {{- $name := include "qiang.name" . }}
+{{- $isSinkPersistent := dig "persistent" true .Values.sink }}
 {{- range $component, $reader := include "qiang.readers" . | fromYaml }}
 ---
 apiVersion: apps/v1
@@ -60,9 +61,13 @@ spec:
             - {name: database-ca, mountPath: /etc/qiang/database-ca, readOnly: true}
             {{- end }}
       volumes:
+        {{- if and (eq $component "sink") (not $isSinkPersistent) }}
+        - {name: data, emptyDir: {}}
+        {{- else }}
         - name: data
           persistentVolumeClaim:
             claimName: {{ ternary (printf "%s-sink" $name) (include "qiang.archiveClaim" $) (eq $component "sink") | quote }}
+        {{- end }}
         {{- with $reader.caSecret }}
         - name: database-ca
           secret:
@@ -107,7 +112,7 @@ metadata:
     helm.sh/resource-policy: keep
 spec: {{- include "qiang.claim" .Values.archive.storage | nindent 2 }}
 {{- end }}
-{{- if .Values.sink.enabled }}
+{{- if and .Values.sink.enabled $isSinkPersistent }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

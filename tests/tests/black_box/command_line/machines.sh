@@ -5,11 +5,16 @@
 # are small stand-ins; the package's scripts, units and binary are the real ones.
 commands=$1 binary=$2 repository=$3 home=$4 addresses=$5
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin home package=$repository/server/package
-hash adduser curl ip nsenter setpriv
 mount -t tmpfs -o mode=755 none "$home"
+mkdir "$home/probe"
+mount -t overlay none -o lowerdir=/etc:/usr/bin "$home/probe"
+ip link add bridge type bridge
+# Not every root may act as another user.
+setpriv --reuid 999 --regid 999 --clear-groups true
+echo "machines can be made"
+
 cp "$binary" "$home/qiang"
 ip link set lo up
-ip link add bridge type bridge
 ip addr add 10.9.9.9/8 dev bridge
 ip link set bridge up
 
@@ -85,10 +90,7 @@ done
 make_empty operator
 cd "$home/operator/root" || exit
 touch qiang_1_all.deb
-# Not every root may act as another user.
-setpriv --reuid 999 --regid 999 --clear-groups true
 umask 022
-echo "the machines are empty"
 
 trap 'tail -n 40 "$home"/*.log >&2' EXIT
 eval "$commands"

@@ -16,6 +16,7 @@ const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 
 /// Runs after the page's commands: a sale, the scrapes, and the page's later changes.
 const AFTERWARDS: &str = r#"
+ssh root@10.0.0.1 "if grep expect /etc/qiang/node.toml; then exit 1; fi"
 qiang promo create tea --quantity 1 --per-pin 1 --yes
 QIANG_TOKEN=@cluster/shop.token qiang grab --order o-1 --pin alice --ip 203.0.113.9 tea:1
 
@@ -43,10 +44,8 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
     }
     let commands: String = examples(PAGE).into_iter().map(|it| it.commands).collect();
     assert!(commands.lines().count() <= 15 && !commands.contains("&&"));
-    let before = commands
-        .strip_suffix("qiang check\n")
-        .expect("the last command");
-    let commands = format!("{before}echo CHECK; eventually qiang check; echo CHECK{AFTERWARDS}");
+    let check = "echo CHECK; eventually qiang check; echo CHECK\n";
+    let commands = commands.replace("qiang check\n", check) + AFTERWARDS;
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut unshare = Command::new("unshare");
     unshare
@@ -63,7 +62,7 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
         .args([&binary(), Path::new(ROOT), home.path()])
         .arg("10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3");
     let set_up = run_within(&mut unshare, Duration::from_mins(5));
-    if !set_up.stdout.contains("the machines are empty") {
+    if !set_up.stdout.contains("machines can be made") {
         let why = &set_up.stderr;
         return skip(&format!(
             "the machines need root, namespaces and overlays: {why}"
@@ -71,7 +70,8 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
     }
     assert_eq!(set_up.code, Some(0), "{}\n{}", set_up.stdout, set_up.stderr);
     let checked = set_up.stdout.split("CHECK\n").nth(1).expect("the check");
-    let printed = PAGE.lines().filter(|line| line.starts_with("ok "));
+    let printed = PAGE.lines().skip_while(|line| *line != "```text").skip(1);
+    let printed = printed.take_while(|line| *line != "```");
     let printed: Vec<String> = printed.map(str::to_owned).collect();
     assert!(matches_printed(&printed, checked), "{checked}");
 }
@@ -148,11 +148,13 @@ fn check_names_each_problem_with_its_remedy() {
     phone("dear").price(100, 900).create();
     phone("twin").create();
     node.cli(&["promo", "stop", "fine"]).ok();
+    node.cli(&["promo", "stop", "pool"]).ok();
     node.cli(&["config", "set", "degraded=true"]).ok();
     let checked = node.cli(&["check", "--dc", "b"]);
     for (name, part) in [
         ("promotions", "dear costs more"),
-        ("promotions", "twin overlaps"),
+        ("promotions", "dear overlaps"),
+        ("promotions", "its pool pool is stopped"),
         ("promotions", "fine is stopped"),
         ("switches", "degraded=false"),
         ("leader", "move-leaders --dc b"),

@@ -1,12 +1,12 @@
 //! The check of the coming promotions. It gives the same hints as the console's calendar.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_api::request::offer::Offer;
-use qiang_engine::promotion::{PromotionState, PromotionView, Terms};
+use qiang_engine::promotion::{Promotion, PromotionState, PromotionView, Terms};
 use qiang_engine::{PromotionId, Refusal};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
@@ -38,8 +38,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
     let coming = read_coming(service, found).await?;
     let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
-    let pools: BTreeSet<PromotionId> = pools.cloned().collect();
-    let limiting_pools = with_limit_per_pin(service, &pools).await?;
+    let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
     let now = service.now();
     for (view, others) in coming.iter().zip(overlapping) {
@@ -49,11 +48,30 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             found.fail(format!("{id} is stopped, so it will not start"), remedy);
         }
         // A pool only holds the stock of its members.
-        if pools.contains(id) {
+        if pools.contains_key(id) {
             continue;
         }
-        let mut own_pools = view.promotion.terms.pools.iter();
-        let is_limited = own_pools.any(|pool| limiting_pools.contains(pool));
+        if view.available() == 0 {
+            let remedy = "Add stock to it or to its pools";
+            found.fail(format!("{id} has no units to sell"), remedy);
+        }
+        let terms = &view.promotion.terms;
+        let mut is_limited = false;
+        for pool in terms.pools.iter().filter_map(|pool| pools.get(pool)) {
+            is_limited |= pool.terms.limits.per_pin.is_some();
+            let state = pool.state(terms.starts_at.unwrap_or(now));
+            if matches!(
+                state,
+                PromotionState::Stopped | PromotionState::Ended | PromotionState::Deleted
+            ) {
+                let detail = format!(
+                    "{id} starts while its pool {} is {}",
+                    pool.id,
+                    state.as_str()
+                );
+                found.fail(detail, "Resume or extend the pool");
+            }
+        }
         let promotion = json!(PromotionJson::new(view, now));
         let mut warnings = Warning::all_of(&promotion, Time(now).timestamp());
         warnings.extend((!others.is_empty()).then_some(Warning::Overlaps));
@@ -91,22 +109,22 @@ async fn read_coming(
     Ok(views)
 }
 
-/// Those of the promotions `ids` that have a limit per pin.
-async fn with_limit_per_pin(
+async fn read_by_ids(
     service: &Service,
-    ids: &BTreeSet<PromotionId>,
-) -> Result<BTreeSet<PromotionId>, Refusal> {
+    ids: BTreeSet<PromotionId>,
+) -> Result<BTreeMap<PromotionId, Promotion>, Refusal> {
+    // An empty filter would match every promotion.
     if ids.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(BTreeMap::new());
     }
+    let count = ids.len();
     let filter = PromotionFilter {
-        ids: ids.clone(),
+        ids,
         ..PromotionFilter::default()
     };
-    let read = service.find_promotions(&filter, None, ids.len()).await?;
+    let read = service.find_promotions(&filter, None, count).await?;
     let promotions = read.views.into_iter().map(|view| view.promotion);
-    let limited = promotions.filter(|it| it.terms.limits.per_pin.is_some());
-    Ok(limited.map(|it| it.id).collect())
+    Ok(promotions.map(|it| (it.id.clone(), it)).collect())
 }
 
 /// For each of the `coming` promotions, others that sell one of its SKUs at the same time.

@@ -42,14 +42,11 @@ pub(super) fn sinks(view: &ClusterView, now: Timestamp) -> CheckView {
         let detail = format!("{} has made no progress for {seconds} s", sink.name);
         found.fail(detail, "Start it, or read its log");
     }
-    let waits = view.sinks.iter().map(|it| seconds_since_progress(it, now));
-    let detail = waits
-        .max()
-        .map_or("none has reported".to_owned(), |seconds| {
-            format!(
-                "all {} have made progress within {seconds} s",
-                view.sinks.len()
-            )
-        });
-    found.into_check("sinks", detail)
+    // The nodes forget a sink that has been silent for a day, so a dead one may be missing here.
+    if view.sinks.is_empty() {
+        let remedy = "If you run one, start it";
+        found.warn("no sink has reported in the last day", remedy);
+    }
+    let names: Vec<&str> = view.sinks.iter().map(|sink| sink.name.as_str()).collect();
+    found.into_check("sinks", format!("making progress: {}", names.join(", ")))
 }

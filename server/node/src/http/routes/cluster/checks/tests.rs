@@ -16,7 +16,7 @@ fn healthy() -> Value {
         json!({
             "id": id, "dc": if id < 3 { "a" } else { "b" }, "state": "ready", "voter": true,
             "version": "1", "clock_offset_ms": -500, "memory_needed_bytes": 75,
-            "memory_budget_bytes": 100,
+            "memory_budget_bytes": 100, "disk_free_bytes": 5_u64 << 30,
             "certificate": {"name": "peer", "expires_at": "2030-01-15T00:00:00Z"},
         })
     };
@@ -44,6 +44,7 @@ fn problems(cluster: Value) -> Vec<CheckView> {
         nodes::leader(&view, "a"),
         nodes::clocks(&view),
         nodes::memory(&view),
+        nodes::disk(&view),
         nodes::certificates(&view, now),
         readers::backup(&view, now),
         readers::sinks(&view, now),
@@ -68,6 +69,7 @@ fn each_fault_fails_its_own_check() {
         "standing": "won", "newer": true, "node_id": 1, "peer_address": "", "http_address": "new:1",
     }]);
     for (pointer, value, name, detail) in [
+        ("/nodes/3/disk_free_bytes", json!(1 << 30), "disk", "1024"),
         ("/expiry_hold", hold, "switches", "no unpaid order expires"),
         ("/other_generations", winner, "nodes", "new:1"),
         ("/nodes/3/state", json!("unreachable"), "nodes", "node 4"),
