@@ -61,6 +61,7 @@ impl Rival {
             generation: &self.side.generation,
             quorum_times: &self.contact.quorum_times,
             has_quorum: is_within(self.contact.quorum_seen_at, PRESENT_FOR),
+            is_restored: false,
         }
     }
 
@@ -210,9 +211,16 @@ impl Knowledge {
         {
             return Standing::Lost;
         }
-        // Two implicit generations have no times that the rule could compare.
-        let has_no_times = other.generation.is_implicit() && own.generation.is_implicit();
-        if has_no_times || own.beats(other) {
+        // Before its upgrade is complete, a cluster has no times that the rule could compare. A
+        // restored one then gives way to any other, and the incarnations settle a recovery.
+        if other.generation.is_implicit() && own.generation.is_implicit() {
+            let is_other_cluster = other.generation.id.cluster_id != own.generation.id.cluster_id;
+            if own.is_restored && is_other_cluster && other.has_quorum {
+                Standing::Contests
+            } else {
+                Standing::Undecided
+            }
+        } else if own.beats(other) {
             Standing::Undecided
         } else if other.generation.is_newer_than(own.generation) {
             Standing::Supersedes

@@ -52,6 +52,7 @@ fn contender(card: &Card) -> Contender<'_> {
         generation: &card.side.generation,
         quorum_times: &card.quorum_times,
         has_quorum: card.has_quorum,
+        is_restored: card.side.id().cluster_id != "first",
     }
 }
 
@@ -113,6 +114,18 @@ async fn a_superseding_generation_is_remembered_after_a_restart_and_without_cont
     older.knowledge.forget_departed(contender(&older.own));
     older.knowledge = codec::decode(&codec::encode(&older.knowledge)).unwrap();
     assert_eq!(older.standings(), [Standing::Supersedes]);
+}
+
+#[test]
+fn a_cluster_that_an_older_protocol_has_restored_gives_way_without_a_verdict() {
+    let earlier = card(&Generation::implicit("earlier", 1), &[(0, 400)]);
+    let mut restored = Observer::of(earlier.clone());
+    restored.knowledge.meet(&old());
+    assert_eq!(restored.standings(), [Standing::Contests]);
+    assert_eq!(restored.due_winner(), None);
+    let mut source = Observer::of(old());
+    source.knowledge.meet(&earlier);
+    assert_eq!(source.standings(), [Standing::Undecided]);
 }
 
 #[test]

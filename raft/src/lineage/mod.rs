@@ -11,6 +11,7 @@
 //! | `quorum_times` | when a cluster had a quorum |
 //! | `card` | what two nodes exchange |
 //! | `knowledge` | the other generations and the verdicts |
+//! | `observation` | what a node sees of its own cluster |
 //! | `state` | whether this node may sell, and what its leader must commit |
 //! | `status`, `files` | messages for operators; the files in the data directory |
 //!
@@ -21,7 +22,8 @@
 pub(crate) mod card;
 mod files;
 pub(crate) mod knowledge;
-pub(crate) mod quorum_times;
+mod observation;
+mod quorum_times;
 mod rule;
 mod state;
 mod status;
@@ -42,7 +44,8 @@ use crate::group::shard_group::ShardGroup;
 use crate::options::NodeOptions;
 
 pub use self::knowledge::{OtherGeneration, Standing};
-pub use self::state::{LineageState, Observation};
+pub use self::observation::Observation;
+pub use self::state::LineageState;
 pub use self::status::LineageStatus;
 
 /// The minimum time between two writes of the quorum times. With the pause between surveys, it

@@ -14,6 +14,8 @@ pub struct Contender<'a> {
     pub generation: &'a Generation,
     pub quorum_times: &'a QuorumTimes,
     pub has_quorum: bool,
+    /// Whether it is known to come from a restore or a rebuild.
+    pub is_restored: bool,
 }
 
 impl Contender<'_> {
@@ -54,6 +56,7 @@ mod tests {
             generation,
             quorum_times: &all_times[at],
             has_quorum: true,
+            is_restored: false,
         });
         assert_ne!(one.beats(other), other.beats(one), "exactly one wins");
         one.beats(other)

@@ -6,21 +6,18 @@
 use std::time::Duration;
 
 use qiang_engine::{UnixMs, protocol};
-use qiang_storage::{FIRST_INCARNATION, Identity, Store, node_number};
+use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::Instant;
 
 use super::card::Card;
 use super::knowledge::{Knowledge, OtherGeneration, Standing};
+use super::observation::Observation;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
-use crate::cluster::generation::{
-    Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
-};
+use crate::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
 use crate::cluster::member::NodeInfo;
-use crate::cluster::state::MetaState;
 use crate::group::sales_permit::Permission;
 use crate::options::Timing;
-use crate::peer::protocol_of;
 use crate::runtime::random_u64;
 
 /// A shorter time without a quorum is an election or a stall, and not an outage.
@@ -29,67 +26,6 @@ const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// How long a restored node that no client has used waits for calls before it sells. It may have a
 /// member's address without knowing the other members. They call it about once a second.
 const LISTENS_FOR: Duration = Duration::from_secs(2);
-
-/// What the node sees of its own cluster.
-pub struct Observation {
-    pub identity: Identity,
-    pub meta: MetaState,
-    pub protocol: u16,
-    /// The agreed time.
-    pub now: UnixMs,
-    /// The latest instant at which the sales group is known to have had a quorum.
-    pub quorum_at: Option<Instant>,
-    /// Whether this node leads the meta group, and has applied its log.
-    pub leads: bool,
-    pub leader_address: Option<String>,
-    pub orders: u64,
-    /// Whether the handshake of a peer has excluded this node.
-    pub is_excluded: bool,
-}
-
-impl Observation {
-    /// What a node knows before its groups start.
-    pub fn on_disk(store: &Store, meta: MetaState, now: UnixMs) -> Self {
-        Observation {
-            identity: store.identity(),
-            protocol: meta.protocol.max(protocol_of(store)),
-            meta,
-            now,
-            quorum_at: None,
-            leads: false,
-            leader_address: None,
-            orders: 0,
-            is_excluded: false,
-        }
-    }
-
-    fn is_current(&self, generation: &Generation) -> bool {
-        generation.id.cluster_id == self.identity.cluster_id
-            && generation.id.incarnation == self.identity.incarnation
-    }
-
-    /// The generation that the meta state shows. `None` until the meta leader has created it.
-    fn generation(&self, is_founder: bool) -> Option<Generation> {
-        if let Some(recorded) = &self.meta.lineage.generation {
-            return self.is_current(recorded).then(|| recorded.clone());
-        }
-        let incarnation = self.identity.incarnation;
-        let knows_cluster = is_founder || self.meta.cluster.revision > 0;
-        let needs_no_record =
-            incarnation == FIRST_INCARNATION || self.protocol < protocol::GENERATIONS;
-        (knows_cluster && needs_no_record)
-            .then(|| Generation::implicit(&self.identity.cluster_id, incarnation))
-    }
-
-    fn lineages(&self) -> Vec<String> {
-        let source = self.meta.cluster.restored_from.0.as_deref();
-        let ids = [self.identity.cluster_id.as_str(), self.identity.history()];
-        let ids = ids.into_iter().chain(source).filter(|id| !id.is_empty());
-        let mut lineages: Vec<String> = ids.map(|id| lineage_of(id).to_owned()).collect();
-        lineages.dedup();
-        lineages
-    }
-}
 
 pub struct LineageState {
     pub knowledge: Knowledge,
@@ -160,6 +96,7 @@ impl LineageState {
                 generation: &generation,
                 quorum_times: &self.quorum_times,
                 has_quorum,
+                is_restored: self.seen.is_restored(),
             });
         }
     }
@@ -225,6 +162,7 @@ impl LineageState {
             generation: self.generation()?,
             quorum_times: &self.quorum_times,
             has_quorum: self.has_quorum(),
+            is_restored: self.seen.is_restored(),
         })
     }
 
@@ -338,8 +276,7 @@ impl LineageState {
         let Some(own) = self.contender() else {
             return (seen.meta.cluster.revision > 0).then(|| self.next_generation().into());
         };
-        let is_first = own.generation.id.incarnation == FIRST_INCARNATION
-            && seen.meta.cluster.restored_from.0.is_none();
+        let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
         if own.generation.is_implicit() && !is_first {
             // An older protocol has restored or recovered this cluster. It has been in use since an
             // unknown time.

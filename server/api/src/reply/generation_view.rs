@@ -43,10 +43,3 @@ pub enum StandingView {
     #[serde(other)]
     Undecided,
 }
-
-impl OtherGenerationView {
-    /// Whether it keeps the responding node from selling.
-    pub fn stops_sales(&self) -> bool {
-        matches!(self.standing, StandingView::Won | StandingView::Winning)
-    }
-}

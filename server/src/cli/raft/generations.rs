@@ -16,10 +16,13 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     } = session;
     client.require_one_node("qiang raft take-over")?;
     let view = client.cluster(true).await?;
-    // If there is nothing to reverse, the node refuses the request.
-    if let Some(question) = confirmation_text(&view) {
-        prompt.confirm(&question)?;
-    }
+    let Some(question) = confirmation_text(&view) else {
+        return Err(Failure::Refused(format!(
+            "no other generation keeps node {} from selling, so nothing is reversed",
+            view.told_by
+        )));
+    };
+    prompt.confirm(&question)?;
     let response = client.post("/v1/cluster/take-over", None).await?;
     if out.is_json() {
         return out.json(response.text()?);
@@ -35,7 +38,10 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
 fn confirmation_text(view: &ClusterView) -> Option<String> {
     let own = view.generation.as_ref()?;
     let others = &view.other_generations;
-    others.iter().find(|other| other.stops_sales())?;
+    let is_fenced = view.node(view.told_by)?.fenced.is_some();
+    if !is_fenced || others.is_empty() {
+        return None;
+    }
     let stopped = others.iter().filter(|it| it.standing != StandingView::Lost);
     let stopped: Vec<String> = stopped.map(loss_of).collect();
     Some(format!(

@@ -1,9 +1,10 @@
 //! One random run in which a cluster gets further generations: by a restore, a rebuild or a
 //! recovery. Meanwhile the old nodes are down, or run on without contact. They return at random
-//! times, among crashes and partitions. Then the winner is lost, or an operator reverses the verdict.
+//! times, among crashes and partitions. Then the winner is lost, or an operator reverses the
+//! verdict.
 //!
-//! Invariant: once the leaders of the generations have been in contact for five seconds, exactly one
-//! generation grants. If the clocks are right, it is the one that the manual names. Three
+//! Invariant: once the leaders of the generations have been in contact for five seconds, exactly
+//! one generation grants. If the clocks are right, it is the one that the manual names. Three
 //! generations may all stop, and then name the command that resumes one.
 
 use std::fs::File;
@@ -383,7 +384,9 @@ impl Run {
         let place = Random.random_range(0..self.deployment.hosts.len());
         match Random.random_range(0..8) {
             0 => self.deployment.hosts[place].crash(),
-            1 => drop(self.deployment.site.net.heal()),
+            1 => {
+                self.deployment.site.net.heal();
+            }
             _ => self.deployment.random_event(),
         }
     }

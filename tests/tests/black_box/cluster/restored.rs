@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// How far the times in the file `quorum-times` may be behind the time of writing, on a busy machine.
+/// How far the times in the file `quorum-times` may be behind the time of writing.
 const QUORUM_TIMES_LAG: Duration = Duration::from_secs(1);
 
 /// Creates a promotion, and saves a backup.
