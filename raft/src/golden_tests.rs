@@ -11,7 +11,9 @@ use std::path::Path;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::type_config::alias::VoteOf;
 use openraft::{EntryPayload, Membership};
-use qiang_engine::{UnixMs, codec};
+use qiang_engine::replica::Head;
+use qiang_engine::sites::{LoneSite, SiteMode, SiteSwitch};
+use qiang_engine::{Replica, UnixMs, codec};
 use qiang_storage::new_node_id;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,6 +95,7 @@ fn document() -> Cluster {
         },
         history: codec::Since(None),
         restored_from: codec::Since(None),
+        primary: codec::Since(None),
     }
 }
 
@@ -188,6 +191,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         archivers: codec::Since(None),
         memory: codec::Since(None),
         disk: codec::Since(None),
+        sites: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -373,4 +377,42 @@ fn sku_lookups_keep_their_encoding() {
         ShardRequest::SkuLookup(SkuLookup { sku_ids, selection })
     });
     golden_value("sku_lookups", &requests);
+}
+
+#[test]
+fn a_primary_and_its_switches_keep_their_encoding() {
+    let mut next = document();
+    next.primary.0 = Some(crate::Primary {
+        dc: "a".to_owned(),
+        timeout_ms: 5_000,
+    });
+    golden_value(
+        "put_cluster_with_primary",
+        &MetaCommand::PutCluster { next },
+    );
+    let at = UnixMs(1_781_740_800_000);
+    let switch = SiteSwitch {
+        mode: SiteMode::Alone(LoneSite {
+            dc: "a".to_owned(),
+            since: at,
+        }),
+        at,
+        by: Some("ops".to_owned()),
+    };
+    golden("site_switch", &switch.encode());
+    let decoded = SiteSwitch::decode(&switch.encode()).unwrap();
+    assert_eq!(decoded.as_ref(), Some(&switch));
+    let status = crate::SiteStatus {
+        mode: switch.mode.clone(),
+        needs_confirmation: false,
+        other_dc_seen_at: Some(at),
+    };
+    golden_value("site_status", &status);
+
+    let mut replica = Replica::new(1, 0);
+    replica.apply_switch(switch);
+    let mut head = Vec::new();
+    replica.head(1).write(&mut head).unwrap();
+    golden("head_with_sites", &head);
+    assert_eq!(Head::read(&mut head.as_slice()).unwrap(), replica.head(1));
 }

@@ -50,6 +50,7 @@ pub use cluster::generation::{Generation, GenerationId, Side};
 pub use cluster::history::HistoryChange;
 pub use cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 pub use cluster::placement::{Move, Placement};
+pub use cluster::primary::{PRIMARY_TIMEOUT_MS, Primary};
 pub use cluster::state::{ConfigRefusal, ConfigVersion, MetaState};
 pub use commands::forwarding::CONTIGUOUS_COMMANDS_MAX;
 pub use commands::read_view::ReadView;
@@ -72,6 +73,7 @@ pub use node::Node;
 pub use node::messages::{MetaResponse, NodeReport};
 pub use node::readers::KnownReaders;
 pub use node::redundancy::{CertificateExpiry, Redundancy};
+pub use node::sites::SiteStatus;
 pub use options::{
     DiscoveryOptions, Environment, ExpiryPolicy, NodeOptions, Policy, StartError, StartMode, Timing,
 };

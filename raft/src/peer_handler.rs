@@ -422,6 +422,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         ShardRequest::SkuLookup(lookup) => {
             reply(&Ok(node.leader_reads().find_as_leader(&lookup).await))
         }
+        ShardRequest::ContinueAlone(by) => reply(&Ok(node.inner.confirmation.give(by))),
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
 }

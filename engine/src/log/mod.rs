@@ -8,3 +8,4 @@ pub(crate) mod details;
 pub mod erasure;
 pub mod flow;
 pub mod record;
+pub mod sites;

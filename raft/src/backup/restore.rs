@@ -325,12 +325,18 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
         revision: before.revision + 1,
         history: codec::Since(None),
         restored_from: codec::Since((!options.is_copy).then(|| source_id.to_owned())),
+        primary: codec::Since(None),
         nodes: BTreeMap::from([(node_id, member)]),
         removed,
         preferred_dc: info.dc.clone(),
         placement: Placement::default(),
     };
-    cluster.placement = plan(&cluster.nodes, &cluster.placement, &cluster.preferred_dc);
+    cluster.placement = plan(
+        &cluster.nodes,
+        &cluster.placement,
+        &cluster.preferred_dc,
+        None,
+    );
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),

@@ -70,9 +70,10 @@ impl Cluster {
                 );
                 next.replan();
                 // Reject a replacement from another data centre if one data centre could then
-                // commit alone. For such a change, an operator must first remove the old node
-                // explicitly.
-                if let Some(former) = former.filter(|_| next.is_less_spread_than(self)) {
+                // commit alone, or if there is a primary. For such a change, an operator must first
+                // remove the old node explicitly.
+                let must_keep_dc = self.primary.0.is_some() || next.is_less_spread_than(self);
+                if let Some(former) = former.filter(|_| must_keep_dc) {
                     self.check_same_dc(former, info)?;
                 }
             }
@@ -97,6 +98,7 @@ impl Cluster {
             }
             ClusterChange::Drain { node_id, drain } => next.drain(self.find(*node_id)?, *drain)?,
             ClusterChange::Remove { node_id, force } => {
+                self.check_primary_spares(self.find(*node_id)?, *force)?;
                 next.member(self.find(*node_id)?)?.duty = Duty::Leaving;
                 let may_stay = |member: &Member| member.may_vote() && !member.is_witness();
                 if !next.nodes.values().any(may_stay) {
@@ -145,12 +147,22 @@ impl Cluster {
                 return Ok(next);
             }
             ClusterChange::Rebalance => {}
+            ClusterChange::SetPrimary { dc, timeout_ms } => {
+                next.set_primary(dc, *timeout_ms, alive)?;
+                next.replan();
+                // The other data centre has only one voter, so prefer a reachable node for it.
+                for voter in next.voters().to_vec() {
+                    let _ = next.replace(voter, alive);
+                }
+            }
+            ClusterChange::ClearPrimary => next.primary = Since(None),
             ClusterChange::Recovered { dc } => {
                 let nodes = self.nodes.clone().into_iter();
                 let (kept, lost): (BTreeMap<_, _>, BTreeMap<_, _>) =
                     nodes.partition(|(_, member)| member.info.dc == *dc);
                 next.nodes = kept;
                 next.removed.extend(lost.keys());
+                next.primary = Since(None);
                 next.preferred_dc.clone_from(dc);
             }
         }
@@ -179,7 +191,12 @@ impl Cluster {
     }
 
     fn replan(&mut self) {
-        self.placement = plan(&self.nodes, &self.placement, &self.preferred_dc);
+        self.placement = plan(
+            &self.nodes,
+            &self.placement,
+            &self.preferred_dc,
+            self.primary_dc(),
+        );
     }
 
     /// If the plan moves the leadership from `before` to an unreachable node, chooses the best
@@ -253,6 +270,7 @@ impl Cluster {
         if others().count() >= NODES_MAX {
             return Err(ClusterRefusal::TooManyNodes);
         }
+        self.check_primary_admits(&info.dc)?;
         check_dc(others().map(|(_, member)| member), &info.dc)?;
         Ok(former)
     }

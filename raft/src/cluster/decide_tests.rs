@@ -324,3 +324,61 @@ fn the_leadership_is_not_planned_for_an_unreachable_node_if_another_can_take_it(
     };
     assert_eq!(leader_after(1, drain, &[1, 3, 4]), 3);
 }
+
+fn set_primary(dc: &str, timeout_ms: Option<u64>) -> ClusterChange {
+    let dc = dc.to_owned();
+    ClusterChange::SetPrimary { dc, timeout_ms }
+}
+
+/// Like [`four`], with the primary a and a timeout of 2 s.
+fn with_primary() -> Cluster {
+    let change = set_primary("a", Some(2_000));
+    four().decide(&change, &all(&four())).expect("a primary")
+}
+
+#[test]
+fn a_primary_is_set_moved_and_cleared() {
+    let cluster = with_primary();
+    let after = |change| cluster.decide(&change, &all(&cluster)).expect("a change");
+    assert_eq!(cluster.voters(), [1, 2, 3]);
+    let moved = after(set_primary("b", None));
+    assert_eq!(moved.voters(), [1, 3, 4]);
+    assert_eq!(moved.placement.leader, Some(3));
+    assert_eq!(moved.primary_timeout_ms(), 2_000);
+    assert_eq!(after(ClusterChange::ClearPrimary).voters(), [1, 2, 3, 4]);
+    let recovered = after(ClusterChange::Recovered { dc: "b".to_owned() });
+    assert_eq!(recovered.primary_dc(), None);
+    assert_eq!(recovered.voters(), [3, 4]);
+}
+
+#[test]
+fn the_voter_beside_a_primary_is_a_reachable_node() {
+    let cluster = four().decide(&set_primary("a", None), &[1, 2, 4].into());
+    assert_eq!(cluster.expect("a primary").voters(), [1, 2, 4]);
+}
+
+#[test]
+fn changes_that_would_defeat_a_primary_are_refused() {
+    let refusal = |cluster: &Cluster, change, alive: &[u64]| {
+        let decided = cluster.decide(&change, &alive.iter().copied().collect());
+        decided.expect_err("a refusal").to_string()
+    };
+    let remove = |node_id, force| ClusterChange::Remove { node_id, force };
+    let alive = all(&four());
+    let witnessed = four().decide(&add(5, WITNESS_DC), &alive).unwrap();
+    let shrunk = with_primary().decide(&remove(2, true), &alive).unwrap();
+    let recovered = ClusterChange::Recovered { dc: "a".to_owned() };
+    let one_dc = four().decide(&recovered, &alive).unwrap();
+    for (cluster, change, why) in [
+        (witnessed, set_primary("a", None), "remove-node 5"),
+        (with_primary(), add(5, WITNESS_DC), "primary --none"),
+        (four(), set_primary("b", None), "\"b\" has 1"),
+        (four(), set_primary("c", None), "\"c\" has 0"),
+        (one_dc, set_primary("a", None), "a second data centre"),
+        (with_primary(), remove(2, false), "would have one node"),
+        (shrunk, remove(1, true), "the last node of the primary"),
+    ] {
+        let refusal = refusal(&cluster, change, &[1, 2, 3]);
+        assert!(refusal.contains(why), "{refusal}");
+    }
+}

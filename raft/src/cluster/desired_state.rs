@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::history::HistoryChange;
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
 use crate::cluster::placement::Placement;
+use crate::cluster::primary::{Primary, PrimaryRefusal};
 
 /// Maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;
@@ -36,6 +37,8 @@ pub struct Cluster {
     /// If this cluster was restored: the id of the source cluster. The id is empty after a rebuild
     /// from SQL tables. A copy with its own lineage has none.
     pub restored_from: Since<15, String>,
+    /// The primary data centre, if the cluster has one.
+    pub primary: Since<16, Primary>,
 }
 
 /// A change requested by an operator or by a node. Operators identify nodes by number.
@@ -85,6 +88,14 @@ pub enum ClusterChange {
     Recovered { dc: String },
     /// Starts a new history. Since protocol 14.
     NewHistory(HistoryChange),
+    /// Makes a data centre the primary. Since protocol 16.
+    SetPrimary {
+        dc: String,
+        /// `None` keeps the current timeout.
+        timeout_ms: Option<u64>,
+    },
+    /// Returns to the layout without a primary. Since protocol 16.
+    ClearPrimary,
 }
 
 /// Why a change was rejected. Nothing was changed.
@@ -103,6 +114,8 @@ pub enum ClusterRefusal {
     /// The data centre's name is invalid, or it would be one too many.
     #[error(transparent)]
     Dc(#[from] DcError),
+    #[error(transparent)]
+    Primary(#[from] PrimaryRefusal),
     #[error("no node of data centre {0:?} can lead")]
     NoLeaders(String),
     #[error(

@@ -9,4 +9,5 @@ pub mod history;
 pub mod member;
 pub mod number_reservations;
 pub mod placement;
+pub mod primary;
 pub mod state;

@@ -3,6 +3,7 @@
 //!
 //! Invariants of a plan:
 //! - With two data centres, each has two voters, so every majority spans both.
+//! - The exception is a primary data centre, which has a majority of the voters.
 //! - A voter keeps its vote unless its duty or the number of voters requires a change.
 //! - Planning is idempotent.
 
@@ -14,7 +15,7 @@ use crate::cluster::member::{Duty, Member};
 
 /// Voters in each of two data centres. A majority is three of the four voters, so it always
 /// includes both data centres.
-const VOTERS_PER_DC: usize = 2;
+pub(super) const VOTERS_PER_DC: usize = 2;
 
 /// Voters in a cluster with a single data centre. One node may fail.
 const VOTERS_ALONE: usize = 3;
@@ -96,8 +97,15 @@ impl Placement {
 /// there are not enough nodes. Every witness also votes. The leader is in `preferred_dc` if a voter
 /// there may lead.
 ///
+/// Beside a `primary`, the other data centre has one voter less than the primary.
+///
 /// If no node may vote, the placement stays unchanged: a group never loses its last voters.
-pub fn plan(nodes: &BTreeMap<u64, Member>, present: &Placement, preferred_dc: &str) -> Placement {
+pub fn plan(
+    nodes: &BTreeMap<u64, Member>,
+    present: &Placement,
+    preferred_dc: &str,
+    primary: Option<&str>,
+) -> Placement {
     let (witnesses, others): (Vec<_>, Vec<_>) = nodes
         .iter()
         .filter(|(_, member)| member.may_vote())
@@ -113,9 +121,12 @@ pub fn plan(nodes: &BTreeMap<u64, Member>, present: &Placement, preferred_dc: &s
     };
     let drains = |id: &u64| nodes[id].duty == Duty::NoLeading;
     let mut voters = Vec::new();
-    for mut centre in centres.into_values() {
+    let in_primary = primary.and_then(|dc| centres.get(dc));
+    let beside_primary = in_primary.map(|centre| centre.len().min(copies) - 1);
+    for (dc, mut centre) in centres {
+        let seats = beside_primary.filter(|_| Some(dc) != primary);
         centre.sort_by_key(|id| (!present.voters.contains(id), drains(id), *id));
-        voters.extend(centre.into_iter().take(copies));
+        voters.extend(centre.into_iter().take(seats.unwrap_or(copies)));
     }
     let leader = voters.iter().copied().min_by_key(|id| {
         let is_away = nodes[id].info.dc != preferred_dc;

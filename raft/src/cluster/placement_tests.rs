@@ -28,7 +28,7 @@ fn place(voters: &[u64], leader: Option<u64>) -> Placement {
 }
 
 fn fresh(nodes: &BTreeMap<u64, Member>) -> Placement {
-    plan(nodes, &Placement::default(), "a")
+    plan(nodes, &Placement::default(), "a", None)
 }
 
 #[test]
@@ -42,15 +42,24 @@ fn one_data_centre_has_three_voters_and_two_have_two_each_plus_witnesses() {
 }
 
 #[test]
+fn a_primary_has_a_majority_of_the_voters() {
+    let voters = |dcs: &[&str]| plan(&serving(dcs), &Placement::default(), "b", Some("b")).voters;
+    assert_eq!(voters(&["a", "a", "b", "b"]), [1, 3, 4]);
+    assert_eq!(voters(&["a", "a", "a", "b", "b", "b"]), [1, 4, 5]);
+    assert_eq!(voters(&["a", "a", "b"]), [3]);
+    assert_eq!(voters(&["b", "b", "b"]), [1, 2, 3]);
+}
+
+#[test]
 fn voters_keep_their_votes_when_nodes_are_added() {
     let alone = fresh(&serving(&["a", "a", "a"]));
-    let both = plan(&serving(&["a", "a", "a", "b", "b", "b"]), &alone, "a");
+    let both = plan(&serving(&["a", "a", "a", "b", "b", "b"]), &alone, "a", None);
     assert_eq!(both, place(&[1, 2, 4, 5], Some(1)));
     let present = place(&[2, 3, 5, 6], Some(3));
     let nodes = serving(&["a", "a", "a", "b", "b", "b"]);
-    assert_eq!(plan(&nodes, &present, "a"), present);
+    assert_eq!(plan(&nodes, &present, "a", None), present);
     assert_eq!(
-        plan(&nodes, &present, "b"),
+        plan(&nodes, &present, "b", None),
         place(&[2, 3, 5, 6], Some(5)),
         "the other data centre is to lead"
     );
@@ -64,12 +73,22 @@ fn a_draining_node_keeps_its_vote_and_leads_only_if_all_are_draining() {
         nodes.get_mut(&id).expect("a node").duty = Duty::NoLeading;
     };
     drain(&mut nodes, 1);
-    assert_eq!(plan(&nodes, &before, "a"), place(&[1, 2, 4, 5], Some(2)));
+    assert_eq!(
+        plan(&nodes, &before, "a", None),
+        place(&[1, 2, 4, 5], Some(2))
+    );
     drain(&mut nodes, 2);
-    assert_eq!(plan(&nodes, &before, "a"), place(&[1, 2, 4, 5], Some(4)));
+    assert_eq!(
+        plan(&nodes, &before, "a", None),
+        place(&[1, 2, 4, 5], Some(4))
+    );
     drain(&mut nodes, 4);
     drain(&mut nodes, 5);
-    assert_eq!(plan(&nodes, &before, "a"), before, "one node must lead");
+    assert_eq!(
+        plan(&nodes, &before, "a", None),
+        before,
+        "one node must lead"
+    );
 }
 
 #[test]
@@ -77,7 +96,7 @@ fn a_node_of_the_same_data_centre_takes_the_vote_of_one_that_leaves() {
     let mut nodes = serving(&["a", "a", "a", "b", "b", "b"]);
     let before = fresh(&nodes);
     nodes.get_mut(&1).expect("a node").duty = Duty::Leaving;
-    let after = plan(&nodes, &before, "a");
+    let after = plan(&nodes, &before, "a", None);
     assert_eq!(after, place(&[2, 3, 4, 5], Some(2)));
     let moved = Move {
         add: vec![3],
@@ -96,7 +115,10 @@ fn the_last_node_keeps_its_vote_though_it_is_told_to_leave() {
         member("a", Duty::Spare),
         member(WITNESS_DC, Duty::Serves),
     ];
-    assert_eq!(plan(&(1..).zip(nodes).collect(), &before, "a"), before);
+    assert_eq!(
+        plan(&(1..).zip(nodes).collect(), &before, "a", None),
+        before
+    );
 }
 
 #[test]
@@ -156,8 +178,8 @@ proptest! {
     #[test]
     fn every_plan_is_valid_and_planning_is_idempotent(before in nodes(), nodes in nodes()) {
         let present = fresh(&before);
-        let planned = plan(&nodes, &present, "b");
-        prop_assert_eq!(&plan(&nodes, &planned, "b"), &planned);
+        let planned = plan(&nodes, &present, "b", None);
+        prop_assert_eq!(&plan(&nodes, &planned, "b", None), &planned);
         let may_vote = |dc: &str| {
             let there = nodes.values().filter(|member| member.info.dc == dc && member.may_vote());
             there.count()

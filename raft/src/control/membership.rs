@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{ChangeMembers, RaftMetrics};
+use qiang_engine::sites::SiteMode;
 use qiang_storage::GroupId;
 
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::group::raft::GroupRaft;
+use crate::lease::leadership::Leadership;
 use crate::log::group_id::{META_GROUP, name};
 use crate::log::types::TypeConfig;
 use crate::node::Node;
@@ -42,6 +44,7 @@ impl Node {
                 let free = self.removable_nodes(cluster, group, leaving).await;
                 (!free.is_empty()).then_some(MembershipStep::RemoveLearners(free))
             }
+            MembershipStep::SetVoters(_) if !self.may_change_voters(cluster, group, raft) => None,
             // Without a healthy majority of the new voters, the change would never complete.
             MembershipStep::SetVoters(wanted) => {
                 let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(group, **id);
@@ -56,6 +59,16 @@ impl Node {
             }
             step => Some(step),
         }
+    }
+
+    /// A primary gets its majority in the sales group only after responses have begun to wait for
+    /// both data centres. The leader must have applied all earlier switches to know that.
+    fn may_change_voters(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> bool {
+        let waits_for_sites = || {
+            raft.with_metrics(|metrics| Leadership(metrics).is_caught_up())
+                && self.groups().shards.sites.mode() != SiteMode::Quorum
+        };
+        group == META_GROUP || cluster.primary.0.is_none() || waits_for_sites()
     }
 
     /// On the leader of `group`: whether a node is alive and has caught up.

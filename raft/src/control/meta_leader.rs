@@ -138,7 +138,12 @@ impl Node {
             }
             MetaRequest::PutConfig { expected, next } => {
                 let put = MetaCommand::PutConfig { expected, next };
-                self.propose_meta(&self.audited(put, requester, None)).await
+                match self.propose_meta(&self.audited(put, requester, None)).await {
+                    MetaResponse::Done(_) if !self.wait_for_both_sites(META_TIMEOUT).await => {
+                        MetaResponse::Unknown
+                    }
+                    response => response,
+                }
             }
             MetaRequest::FinalizeUpgrade => self.handle_finalize_upgrade().await,
             MetaRequest::Lineage(change) => self.propose_meta(&MetaCommand::Lineage(change)).await,
@@ -153,6 +158,8 @@ impl Node {
                     | ClusterChange::Replace { .. }
                     | ClusterChange::Drain { .. }
                     | ClusterChange::PreferDc { .. }
+                    | ClusterChange::SetPrimary { .. }
+                    | ClusterChange::ClearPrimary
                     | ClusterChange::Rebalance => self.alive().await,
                     _ => BTreeSet::new(),
                 };

@@ -17,6 +17,7 @@ mod meta_leader;
 mod new_history;
 mod node_numbers;
 mod node_replacement;
+pub mod primary;
 #[cfg(test)]
 mod protocol_gate_tests;
 mod quorum_loss;

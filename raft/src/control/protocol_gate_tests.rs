@@ -131,3 +131,17 @@ async fn logs_are_compared_only_after_the_switch() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_a_primary_are_refused_before_protocol_16() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(&dir, 15).await;
+    let refusals = [
+        node.set_primary(None, None).await.err(),
+        node.continue_alone().await.err(),
+    ];
+    node.stop().await;
+    for refusal in refusals.map(|refusal| format!("{refusal:?}")) {
+        assert!(refusal.contains("needs protocol 16"), "{refusal}");
+    }
+}

@@ -29,7 +29,6 @@ use crate::lease::liveness::{Lease, Liveness};
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, StoredMembership};
-use crate::mailbox::LogEvent;
 use crate::options::{StartError, Timing};
 use crate::peer::Peers;
 use crate::runtime::{NodeRuntime, blocking, watch};
@@ -358,11 +357,10 @@ impl Groups {
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
-        // Only the sales group responds to clients under a lease. So the meta group gets
-        // placeholders for `follower_acks` and `revealed_index`, which nothing reads.
+        // Only the sales group responds to clients under a lease. So the meta group gets a
+        // placeholder for `follower_acks`, which nothing reads.
         let shards = self.shard_group(group);
         let follower_acks = shards.map_or_else(Arc::default, |own| own.follower_acks.clone());
-        let revealed_index = shards.map_or_else(Arc::default, |own| own.revealed_index.clone());
         let state = if let Some(shards) = shards {
             let committed = log.committed().map(|(index, _)| index);
             let replay_end = committed.min(log.last_index()).unwrap_or_default();
@@ -373,7 +371,7 @@ impl Groups {
                 mailbox: shards.mailbox.clone(),
                 inherited_term: vote.map_or(0, |vote| vote.leader_id.term),
                 log_bytes: shards.log_bytes.clone(),
-                revealed_index: revealed_index.clone(),
+                sites: shards.sites.clone(),
                 memory: shards.memory.clone(),
             };
             Machine::Sales(to_sequencer)
@@ -393,7 +391,7 @@ impl Groups {
             group,
             peers: self.peers.clone(),
             follower_acks,
-            revealed_index,
+            sites: shards.map(|own| own.sites.clone()),
         };
         let config = self.config.clone();
         #[cfg(test)]
@@ -439,7 +437,7 @@ impl Groups {
             let _ = end.await;
         }
         if let Some(shards) = self.shard_group(group) {
-            shards.mailbox.push_log(LogEvent::Reset);
+            shards.sites.reset();
         }
     }
 

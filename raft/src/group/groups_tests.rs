@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::*;
 use crate::log::log_store::encode_log_id;
 use crate::log::types::Payload;
+use crate::mailbox::LogEvent;
 use crate::testing::{groups, log_id};
 
 const GROUP: GroupId = SALES_GROUP;

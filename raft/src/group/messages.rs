@@ -12,7 +12,7 @@ use crate::log::types::{LogId, TypeConfig, decode_entry, encode_entry};
 pub struct Append {
     vote: VoteOf<TypeConfig>,
     prev_log_id: Option<LogId>,
-    leader_commit: Option<LogId>,
+    pub leader_commit: Option<LogId>,
     first_index: u64,
     entries: Vec<Bytes>,
 }

@@ -14,6 +14,7 @@ pub mod raft;
 mod replication_lag;
 pub mod sales_permit;
 pub mod shard_group;
+pub mod site_gate;
 pub mod state_machine;
 pub mod status;
 #[cfg(test)]

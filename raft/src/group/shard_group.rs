@@ -20,6 +20,7 @@ use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
 use crate::group::raft::GroupRaft;
 use crate::group::sales_permit::SalesPermit;
+use crate::group::site_gate::SiteGate;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::follower_acks::FollowerAcks;
 use crate::lease::leadership::Leadership;
@@ -39,6 +40,8 @@ pub struct ShardGroup {
     /// uses them.
     pub known_keys: KnownKeys,
     pub mailbox: Mailbox,
+    /// Committed entries reach the mailbox through this gate.
+    pub sites: Arc<SiteGate>,
     /// The threads that run the shard actors.
     pub threads: ShardThreads,
     pub follower_acks: Arc<FollowerAcks>,
@@ -119,9 +122,11 @@ pub struct ShardLoad {
 
 impl ShardGroup {
     pub fn new(mailbox: Mailbox, threads: ShardThreads) -> Self {
+        let revealed_index = Arc::<AtomicU64>::default();
         ShardGroup {
             shards: (0..SHARDS).map(|_| ShardStats::default()).collect(),
             known_keys: KnownKeys::new(usize::from(SHARDS), random_u64()),
+            sites: Arc::new(SiteGate::new(mailbox.clone(), revealed_index.clone())),
             mailbox,
             threads,
             follower_acks: Arc::default(),
@@ -135,7 +140,7 @@ impl ShardGroup {
             protocol_version: AtomicU16::new(protocol::OLDEST),
             applied: watch::Sender::new(0),
             read_view_index: AtomicU64::new(0),
-            revealed_index: Arc::default(),
+            revealed_index,
             notifier: FlowNotifier::default(),
             deleted: Mutex::default(),
             skipped_entries: RwLock::default(),
@@ -161,6 +166,13 @@ impl ShardGroup {
     /// Sets or removes the running Raft instance.
     pub fn set_raft(&self, raft: Option<GroupRaft>) {
         *self.raft.write().unwrap_or_else(PoisonError::into_inner) = raft;
+        self.sites.wake();
+    }
+
+    /// Runs the site gate until the task is dropped.
+    pub async fn run_site_gate(self: Arc<Self>) {
+        let subscribe = || self.read_raft().as_ref().map(|raft| raft.metrics());
+        self.sites.run(subscribe).await;
     }
 
     /// Calls `inspect` with the Raft metrics, if the group runs on this node. Keep the call short.

@@ -1,25 +1,28 @@
 //! openraft's state machine for both Raft groups. It handles committed entries and snapshots.
 //!
-//! Entries of the sales group are passed to the sequencer's mailbox in order. So for that group,
-//! "applied" only means delivered to the sequencer. Entries of the meta group (cluster settings and
-//! membership) are applied directly.
+//! Entries of the sales group are passed to the sequencer in order, through the site gate. So for
+//! that group, "applied" only means delivered to that gate. Entries of the meta group (cluster
+//! settings and membership) are applied directly.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend};
 use qiang_engine::executor::Executor;
+use qiang_engine::sites::SiteSwitch;
 use qiang_storage::{GroupLog, SnapshotDir};
 
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaState};
 use crate::group::groups::AliveGuard;
 use crate::group::meta_machine::MetaMachine;
+use crate::group::site_gate::SiteGate;
 use crate::log::types::{LogId, Payload, StoredMembership, TypeConfig};
 use crate::mailbox::{LogEvent, Mailbox};
 use crate::memory::MemoryBudget;
@@ -56,32 +59,40 @@ pub struct ToSequencer {
     pub inherited_term: u64,
     /// Total bytes of the delivered change sets.
     pub log_bytes: Arc<AtomicU64>,
-    /// Before an entry is delivered, this value is raised to the entry's index.
-    pub revealed_index: Arc<AtomicU64>,
+    pub sites: Arc<SiteGate>,
     pub(crate) memory: Arc<MemoryBudget>,
 }
 
 impl ToSequencer {
-    async fn deliver(&self, log_id: LogId, payload: EntryPayload<Payload, u64, NodeInfo>) {
+    async fn deliver(
+        &self,
+        log_id: LogId,
+        payload: EntryPayload<Payload, u64, NodeInfo>,
+    ) -> io::Result<()> {
         self.mailbox.wait_for_log_capacity().await;
-        let index = log_id.index;
-        self.revealed_index.fetch_max(index, Ordering::AcqRel);
-        self.mailbox.push_log(match payload {
-            EntryPayload::Normal(Payload(bytes)) => {
-                let length = bytes.len() as u64;
-                self.log_bytes.fetch_add(length, Ordering::Relaxed);
-                LogEvent::ChangeSet { index, bytes }
-            }
-            EntryPayload::Blank => {
-                let leader = log_id.leader_id;
-                let own = leader.node_id == self.node_id && leader.term > self.inherited_term;
-                LogEvent::Blank {
-                    index,
-                    leader: own.then_some(log_id),
-                }
-            }
+        let LogId { leader_id, index } = log_id;
+        let is_own = leader_id.node_id == self.node_id && leader_id.term > self.inherited_term;
+        let event = match payload {
+            EntryPayload::Normal(Payload(bytes)) => self.normal_event(index, bytes)?,
+            EntryPayload::Blank => LogEvent::Blank {
+                index,
+                leader: is_own.then_some(log_id),
+            },
             EntryPayload::Membership(_) => LogEvent::Other { index },
-        });
+        };
+        self.sites.deliver(log_id, event, is_own);
+        Ok(())
+    }
+
+    fn normal_event(&self, index: u64, bytes: Bytes) -> io::Result<LogEvent> {
+        let length = bytes.len() as u64;
+        self.log_bytes.fetch_add(length, Ordering::Relaxed);
+        let to_error = |error| io::Error::other(format!("sales log entry {index}: {error}"));
+        let switch = SiteSwitch::decode(&bytes).map_err(to_error)?;
+        Ok(match switch.map(Box::new) {
+            Some(switch) => LogEvent::Switch { index, switch },
+            None => LogEvent::ChangeSet { index, bytes },
+        })
     }
 }
 
@@ -105,7 +116,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let outcome = match &mut self.state {
                 Machine::Sales(sequencer) => {
-                    sequencer.deliver(log_id, entry.payload).await;
+                    sequencer.deliver(log_id, entry.payload).await?;
                     EntryOutcome::Done(log_id.index)
                 }
                 Machine::Meta(meta) => meta.apply(log_id.index, entry.payload)?,
@@ -155,8 +166,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let import = move || snapshot::import(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(import).await??);
                 sequencer
-                    .mailbox
-                    .push_log(LogEvent::Snapshot { index, replica });
+                    .sites
+                    .deliver_snapshot(meta.last_log_id, index, replica);
             }
             Machine::Meta(meta) => {
                 let import = move || snapshot::import(&log, &snapshots, &file, MetaState::read);

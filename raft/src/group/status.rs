@@ -93,7 +93,7 @@ pub fn members(metrics: &RaftMetrics<TypeConfig>) -> (Vec<u64>, Vec<u64>) {
 }
 
 /// Whether the group is in a joint consensus, or its membership is not committed yet.
-fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
+pub fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let config = &metrics.membership_config;
     let committed = metrics.local_committed.map(|committed| committed.index);
     config.membership().get_joint_config().len() > 1

@@ -18,6 +18,7 @@ use qiang_storage::{GroupId, GroupLog};
 use tempfile::TempDir;
 
 use crate::group::groups::AliveGuard;
+use crate::group::site_gate::SiteGate;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
@@ -92,12 +93,14 @@ impl StoreBuilder<TypeConfig, LogStore, Logged, TempDir> for Builder {
         let (dir, store) = empty_store();
         let (under_test, replayed) = (GroupId(0), GroupId(1));
         let log = store.log(replayed).expect("a new group's log");
+        let mailbox = Mailbox::new();
+        let sites = SiteGate::new(mailbox.clone(), std::sync::Arc::default());
         let to_sequencer = ToSequencer {
             node_id: 1,
-            mailbox: Mailbox::new(),
+            mailbox,
             inherited_term: 0,
             log_bytes: std::sync::Arc::default(),
-            revealed_index: std::sync::Arc::default(),
+            sites: sites.into(),
             memory: std::sync::Arc::default(),
         };
         let machine = StateMachine {

@@ -15,13 +15,14 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 use qiang_engine::codec;
+use qiang_engine::sites::SiteSwitch;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::EntryOutcome;
 use crate::runtime::Runtime;
 
-/// The payload of a normal entry: an encoded change set, or a command of the meta group.
+/// The payload of a normal entry: a change set, a site switch, or a command of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload(pub Bytes);
 
@@ -151,8 +152,19 @@ pub fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<Entry> {
     Ok(Entry { log_id, payload })
 }
 
-/// The encoded change set in the stored entry at `index`. `None` unless it is a normal entry.
+/// The encoded change set in the stored entry at `index`, if it has one.
 pub fn change_set_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
+    Ok(payload_in(index, bytes)?.filter(|payload| !SiteSwitch::is_in(payload)))
+}
+
+/// The site switch in the stored entry at `index`, if it has one.
+pub fn switch_in(index: u64, bytes: &Bytes) -> io::Result<Option<SiteSwitch>> {
+    let payload = payload_in(index, bytes)?.unwrap_or_default();
+    SiteSwitch::decode(&payload).map_err(malformed)
+}
+
+/// The payload of the stored entry at `index`. `None` unless it is a normal entry.
+fn payload_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
     decode_log_id(index, bytes)?;
     Ok((bytes[HEADER_BYTES - 1] == 1).then(|| bytes.slice(HEADER_BYTES..)))
 }

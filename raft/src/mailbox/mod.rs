@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use crossbeam::queue::SegQueue;
 use qiang_engine::command::CommandChunk;
+use qiang_engine::sites::SiteSwitch;
 use qiang_engine::{ChangeSetId, Command, OrderId, Refusal, Replica, ShardIndex};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
@@ -37,6 +38,11 @@ pub enum LogEvent {
     ChangeSet { index: u64, bytes: Bytes },
     /// A no-op entry was committed. `leader` is set if this process proposed it as leader.
     Blank { index: u64, leader: Option<LogId> },
+    /// A switch of the site mode was committed.
+    Switch { index: u64, switch: Box<SiteSwitch> },
+    /// This node has lost the leadership. Its own entries that follow may be in only one data
+    /// centre, so they must not be acknowledged.
+    Deposed,
     /// An entry that does not affect the shards was committed.
     Other { index: u64 },
     /// A snapshot replaces the state.

@@ -20,6 +20,7 @@ use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::memory::MemoryStatus;
 use crate::node::redundancy::CertificateExpiry;
+use crate::node::sites::SiteStatus;
 use crate::peer::Exclusion;
 
 /// A request to the meta leader.
@@ -61,7 +62,7 @@ pub enum MetaResponse {
     Unknown,
 }
 
-/// A read request to a replica.
+/// A request to a replica.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ShardRequest {
     /// The voters and learners that this node knows.
@@ -108,6 +109,9 @@ pub enum ShardRequest {
     /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
     /// leader provides. Since protocol 16.
     SkuLookup(crate::across_nodes::leader_reads::SkuLookup),
+    /// To the sales leader: an operator confirms that the primary may continue alone. The response
+    /// is whether the leader was waiting for that. Since protocol 16.
+    ContinueAlone(Requester),
 }
 
 /// An entry that a node has committed.
@@ -173,6 +177,8 @@ pub struct NodeReport {
     pub memory: Since<16, MemoryStatus>,
     /// Its disk, once it has been measured.
     pub disk: Since<16, DiskStatus>,
+    /// Its view of the data centres, if the cluster has a primary.
+    pub sites: Since<16, SiteStatus>,
 }
 
 impl NodeReport {

@@ -5,6 +5,7 @@ pub mod messages;
 pub(crate) mod readers;
 pub mod redundancy;
 mod report;
+pub mod sites;
 pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,8 @@ pub(crate) struct NodeState {
     pub number_reservations: Mutex<NumberReservations>,
     pub draining: AtomicBool,
     pub lineage: Lineage,
+    /// Whether an operator has allowed the primary data centre to continue alone.
+    pub confirmation: sites::Confirmation,
     /// Set when this node halts because another cluster has the same stock. Holds the evidence.
     pub second_cluster: watch::Sender<Option<String>>,
     pub started_at: UnixMs,

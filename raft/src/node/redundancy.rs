@@ -21,7 +21,7 @@ pub struct Redundancy {
     pub voters_by_dc: BTreeMap<String, usize>,
     /// The number of actual or planned voters that send no heartbeats.
     pub missing_voters: usize,
-    /// Whether one of two data centres can commit alone.
+    /// Whether one of two data centres can commit alone, and no primary guards against that.
     pub has_majority_in_one_dc: bool,
 }
 
@@ -50,7 +50,8 @@ impl Node {
         Redundancy {
             voters_by_dc: counts.map(|(dc, count)| (dc.to_owned(), count)).collect(),
             missing_voters: expected.into_iter().filter(is_missing).count(),
-            has_majority_in_one_dc: cluster.dc_with_majority(&voters).is_some(),
+            has_majority_in_one_dc: cluster.dc_with_majority(&voters).is_some()
+                && self.site_status().is_none(),
         }
     }
 

@@ -116,6 +116,7 @@ impl Node {
             archivers: Since(self.archivers().progress()),
             memory: Since(self.memory_status()),
             disk: Since(self.groups().shards.disk.status()),
+            sites: Since(self.site_status()),
         }
     }
 
@@ -134,6 +135,9 @@ impl Node {
         }
         if protocol < protocol::DISK_FULL {
             report.disk = Since(None);
+        }
+        if protocol < protocol::PRIMARY_DC {
+            report.sites = Since(None);
         }
         report
     }

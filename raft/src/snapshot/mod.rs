@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use openraft::Snapshot;
 use openraft::storage::{RaftSnapshotBuilder, SnapshotMeta};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -30,7 +31,9 @@ use qiang_storage::{
 use crate::cluster::state::MetaState;
 use crate::log::group_id::META_GROUP;
 use crate::log::log_store::{LogStore, encode_log_id};
-use crate::log::types::{LogId, StoredMembership, TypeConfig, change_set_in, membership_in};
+use crate::log::types::{
+    LogId, StoredMembership, TypeConfig, change_set_in, membership_in, switch_in,
+};
 use crate::runtime::{blocking, capacity, random_u64};
 
 /// Bytes of entries read at once during a replay.
@@ -137,6 +140,10 @@ pub fn replay(
     executor: &dyn Executor,
 ) -> io::Result<u64> {
     let read_bytes = capacity(REPLAY_READ_BYTES);
+    let apply = |replica: &mut Replica, change_sets: &[(u64, Bytes)]| {
+        let applied = replica.apply_entries(change_sets, executor);
+        applied.map_err(|error| io::Error::other(format!("log {error}")))
+    };
     let mut next = from;
     while next <= to {
         if log.is_closed() {
@@ -155,13 +162,15 @@ pub fn replay(
         for value in &values {
             if let Some(bytes) = change_set_in(next, value)? {
                 change_sets.push((next, bytes));
+            } else if let Some(switch) = switch_in(next, value)? {
+                apply(&mut state.replica, &std::mem::take(&mut change_sets))?;
+                state.replica.apply_switch(switch);
             } else if let Some(membership) = membership_in(next, value)? {
                 state.membership = membership;
             }
             next += 1;
         }
-        let applied = state.replica.apply_entries(&change_sets, executor);
-        applied.map_err(|error| io::Error::other(format!("log {error}")))?;
+        apply(&mut state.replica, &change_sets)?;
         state.replica.clear_dirty();
     }
     Ok(next - from)

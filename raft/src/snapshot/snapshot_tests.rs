@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::group::groups::AliveGuard;
+use crate::group::site_gate::SiteGate;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::log::log_store::encode_log_id;
 use crate::log::types::{Entry, Payload, encode_entry};
@@ -181,7 +182,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
         mailbox: mailbox.clone(),
         inherited_term: 0,
         log_bytes: Arc::default(),
-        revealed_index: Arc::default(),
+        sites: SiteGate::new(mailbox.clone(), Arc::default()).into(),
         memory: Arc::default(),
     };
     let mut machine = StateMachine {

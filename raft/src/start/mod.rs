@@ -40,6 +40,7 @@ use crate::control::disk_monitor::run_disk_monitor;
 use crate::control::divergence_monitor::run_divergence_monitor;
 use crate::control::generations::run_generations;
 use crate::control::heartbeats::run_heartbeats;
+use crate::control::primary::SiteSwitcher;
 use crate::control::reconcile::run_reconciler;
 use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
 use crate::flows::compactor::run_compactor;
@@ -54,6 +55,7 @@ use crate::lineage::{Lineage, Observation};
 use crate::log::group_id::{GROUPS, SALES_GROUP, name};
 use crate::mailbox::Mailbox;
 use crate::node::readers::KnownReaders;
+use crate::node::sites::Confirmation;
 use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
@@ -182,6 +184,7 @@ impl Node {
             number_reservations: Mutex::default(),
             draining: AtomicBool::new(false),
             lineage,
+            confirmation: Confirmation::default(),
             second_cluster: watch::Sender::new(None),
             stop,
             stopped: watch::Sender::new(false),
@@ -212,6 +215,8 @@ impl Node {
         if !is_simulated() {
             self.add_task(spawn(run_disk_monitor(self.groups().clone())));
         }
+        self.add_task(spawn(self.groups().shards.clone().run_site_gate()));
+        self.add_task(spawn(SiteSwitcher::new(self.clone()).run()));
         self.add_task(spawn(run_divergence_monitor(self.clone())));
         self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
         self.add_task(spawn(run_backfill(self.clone())));

@@ -92,6 +92,10 @@ export const api = {
   rebalance: () => ask("POST", `/v1/cluster/rebalance`),
   /** @type {(dc: string) => Promise<unknown>} */
   preferDataCentre: (dc) => ask("POST", `/v1/cluster/preferred-dc`, { body: { dc } }),
+  /** @type {(dc: string | null) => Promise<unknown>} */
+  setPrimary: (dc) => ask("POST", `/v1/cluster/primary`, { body: { dc } }),
+  /** @type {() => Promise<unknown>} */
+  continueAlone: () => ask("POST", `/v1/cluster/primary/continue-alone`),
   /** @type {(node: number, drain: boolean) => Promise<unknown>} */
   drainNode: (node, drain) => ask("POST", `/v1/cluster/nodes/${id(node)}/drain`, { body: { drain } }),
 };

@@ -6,6 +6,7 @@
 import { element } from "../base/dom.js";
 import { list, paragraph, stateName, subheading } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { isWaiting, primaryProblems } from "./primary.js";
 
 /** The place of a node that votes and leads nothing. */
 export const WITNESS_DC = "witness";
@@ -46,6 +47,7 @@ export function health(cluster, unready) {
   const full = nodes.filter(({ memory_full }) => memory_full);
   const wrong = [
     second_life && t("health.second_life", second_life),
+    ...primaryProblems(cluster),
     idle.length > 0 && t("health.idle", { groups: groupNames(idle) }),
     ...new Set(idle.map(({ stopped }) => stopped)),
     ...[...alike].map(([state, nodes]) => t("health.nodes", { nodes: ids(nodes), state })),
@@ -58,7 +60,8 @@ export function health(cluster, unready) {
   ].filter(Boolean);
   if (wrong.length === 0) return paragraph("notice well", t("health.well"));
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
-  const sells = !isFenced && full.length === 0 && !disk_full && idle.every(({ shard }) => shard === undefined);
+  const isRefusing = isFenced || full.length > 0 || disk_full || isWaiting(cluster);
+  const sells = !isRefusing && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
   return [
     element("div", { class: `notice ${sells ? "warning" : "trouble"}` }, element("strong", {}, first), list(wrong)),
@@ -93,7 +96,7 @@ const ids = (nodes) => nodes.map(({ id }) => id).join(", ");
  * nobody else: a node that hears none may itself be the one that is cut off.
  * @param {Cluster} cluster
  */
-function wayBack({ nodes, told_by }) {
+function wayBack({ nodes, told_by, primary }) {
   const own = nodes.find(({ id }) => id === told_by);
   const voters = nodes.filter(({ voter }) => voter);
   const away = voters.filter(isAway);
@@ -104,10 +107,13 @@ function wayBack({ nodes, told_by }) {
   const others = voters.filter(({ dc }) => dc !== own.dc && dc !== WITNESS_DC);
   const isCentreLost =
     own.dc !== WITNESS_DC && others.length === away.length && others.every(({ state }) => state === "unreachable");
-  const command = element("pre", {}, `qiang raft recover --dc ${own.dc} --server ${own.http_address}`);
+  const needsForce = Boolean(primary?.dc) && primary?.dc !== own.dc;
+  const force = needsForce ? " --force" : "";
+  const command = element("pre", {}, `qiang raft recover --dc ${own.dc}${force} --server ${own.http_address}`);
   const steps = [
     t("quorum.bring_back", { nodes: ids(away) }),
     isCentreLost ? [t("quorum.recover", { dc: others[0].dc }), command] : t("quorum.recover_with_care"),
+    ...(needsForce ? [t("quorum.primary_lost", { dc: primary?.dc })] : []),
   ];
   return [subheading(t("quorum.what_to_do")), list(steps, "panel")];
 }
@@ -118,8 +124,10 @@ function wayBack({ nodes, told_by }) {
  */
 export function changes(cluster) {
   const away = cluster.nodes.filter(isAway).map(({ id }) => id);
+  // Beside a primary, a learner is part of the layout and not a change in progress.
+  const settled = cluster.primary ? cluster.nodes.filter(({ duty }) => duty === "serves").map(({ id }) => id) : [];
   const led = groupsOf(cluster).filter(({ has_quorum }) => has_quorum);
-  const all = led.flatMap((group) => changesOf(group, away).map((text) => ({ shard: group.shard, text })));
+  const all = led.flatMap((group) => changesOf(group, away, settled).map((text) => ({ shard: group.shard, text })));
   const told = [...Map.groupBy(all, ({ text }) => text)].map(([text, groups]) =>
     t("word.named", { name: groupNames(groups), text }),
   );
@@ -127,13 +135,13 @@ export function changes(cluster) {
   return told.length > 0 && [subheading(t("plan.title")), list(told, "panel")];
 }
 
-/** @type {(group: Group, away: number[]) => string[]} */
-function changesOf({ leader, planned_leader: planned, voters, planned_voters, learners }, away) {
+/** @type {(group: Group, away: number[], settled: number[]) => string[]} */
+function changesOf({ leader, planned_leader: planned, voters, planned_voters, learners }, away, settled) {
   const coming = planned_voters.filter((id) => !voters.includes(id));
   const told = [
     ...coming.map((id) => t(away.includes(id) ? "plan.replica_waits" : "plan.replica_comes", { id })),
     ...voters.filter((id) => !planned_voters.includes(id)).map((id) => t("plan.replica_leaves", { id })),
-    ...learners.filter((id) => !away.includes(id)).map((id) => t("plan.listens", { id })),
+    ...learners.filter((id) => !away.includes(id) && !settled.includes(id)).map((id) => t("plan.listens", { id })),
   ];
   if (!planned || planned === leader) return told;
   return [t(away.includes(planned) ? "plan.stands_in" : "plan.leadership_goes", { leader, planned }), ...told];

@@ -11,6 +11,7 @@ import { t } from "../texts/language.js";
 import { loadSamples, nodeCharts } from "./charts.js";
 import { checkTable, refreshChecks } from "./checks.js";
 import { changes, groupNames, groupsOf, health, isAway, lacksQuorum, WITNESS_DC } from "./health.js";
+import { primaryButtons } from "./primary.js";
 
 export const needs = "read_cluster";
 
@@ -57,7 +58,8 @@ function dataCentre(cluster, dc) {
   const name = t("cluster.dc", { dc });
   const isPreferred = dc === cluster.preferred_dc;
   const canChange = mayChange(cluster);
-  const canLead = canChange && !isPreferred && dc !== WITNESS_DC && !nodes.every(isAway);
+  const canLead = canChange && dc !== WITNESS_DC && !nodes.every(isAway);
+  const roles = [dc === cluster.primary?.dc && t("cluster.primary"), isPreferred && t("cluster.preferred")];
   const columns = [
     t("node.node"),
     t("word.state"),
@@ -86,8 +88,8 @@ function dataCentre(cluster, dc) {
     "section",
     { class: "centre" },
     subheading(
-      [name, " ", isPreferred && small(t("cluster.preferred"))],
-      canLead && button(t("move.button"), () => moveLeaders(dc)),
+      [name, " ", roles.some(Boolean) && small(roles.filter(Boolean).join(" · "))],
+      canLead && [!isPreferred && button(t("move.button"), () => moveLeaders(dc)), primaryButtons(cluster, dc)],
     ),
     table(name, columns, rows),
   );

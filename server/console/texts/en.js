@@ -624,6 +624,7 @@ export const en = {
 
   "cluster.title": "Cluster",
   "cluster.dc": "Data centre {dc}",
+  "cluster.primary": "Primary",
   "cluster.preferred": "Preferred for leaders",
   "metrics.title": "Node {id} performance",
   "metrics.since": "Measured while this page is open",
@@ -653,6 +654,8 @@ export const en = {
     "Restore node {nodes}, or the network connection. Sales then resume automatically, with no data loss.",
   "quorum.recover":
     "Only if data centre {dc} is permanently lost: make sure it is powered off and stays off, because nodes cannot distinguish an outage from a network failure. Then run this command in one data centre only:",
+  "quorum.primary_lost":
+    "Data centre {dc} is the primary, and may still be selling alone. A recovery here loses the grabs that it sold alone.",
   "quorum.recover_with_care":
     "If these nodes are permanently lost, read docs/operations/disaster-recovery.md before you run qiang raft recover.",
   "plan.title": "Leaders and replicas",
@@ -688,6 +691,26 @@ export const en = {
   "move.about": "Sales pause briefly during the transfer. Clients that retry are not affected.",
   "move.action": "Move leaders to {dc}",
   "move.done": "Moving leaders to data centre {dc}.",
+  "primary.alone": "Grabs are stored in one data centre, {dc}, since {since}. Restore the other data centre.",
+  "primary.waiting":
+    "Sales are paused, because the primary has not reached the other data centre since it started. Start that data centre, or continue alone.",
+  "primary.button": "Make primary",
+  "primary.title": "Make data centre {dc} the primary?",
+  "primary.about":
+    "If the other data centre fails, {dc} keeps selling alone. Until the other one has caught up again, losing {dc} loses the grabs that it sold alone.",
+  "primary.action": "Make {dc} the primary",
+  "primary.done": "Making data centre {dc} the primary.",
+  "no_primary.button": "Clear primary",
+  "no_primary.title": "Return to the layout without a primary?",
+  "no_primary.about": "Sales then stop if either data centre fails, and every grab is always stored in both.",
+  "no_primary.action": "Use no primary",
+  "no_primary.done": "Returning to the layout without a primary.",
+  "alone.button": "Continue alone",
+  "alone.title": "Continue in data centre {dc} alone?",
+  "alone.about":
+    "Confirm only if nobody has run qiang raft recover in the other data centre. Otherwise both sell the same stock.",
+  "alone.action": "Sell in {dc} alone",
+  "alone.done": "Data centre {dc} continues alone.",
   "drain.button": "Drain",
   "drain.title": "Drain node {id}?",
   "drain.about":

@@ -115,6 +115,10 @@ fn to_try(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<(&'static str, Vec<S
             "Lose data centre a permanently, and recover in b",
             recovery(&lost, left[0].0, shell),
         ));
+        shown.push((
+            "Or make a the primary data centre, lose b, and keep selling",
+            primary(lost[0].0, &left, shell),
+        ));
     }
     shown
 }
@@ -161,6 +165,17 @@ fn recovery(lost: &[&(&NodeSpec, u32)], survivor: &NodeSpec, shell: &Shell) -> V
         format!("{program} raft status{at}"),
         format!("{program} raft recover --dc {}{at}", survivor.dc),
         shell.grab(survivor, "o-6", "frank", "open:1"),
+    ]
+}
+
+fn primary(first: &NodeSpec, lost: &[&(&NodeSpec, u32)], shell: &Shell) -> Vec<String> {
+    let pids: Vec<String> = lost.iter().map(|(_, pid)| pid.to_string()).collect();
+    let (program, at) = (&shell.program, shell.at(first));
+    vec![
+        format!("{program} raft primary --dc {}{at}", first.dc),
+        format!("kill -9 {} && sleep 6", pids.join(" ")),
+        shell.grab(first, "o-8", "heidi", "open:1"),
+        format!("{program} raft status{at}"),
     ]
 }
 
@@ -237,8 +252,8 @@ mod tests {
     #[test]
     fn a_failover_and_the_loss_of_a_data_centre_can_be_typed_as_printed() {
         let shown = sections(4, 7400, "qiang");
-        let [_, (_, failover), (_, recovery)] = &shown[..] else {
-            panic!("three parts: {shown:?}");
+        let [_, (_, failover), (_, recovery), (_, primary)] = &shown[..] else {
+            panic!("four parts: {shown:?}");
         };
         assert_eq!(failover[0], "kill -9 101");
         assert!(
@@ -255,6 +270,8 @@ mod tests {
             recovery[2],
             "qiang raft recover --dc b --server 127.0.0.1:7402"
         );
+        let expected = ["qiang raft primary --dc a", "kill -9 103 104 && sleep 6"];
+        assert_eq!(primary[..2], expected);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 
-use crate::database::encoding::log_key;
+use crate::database::encoding::{CHECKSUM_BYTES, log_key, parse_log_key};
 use crate::{GROUPS_MAX, GroupId};
 
 /// The number of a column family. The groups' logs come first, then the metadata.
@@ -146,6 +146,18 @@ impl SimulatedDisk {
     /// The number of changes that are guaranteed to survive a power failure.
     pub fn synced_changes(&self) -> u64 {
         self.state().durable.changes
+    }
+
+    /// The entries of a group's log that are guaranteed to survive a power failure, oldest first,
+    /// each with its index.
+    pub fn synced_entries(&self, group: GroupId) -> Vec<(u64, Bytes)> {
+        let entry = |(key, value): (&Vec<u8>, &Bytes)| {
+            let (_, index) = parse_log_key(key)?;
+            Some((index, value.slice(CHECKSUM_BYTES..)))
+        };
+        let state = self.state();
+        let family = state.durable.families.get(&log(group));
+        family.into_iter().flatten().filter_map(entry).collect()
     }
 
     /// Copies the disk's content, including unsynced writes, for [`SimulatedDisk::restore`].

@@ -25,6 +25,7 @@ use crate::limits::{
 use crate::order::Order;
 use crate::routing::shard_of;
 use crate::shard::{ApplyError, KeptChange, RemovedLimit, Shard, ShardSet, ViewUpdate};
+use crate::sites::{SiteMode, SiteSwitch};
 
 /// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
@@ -44,6 +45,8 @@ pub struct Replica {
     pub skipped_entries: Vec<u64>,
     /// The audit trail of all shards, up to the last committed change set.
     pub audit: AuditTrail,
+    /// The mode that the last committed switch has set.
+    pub sites: SiteMode,
     /// The result of [`Replica::build_filters`], until a sequencer takes it.
     pub(crate) filters: Option<Filters>,
     /// The result of [`Replica::note_kept_units`], until the updates are taken.
@@ -107,6 +110,7 @@ impl Replica {
             last_change_set: ChangeSetId::default(),
             skipped_entries: Vec::new(),
             audit: AuditTrail::default(),
+            sites: SiteMode::default(),
             filters: None,
             kept_changes: Vec::new(),
         }
@@ -238,6 +242,13 @@ impl Replica {
         // Several shards may fail. The operator needs to know the first damaged entry.
         let errors = results.into_iter().filter_map(Result::err);
         errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
+    }
+
+    /// Applies a committed switch. All earlier change sets must have been applied, so that the
+    /// audit trail has the same order on every replica.
+    pub fn apply_switch(&mut self, switch: SiteSwitch) {
+        self.audit.append_switch(&self.sites, &switch);
+        self.sites = switch.mode;
     }
 
     /// Decodes the sections of a change set that concern this replica's shards.
@@ -404,6 +415,7 @@ impl Clone for Replica {
             last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
             audit: self.audit.clone(),
+            sites: self.sites.clone(),
             filters: None,
             kept_changes: Vec::new(),
         }

@@ -20,6 +20,7 @@ use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, SHARDS};
 use crate::promotion::Promotion;
 pub use crate::shard::LoadError;
 use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block};
+use crate::sites::SiteMode;
 
 /// The version of a header without an audit trail.
 const HEAD_VERSION: u8 = 2;
@@ -27,6 +28,10 @@ const HEAD_VERSION: u8 = 2;
 /// Like [`HEAD_VERSION`], followed by the audit trail. The trail has no entries before protocol 14,
 /// so older nodes never get this version.
 const HEAD_VERSION_AUDIT: u8 = 3;
+
+/// Like [`HEAD_VERSION_AUDIT`], followed by the site mode. Only a cluster with a primary data centre
+/// writes this version.
+const HEAD_VERSION_SITES: u8 = 4;
 
 /// The buffer size of one wave per thread, in bytes. It fits about a million orders, and a larger
 /// shard takes several waves. Unit tests use a small size, so that they also need several waves.
@@ -45,6 +50,7 @@ pub struct Head {
     /// The log indexes of skipped change sets, in ascending order.
     pub skipped_entries: Vec<u64>,
     pub audit: AuditTrail,
+    pub sites: SiteMode,
 }
 
 #[derive(Default)]
@@ -69,6 +75,7 @@ impl Replica {
             last_change_set: self.last_change_set,
             skipped_entries: self.skipped_entries.clone(),
             audit: self.audit.clone(),
+            sites: self.sites.clone(),
         }
     }
 
@@ -153,6 +160,7 @@ impl Replica {
         (replica.last_change_set, replica.skipped_entries) =
             (head.last_change_set, head.skipped_entries.clone());
         replica.audit = head.audit.clone();
+        replica.sites = head.sites.clone();
         let (mut wave, mut wave_bytes) = (Wave::new(), 0);
         for shard in shards.map(ShardIndex::from_index) {
             let mut blocks = BlockReader::new(input)?;
@@ -215,9 +223,14 @@ impl Head {
             &(self.shards, self.last_change_set, &self.skipped_entries),
             &mut head,
         );
-        if self.audit.last_seq() > 0 {
+        let has_sites = self.sites != SiteMode::default();
+        if self.audit.last_seq() > 0 || has_sites {
             head[0] = HEAD_VERSION_AUDIT;
             codec::put(&self.audit, &mut head);
+        }
+        if has_sites {
+            head[0] = HEAD_VERSION_SITES;
+            codec::put(&self.sites, &mut head);
         }
         write_block(out, &head)
     }
@@ -232,7 +245,7 @@ impl Head {
     }
 
     fn decode(head: &[u8]) -> Result<Self, DecodeError> {
-        let Some((&version @ (HEAD_VERSION | HEAD_VERSION_AUDIT), mut rest)) = head.split_first()
+        let Some((&version @ (HEAD_VERSION..=HEAD_VERSION_SITES), mut rest)) = head.split_first()
         else {
             // Version 1 is from the data format in which every shard had its own log.
             let (last_change_set, skipped_entries) = codec::decode(head)?;
@@ -241,12 +254,17 @@ impl Head {
                 last_change_set,
                 skipped_entries,
                 audit: AuditTrail::default(),
+                sites: SiteMode::default(),
             });
         };
         let (shards, last_change_set, skipped_entries) = codec::take(&mut rest)?;
         let audit = match version {
-            HEAD_VERSION_AUDIT => codec::take(&mut rest)?,
+            HEAD_VERSION_AUDIT.. => codec::take(&mut rest)?,
             _ => AuditTrail::default(),
+        };
+        let sites = match version {
+            HEAD_VERSION_SITES.. => codec::take(&mut rest)?,
+            _ => SiteMode::default(),
         };
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
@@ -256,6 +274,7 @@ impl Head {
             last_change_set,
             skipped_entries,
             audit,
+            sites,
         })
     }
 }

@@ -20,6 +20,7 @@ use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
 use crate::shard::{Discarded, Shard};
+use crate::sites::SiteSwitch;
 
 impl<R> Sequencer<R> {
     /// Handles committed change sets, each with its log index. Change sets that other nodes
@@ -84,6 +85,19 @@ impl<R> Sequencer<R> {
     /// Handles a committed entry that does not concern the shards, such as a membership change.
     pub fn handle_other(&mut self, index: u64) {
         self.applied_index = index;
+    }
+
+    /// Handles a committed switch of the site mode. The write session continues.
+    pub fn handle_switch(&mut self, index: u64, switch: SiteSwitch) {
+        self.replica.apply_switch(switch);
+        self.applied_index = index;
+    }
+
+    /// Handles the loss of the leadership while replies still wait for the other data centre. The
+    /// pending change sets may be committed without it, so their replies get an unknown outcome.
+    /// Those that are committed are then applied like the change sets of another node.
+    pub fn handle_deposed(&mut self) -> Result<(), Fatal> {
+        self.abort_pending()
     }
 
     pub fn handle_snapshot(&mut self, index: u64, replica: Replica) -> Result<(), Fatal> {

@@ -17,7 +17,7 @@ use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::promotion::{CloseReason, Promotion, Terms};
 use crate::record::{FlowRecord, PromotionChanged};
 
-/// One audited change of a promotion or an order.
+/// One audited change in the sales log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditedChange {
     Promotion(AuditedPromotion),
@@ -37,6 +37,11 @@ pub enum AuditedChange {
         order: AuditedOrder,
         /// Whether the buyer also gets money back.
         is_refund: bool,
+    },
+    /// The primary data centre continued alone, or the other one has caught up again.
+    Sites {
+        dc: String,
+        is_alone: bool,
     },
 }
 
@@ -146,7 +151,7 @@ impl AuditedChange {
             }
             Self::Entry(entry) => entry.promotion_ids.contains(id),
             Self::CallOff(progress) => progress.promotion_id == *id,
-            Self::Erasure { .. } => false,
+            Self::Erasure { .. } | Self::Sites { .. } => false,
         }
     }
 
@@ -155,7 +160,7 @@ impl AuditedChange {
             Self::Order(order) | Self::Exchange { order, .. } => order.order_id == *id,
             Self::Entry(entry) => entry.order_id == *id,
             Self::Erasure { order_ids, .. } => order_ids.contains(id),
-            Self::Promotion(_) | Self::CallOff(_) => false,
+            Self::Promotion(_) | Self::CallOff(_) | Self::Sites { .. } => false,
         }
     }
 }

@@ -24,6 +24,7 @@ pub use order::{AuditedEntry, AuditedItem, AuditedOrder};
 
 use crate::codec::DecodeError;
 use crate::ids::UnixMs;
+use crate::sites::{SiteMode, SiteSwitch};
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
 /// entries, so that many routine changes of orders cannot push out a refund or a price change. All
@@ -38,6 +39,7 @@ const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTrail {
     last_seq: u64,
+    /// Changes of promotions, and switches between one and both data centres.
     promotions: EntryList<AuditedChange>,
     /// Releases of paid units, transfers to another buyer, moves to the front of a waiting list,
     /// and erasures.
@@ -92,11 +94,24 @@ impl AuditTrail {
         Ok(())
     }
 
+    /// Appends a committed switch away from the mode `before`, if a data centre starts or stops
+    /// being alone. An attempt to rejoin that fails leaves no entry.
+    pub(crate) fn append_switch(&mut self, before: &SiteMode, switch: &SiteSwitch) {
+        let (lone, is_alone) = match (before.lone_site(), switch.mode.lone_site()) {
+            (Some(lone), None) if switch.mode == SiteMode::Both => (lone, false),
+            (before, Some(lone)) if before != Some(lone) => (lone, true),
+            _ => return,
+        };
+        let dc = lone.dc.clone();
+        let change = AuditedChange::Sites { dc, is_alone };
+        self.push(switch.at, switch.by.clone(), change);
+    }
+
     fn push(&mut self, at: UnixMs, by: Option<String>, change: AuditedChange) {
         let (list, bytes_max) = match &change {
-            AuditedChange::Promotion(_) | AuditedChange::CallOff(_) => {
-                (&mut self.promotions, PROMOTIONS_BYTES_MAX)
-            }
+            AuditedChange::Promotion(_)
+            | AuditedChange::CallOff(_)
+            | AuditedChange::Sites { .. } => (&mut self.promotions, PROMOTIONS_BYTES_MAX),
             AuditedChange::Order(order) if order.releases_paid_units() || order.is_handed_over => {
                 (&mut self.refunds, REFUNDS_BYTES_MAX)
             }

@@ -45,6 +45,8 @@ impl SequencerTask {
                 LogEvent::Blank { index, leader } => {
                     self.handle_blank_entry(sequencer, index, leader)?;
                 }
+                LogEvent::Switch { index, switch } => sequencer.handle_switch(index, *switch),
+                LogEvent::Deposed => sequencer.handle_deposed()?,
                 LogEvent::Other { index } => sequencer.handle_other(index),
                 LogEvent::Snapshot { index, replica } => {
                     blocking_in_place(|| self.install_snapshot(sequencer, index, *replica)).await?;

@@ -293,10 +293,11 @@ impl SequencerTask {
         }
     }
 
-    /// Called while this leader cannot propose. Returns whether it has been without a quorum for
-    /// [`NO_QUORUM_TIMEOUT`].
+    /// Called while this leader cannot propose. Returns whether it has been without a quorum, or
+    /// without a required data centre, for [`NO_QUORUM_TIMEOUT`].
     fn has_lost_quorum(&mut self) -> bool {
-        if self.group.paused.load(Ordering::Acquire) || self.has_lease() {
+        let can_commit = || self.has_lease() && !self.group.sites.is_holding();
+        if self.group.paused.load(Ordering::Acquire) || can_commit() {
             self.no_quorum_since = None;
             return false;
         }
@@ -323,7 +324,8 @@ impl SequencerTask {
         // too. If this node is then elected, Raft's entry has time to commit before another is
         // proposed.
         self.next_blank_at = now + BLANK_INTERVAL;
-        if !leads {
+        // Another no-op entry would only queue behind the entries that wait for a data centre.
+        if !leads || self.group.sites.is_holding() {
             return Ok(());
         }
         spawn(async move {

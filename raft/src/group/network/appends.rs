@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::stream::FuturesOrdered;
@@ -41,13 +40,13 @@ impl RaftConnection {
         class: TrafficClass,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> SentAppend {
-        if let Some(commit) = &request.leader_commit {
-            self.revealed_index
-                .fetch_max(commit.index, Ordering::AcqRel);
+        let mut append = Append::of(request);
+        if let Some(sites) = &self.sites {
+            append.leader_commit = sites.reveal(request.leader_commit);
         }
         let payload = codec::encode(&GroupMessage {
             group: self.group.0,
-            what: &Append::of(request),
+            what: &append,
         });
         let kind = MessageKind::Append as u8;
         SentAppend {

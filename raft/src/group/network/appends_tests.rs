@@ -6,6 +6,8 @@ use openraft::entry::RaftEntry;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 
+use std::sync::atomic::Ordering;
+
 use super::*;
 use crate::cluster::member::NodeInfo;
 use crate::group::network::Network;
@@ -83,7 +85,7 @@ async fn sending_a_commit_index_makes_an_older_read_view_outdated() {
         group: SALES_GROUP,
         peers: Peers::new(credentials, Arc::new(Tcp::default())),
         follower_acks: Arc::default(),
-        revealed_index: group.revealed_index.clone(),
+        sites: Some(group.sites.clone()),
     };
     let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
     group.read_view_index.store(4, Ordering::Release);

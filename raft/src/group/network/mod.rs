@@ -11,7 +11,6 @@ mod snapshot;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +33,7 @@ use tokio::time::{Instant, timeout};
 
 use self::appends::{InFlight, StreamedAppend, coalesce_commits};
 use crate::cluster::member::NodeInfo;
+use crate::group::site_gate::SiteGate;
 use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{self, GroupMessage, MessageKind};
@@ -62,8 +62,8 @@ pub struct Network {
     pub group: GroupId,
     pub peers: Peers,
     pub follower_acks: Arc<FollowerAcks>,
-    /// Before a commit index is sent to a follower, this value is raised to that index.
-    pub revealed_index: Arc<AtomicU64>,
+    /// Decides which commit index the followers get. Only the sales group has one.
+    pub sites: Option<Arc<SiteGate>>,
 }
 
 /// One group's connection to one peer, on one traffic class. A traffic class is a separate
@@ -72,7 +72,7 @@ pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
     follower_acks: Arc<FollowerAcks>,
-    revealed_index: Arc<AtomicU64>,
+    sites: Option<Arc<SiteGate>>,
     target: u64,
     class: TrafficClass,
     /// When the last heartbeat that got no response was sent.
@@ -86,7 +86,7 @@ impl Network {
             group: self.group,
             peers: self.peers.clone(),
             follower_acks: self.follower_acks.clone(),
-            revealed_index: self.revealed_index.clone(),
+            sites: self.sites.clone(),
             target,
             class,
             heartbeat_missed_at: None,

@@ -23,6 +23,8 @@ pub struct ClusterView {
     pub upgrade: Option<UpgradeView>,
     pub revision: u64,
     pub preferred_dc: String,
+    /// Set while the cluster has a primary data centre, or is returning to the layout without one.
+    pub primary: Option<PrimaryView>,
     /// The responding node.
     pub told_by: u64,
     pub nodes: Vec<NodeView>,
@@ -45,6 +47,42 @@ pub struct ClusterView {
     /// Whether new grabs are refused because too few nodes have disk space.
     #[serde(default)]
     pub disk_full: bool,
+}
+
+/// The primary data centre, and where grabs are stored.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PrimaryView {
+    /// `None` while the cluster is returning to the layout without a primary.
+    pub dc: Option<String>,
+    pub timeout_ms: u64,
+    pub state: PrimaryState,
+    /// Set while acknowledged grabs may be in only one data centre.
+    pub alone: Option<AloneView>,
+    /// The responding node's last contact with the data centre that it is not in.
+    pub other_dc_seen_at: Option<Time>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PrimaryState {
+    /// The primary was just set, and is not in effect yet.
+    Pending,
+    /// Grabs are stored in both data centres.
+    Both,
+    /// Grabs are stored in one data centre.
+    Alone,
+    /// Sales wait for the other data centre, or for an operator's confirmation.
+    Waiting,
+    /// A state of a later version.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The only data centre that has every acknowledged grab.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AloneView {
+    pub dc: String,
+    pub since: Time,
 }
 
 /// A hold of expiry: no unpaid order expires before `until`.

@@ -39,6 +39,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
             let subject = json!({"order_ids": order_ids, "done": is_complete});
             (subject, Default::default())
         }
+        TrailChange::Sales(AuditedChange::Sites { dc, is_alone }) => of_sites(dc, *is_alone),
         TrailChange::Meta(MetaChange::Config {
             version,
             before,
@@ -149,6 +150,14 @@ fn of_call_off(progress: &CallOffProgress) -> Described {
     (subject, Default::default())
 }
 
+fn of_sites(dc: &str, is_alone: bool) -> Described {
+    let states = [!is_alone, is_alone].map(|is_alone| if is_alone { "alone" } else { "both" });
+    (
+        json!({"dc": dc}),
+        states.map(|state| json!({"primary": {"state": state}})),
+    )
+}
+
 fn of_config(version: u64, before: &str, after: &str) -> Described {
     // A stored document may lack fields, which then have their defaults.
     let view = |document: &str| {
@@ -169,7 +178,9 @@ fn of_cluster(request: &ClusterChange, before: &Cluster, after: &Cluster) -> Des
         | ClusterChange::Drain { node_id, .. }
         | ClusterChange::Remove { node_id, .. }
         | ClusterChange::Lead { node_id } => subject["node_id"] = node_number(*node_id).into(),
-        ClusterChange::PreferDc { dc } | ClusterChange::Recovered { dc } => {
+        ClusterChange::PreferDc { dc }
+        | ClusterChange::Recovered { dc }
+        | ClusterChange::SetPrimary { dc, .. } => {
             subject["dc"] = dc.as_str().into();
         }
         _ => {}
@@ -195,6 +206,7 @@ fn cluster_view(cluster: &Cluster) -> Value {
         "voters": voters.collect::<BTreeSet<_>>(),
         "leader": cluster.placement.leader.map(node_number),
         "preferred_dc": cluster.preferred_dc,
+        "primary": cluster.primary.0,
     })
 }
 

@@ -21,6 +21,15 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
         help,
         redundancy.has_majority_in_one_dc,
     )?;
+    let sites = node.site_status();
+    let is_alone = sites
+        .as_ref()
+        .is_some_and(|it| it.mode.lone_site().is_some());
+    let help = "1 while the primary data centre is alone, so grabs are stored in one data centre";
+    page.gauge("primary_alone", help, is_alone)?;
+    let is_waiting = sites.is_some_and(|it| it.needs_confirmation);
+    let help = "1 on the leader while sales wait for the other data centre or for an operator";
+    page.gauge("primary_waiting", help, is_waiting)?;
     let help = "1 while the cluster still uses the protocol of an older release";
     page.gauge("rollback_possible", help, node.is_rollback_possible())?;
 

@@ -17,7 +17,7 @@ use qiang_raft::{AuditTrails, ClusterChange, MetaChange};
 use super::Service;
 
 /// The names of all actions.
-pub(crate) const ACTIONS: [&str; 22] = [
+pub(crate) const ACTIONS: [&str; 25] = [
     "promotion.created",
     "promotion.changed",
     "promotion.stopped",
@@ -40,6 +40,9 @@ pub(crate) const ACTIONS: [&str; 22] = [
     "cluster.leader_moved",
     "cluster.rebalanced",
     "cluster.recovered",
+    "cluster.primary_changed",
+    "cluster.continued_alone",
+    "cluster.rejoined",
 ];
 
 /// A change in either trail.
@@ -61,6 +64,8 @@ impl TrailChange {
             }
             Self::Sales(AuditedChange::Entry(_)) => "order.changed",
             Self::Sales(AuditedChange::Erasure { .. }) => "buyer.erased",
+            Self::Sales(AuditedChange::Sites { is_alone: true, .. }) => "cluster.continued_alone",
+            Self::Sales(AuditedChange::Sites { .. }) => "cluster.rejoined",
             Self::Meta(MetaChange::Config { .. }) => "config.changed",
             Self::Meta(MetaChange::Cluster { request, .. }) => cluster_action(request),
         }
@@ -102,6 +107,7 @@ fn cluster_action(request: &ClusterChange) -> &'static str {
         ClusterChange::PreferDc { .. } => "cluster.dc_preferred",
         ClusterChange::Lead { .. } => "cluster.leader_moved",
         ClusterChange::Recovered { .. } => "cluster.recovered",
+        ClusterChange::SetPrimary { .. } | ClusterChange::ClearPrimary => "cluster.primary_changed",
         // A rebalance, or a change that only the nodes themselves request.
         _ => "cluster.rebalanced",
     }

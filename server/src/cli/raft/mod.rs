@@ -8,6 +8,7 @@
 mod generations;
 mod leaders;
 mod nodes;
+mod primary;
 mod recovery;
 mod redundancy;
 mod snapshot;
@@ -68,6 +69,14 @@ pub(crate) enum RaftCommand {
     /// Move the leadership of all shards to one data centre
     #[command(after_help = "Example:\n  qiang raft move-leaders --dc b")]
     MoveLeaders(leaders::MoveArgs),
+    /// Choose the data centre that keeps selling alone if the other one fails
+    #[command(
+        after_help = "Example:\n  qiang raft primary --dc a\n  qiang raft primary --dc a --timeout-ms 3000\n  \
+        qiang raft primary --none\n\n\
+        Grabs are stored in both data centres while both work. The other data centre never continues by itself.\n\
+        To maintain the primary data centre, first make the other one primary."
+    )]
+    Primary(primary::PrimaryArgs),
     /// Assign vacant voter seats and the leadership to the nodes that should have them
     #[command(after_help = "Example:\n  qiang raft rebalance --dry-run\n  qiang raft rebalance")]
     Rebalance(leaders::RebalanceArgs),
@@ -80,7 +89,7 @@ pub(crate) enum RaftCommand {
         - a node of the surviving data centre does not respond, unless --lost-node names it;\n\
         - no lost node is a voter in any group.\n\
         Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a\n\
-        majority of a group (for example, with a witness among them), or if a survivor knows that the cluster continued\n\
+        majority of a group (as a primary is, or with a witness), or if a survivor knows that the cluster continued\n\
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
@@ -118,6 +127,7 @@ pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(
         RaftCommand::Drain(args) => nodes::drain(&args, session).await,
         RaftCommand::TransferLeader(args) => leaders::transfer(&args, session).await,
         RaftCommand::MoveLeaders(args) => leaders::move_all(&args, session).await,
+        RaftCommand::Primary(args) => primary::run(&args, session).await,
         RaftCommand::Rebalance(args) => leaders::rebalance(args, session).await,
         RaftCommand::Recover(args) => recovery::run(&args, session).await,
         RaftCommand::TakeOver => generations::take_over(session).await,

@@ -10,6 +10,7 @@ use qiang_raft::Recovered;
 use serde_json::json;
 
 use super::listed;
+use super::primary::recovery_note;
 use super::wait::wait;
 use crate::cli::Session;
 use crate::cli::progress::{Progress, Stage};
@@ -76,8 +77,9 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     };
     let outside = outsider_warning(view);
     let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
+    let primary = recovery_note(view, dc).unwrap_or_default();
     format!(
-        "{outside}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently. If one \
+        "{outside}{primary}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently. If one \
          of them returns, it is fenced, and must be wiped before it can be added again.{risk}",
         listed(&lost)
     )

@@ -59,10 +59,13 @@ fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
     })
 }
 
-/// The data centre that has a majority of the voters. Always `None` if the cluster has only one
-/// data centre and has never lost one. With `removed`, predicts the result after removing that
-/// node. An eligible learner in the same data centre is assumed to replace it as a voter.
+/// The data centre that has a majority of the voters. Always `None` if the cluster has a primary,
+/// or if it has only one data centre and has never lost one. With `removed`, predicts the result
+/// after removing that node. An eligible learner in the same data centre is assumed to replace it.
 pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Option<String> {
+    if view.primary.is_some() {
+        return None;
+    }
     let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
     for node in &view.nodes {
         let is_spare = |other: &NodeView| {

@@ -9,7 +9,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 
 use super::generations::{check_split_brain, notices};
-use super::{redundancy, upgrade};
+use super::{primary, redundancy, upgrade};
 use crate::cli::Session;
 use crate::cli::cells::local_time;
 use crate::cli::output::table;
@@ -51,6 +51,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         out.text(&rows(&view))?;
         let lines = node_problems(&view).into_iter().chain(hold_notice(&view));
         let lines = lines.chain(notices(&view));
+        let lines = lines.chain(primary::status_line(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
         for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(&line);
@@ -69,7 +70,8 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     // either, and the quorum error would hide the real cause.
     check_split_brain(&view)?;
     check_not_diverged(&view)?;
-    check_quorum(&view)
+    check_quorum(&view)?;
+    primary::check_not_waiting(&view)
 }
 
 /// Formats the table of nodes.

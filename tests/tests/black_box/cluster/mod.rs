@@ -21,6 +21,7 @@ mod node_ids;
 mod operators;
 mod peer_port;
 mod peer_tls;
+mod primary;
 mod redundancy;
 mod restored;
 mod slow_link;

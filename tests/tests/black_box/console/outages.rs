@@ -131,3 +131,22 @@ fn an_operator_holds_expiry_and_ends_the_hold() {
         .sees("Configuration version 2 applied");
     assert!(node.get("/v1/cluster").expect(200)["expiry_hold"].is_null());
 }
+
+#[test]
+fn the_console_sets_a_primary_and_shows_when_it_is_alone() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let mut cluster = Cluster::of_four();
+    page.open(cluster.node(1), "cluster")
+        .press("Make primary")
+        .press("Make a the primary")
+        .sees("Clear primary");
+    cluster.settle();
+    page.sees("All systems operational")
+        .does_not_see("is a learner");
+
+    cluster.node_mut(3).kill();
+    cluster.node_mut(4).kill();
+    page.sees("Grabs are stored in one data centre, a, since");
+}

@@ -44,7 +44,7 @@ const FOR_CLIENTS: [(&str, &str); 21] = [
 ];
 
 /// Routes that require the admin role.
-const FOR_ADMINS: [(&str, &str); 19] = [
+const FOR_ADMINS: [(&str, &str); 21] = [
     ("POST", "/v1/promotions"),
     ("POST", "/v1/promotions/import"),
     ("PATCH", "/v1/promotions/A"),
@@ -57,6 +57,8 @@ const FOR_ADMINS: [(&str, &str); 19] = [
     ("DELETE", "/v1/cluster/nodes/7"),
     ("POST", "/v1/cluster/nodes/7/drain"),
     ("POST", "/v1/cluster/preferred-dc"),
+    ("POST", "/v1/cluster/primary"),
+    ("POST", "/v1/cluster/primary/continue-alone"),
     ("POST", "/v1/cluster/shards/0/leader"),
     ("POST", "/v1/cluster/rebalance"),
     ("POST", "/v1/cluster/take-over"),

@@ -78,6 +78,8 @@ const TABLE: &[(&str, &str)] = &[
     ("DELETE /v1/cluster/nodes/{}", ""),
     ("POST /v1/cluster/nodes/{}/drain", ""),
     ("POST /v1/cluster/preferred-dc", ""),
+    ("POST /v1/cluster/primary", ""),
+    ("POST /v1/cluster/primary/continue-alone", ""),
     ("POST /v1/cluster/shards/{}/leader", ""),
     ("POST /v1/cluster/rebalance", ""),
     ("POST /v1/cluster/take-over", ""),

@@ -12,6 +12,8 @@ pub enum ClusterRoute<'a> {
     Node(&'a str),
     NodeDrain(&'a str),
     PreferredDc,
+    Primary,
+    ContinueAlone,
     ShardLeader(&'a str),
     Moves,
     Rebalance,
@@ -39,6 +41,8 @@ impl<'a> ClusterRoute<'a> {
             (Some("nodes"), Some(id), None, None) if !id.is_empty() => Self::Node(id),
             (Some("nodes"), Some(id), Some("drain"), None) if !id.is_empty() => Self::NodeDrain(id),
             (Some("preferred-dc"), None, None, None) => Self::PreferredDc,
+            (Some("primary"), None, None, None) => Self::Primary,
+            (Some("primary"), Some("continue-alone"), None, None) => Self::ContinueAlone,
             (Some("shards"), Some(shard), Some("leader"), None) if !shard.is_empty() => {
                 Self::ShardLeader(shard)
             }
@@ -64,6 +68,8 @@ impl<'a> ClusterRoute<'a> {
             Self::Node(_) => "cluster_node",
             Self::NodeDrain(_) => "cluster_node_drain",
             Self::PreferredDc => "cluster_preferred_dc",
+            Self::Primary => "cluster_primary",
+            Self::ContinueAlone => "cluster_continue_alone",
             Self::ShardLeader(_) => "cluster_shard_leader",
             Self::Moves => "cluster_moves",
             Self::Rebalance => "cluster_rebalance",
@@ -85,6 +91,8 @@ impl<'a> ClusterRoute<'a> {
             Self::Nodes
             | Self::NodeDrain(_)
             | Self::PreferredDc
+            | Self::Primary
+            | Self::ContinueAlone
             | Self::ShardLeader(_)
             | Self::Rebalance
             | Self::Recover
@@ -108,6 +116,8 @@ mod tests {
             ("/nodes/5", ClusterRoute::Node("5")),
             ("/nodes/5/drain", ClusterRoute::NodeDrain("5")),
             ("/preferred-dc", ClusterRoute::PreferredDc),
+            ("/primary", ClusterRoute::Primary),
+            ("/primary/continue-alone", ClusterRoute::ContinueAlone),
             ("/shards/3/leader", ClusterRoute::ShardLeader("3")),
             ("/moves", ClusterRoute::Moves),
             ("/rebalance", ClusterRoute::Rebalance),

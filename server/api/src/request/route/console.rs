@@ -27,7 +27,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/repeat.js" "promotions/week.js"
     "orders/actions.js" "orders/cells.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
-    "cluster/checks.js" "cluster/view.js"
+    "cluster/checks.js" "cluster/primary.js" "cluster/view.js"
 ];
 
 /// A route of the console.

@@ -9,7 +9,7 @@ use qiang_api::Problem;
 use qiang_api::reply::problem::ShardProblem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{GroupStatus, NodeReport};
+use qiang_raft::{GroupStatus, NodeReport, SiteStatus};
 use qiang_storage::node_number;
 use tokio::sync::Semaphore;
 
@@ -70,6 +70,15 @@ pub(crate) fn readiness(status: &NodeReport) -> Result<(), Problem> {
             "this node waits to be added to its cluster, with `qiang raft add-node {}`",
             node_number(status.node_id)
         ));
+    }
+    if status
+        .sites
+        .0
+        .as_ref()
+        .is_some_and(SiteStatus::awaits_other_dc)
+    {
+        let detail = "this node has not reached the other data centre since it started: start that data centre, or see `qiang raft status`";
+        return not_ready(detail.to_owned());
     }
     let shards: Vec<ShardProblem> = hosted()
         .filter_map(|group| shard_problem(status.node_id, group))
@@ -195,6 +204,7 @@ mod tests {
             disk: qiang_engine::codec::Since(None),
             archivers: qiang_engine::codec::Since(None),
             memory: qiang_engine::codec::Since(None),
+            sites: qiang_engine::codec::Since(None),
         }
     }
 

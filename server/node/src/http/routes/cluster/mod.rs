@@ -13,6 +13,7 @@ mod generation_view;
 mod group_view;
 mod log;
 mod numbers;
+mod primary;
 mod snapshot;
 mod view;
 #[cfg(test)]
@@ -61,6 +62,8 @@ pub(crate) async fn dispatch(
         ClusterRoute::Node(id) => remove_node(node, id, query, body).await,
         ClusterRoute::NodeDrain(id) => drain_node(node, id, query, body).await,
         ClusterRoute::PreferredDc => prefer_dc(node, query, body).await,
+        ClusterRoute::Primary => primary::set(node, query, body).await,
+        ClusterRoute::ContinueAlone => primary::continue_alone(node, query, body).await,
         ClusterRoute::ShardLeader(shard) => lead_shard(node, shard, query, body).await,
         ClusterRoute::Moves => moves(context, query).await,
         ClusterRoute::Rebalance => rebalance(node, query, body).await,

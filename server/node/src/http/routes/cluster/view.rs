@@ -21,6 +21,7 @@ use qiang_storage::node_number;
 use super::generation_view::{generation_view, other_view, second_life};
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
+use super::primary;
 use crate::http::routes::health::{META, readiness};
 
 /// The result of querying a node.
@@ -126,6 +127,7 @@ impl ClusterReport {
             upgrade: Some(self.upgrade),
             revision: self.cluster.revision,
             preferred_dc: self.cluster.preferred_dc.clone(),
+            primary: primary::view(&self.cluster, &reports, own),
             told_by: self.told_by,
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),

@@ -85,6 +85,7 @@ fn report(id: u64) -> NodeReport {
         disk: qiang_engine::codec::Since(None),
         archivers: qiang_engine::codec::Since(None),
         memory: qiang_engine::codec::Since(None),
+        sites: qiang_engine::codec::Since(None),
     }
 }
 

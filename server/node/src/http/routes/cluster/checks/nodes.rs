@@ -75,7 +75,12 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
     if !view.groups().all(|group| group.votes_as_planned()) {
         found.fail("the voters are not the planned ones", SEE_STATUS);
     }
-    if let Some((dc, _)) = voters.iter().find(|(_, count)| 2 * **count > total) {
+    if let Some(primary) = &view.primary {
+        if let Some(alone) = &primary.alone {
+            let detail = format!("grabs are stored in one data centre, {}", alone.dc);
+            found.fail(detail, "Restore the other data centre");
+        }
+    } else if let Some((dc, _)) = voters.iter().find(|(_, count)| 2 * **count > total) {
         let detail = format!("the loss of data centre {dc} can lose acknowledged grabs");
         if voters.len() > 1 {
             found.fail(detail, "Add a node in the other data centre");

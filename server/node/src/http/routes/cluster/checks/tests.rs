@@ -61,6 +61,16 @@ fn a_cluster_at_every_threshold_passes() {
 }
 
 #[test]
+fn a_primary_passes_with_its_majority_unless_it_is_alone() {
+    let mut cluster = healthy();
+    cluster["nodes"][3]["voter"] = false.into();
+    cluster["primary"] = json!({"dc": "a", "timeout_ms": 5_000, "state": "both"});
+    assert!(problems(cluster.clone()).is_empty());
+    cluster["primary"]["alone"] = json!({"dc": "a", "since": NOW});
+    assert!(problems(cluster)[0].detail.contains("one data centre, a"));
+}
+
+#[test]
 fn each_fault_fails_its_own_check() {
     let stalled = json!("2029-12-31T23:55:00Z");
     let hold = json!({"until": NOW, "reason": "operator"});

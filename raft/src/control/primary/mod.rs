@@ -1,0 +1,284 @@
+//! The layout with a primary data centre (site). On the sales leader, a task observes the other
+//! site and writes the switches that `rules` decides. `group::site_gate` enforces the mode, and
+//! `requests` has the operator's commands.
+//!
+//! Invariants:
+//! - One switch is in flight at a time, and each is decided on the result of all earlier ones.
+//! - The primary continues alone by itself only if one of its running nodes has been in contact
+//!   with the other site. That site may otherwise have been recovered while the primary was off.
+
+mod requests;
+mod rules;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::RaftMetrics;
+use openraft::impls::leader_id_adv::LeaderId;
+use qiang_engine::protocol;
+use qiang_engine::sites::{SiteMode, SiteSwitch};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use self::rules::{Layout, Observed, OtherSite};
+use crate::cluster::audit::Requester;
+use crate::cluster::desired_state::Cluster;
+use crate::cluster::member::WITNESS_DC;
+use crate::group::raft::GroupRaft;
+use crate::group::status::is_changing;
+use crate::lease::leadership::Leadership;
+use crate::lease::liveness::LivenessReport;
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::log::types::{Payload, ProposalCallback, TypeConfig};
+use crate::node::Node;
+use crate::node::messages::ShardRequest;
+use crate::peer::rpc::MessageKind;
+use crate::runtime::sleep_to_tick;
+
+/// The time between two rounds. It adds to the pause before the primary continues alone.
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A leader that was just elected, cut off or frozen does not continue alone for this long. The
+/// other site can then respond first, or reveal that it has been recovered.
+const LEADERSHIP_MIN: Duration = Duration::from_secs(1);
+
+/// How long the other site must keep up before it is required again. Each premature attempt pauses
+/// sales for a whole timeout, so a link that flaps faster than this causes none.
+const STEADY_AFTER: Duration = Duration::from_secs(3);
+
+/// Timeout of the question whether another node has been in contact with the other site.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Writes the switches of the site mode while this node leads the sales group.
+pub struct SiteSwitcher {
+    node: Node,
+    /// Since when this node has led with a quorum in every round.
+    leads: Streak,
+    /// Since when the other site has kept up in every round.
+    keeps_up: Streak,
+}
+
+/// The first and the last of the consecutive rounds in which a condition held.
+#[derive(Default)]
+struct Streak(Option<(Instant, Instant)>);
+
+impl Streak {
+    /// Records a round, and returns for how long the condition has held. A long gap between two
+    /// rounds ends the streak, because the process may have been frozen.
+    fn observe(&mut self, holds: bool) -> Duration {
+        let now = Instant::now();
+        let unbroken = self
+            .0
+            .filter(|(_, last)| holds && now - *last < LEADERSHIP_MIN);
+        let first = unbroken.map_or(now, |(first, _)| first);
+        self.0 = holds.then_some((first, now));
+        now - first
+    }
+}
+
+/// The members of the sales group, as its leader has them.
+struct Sites {
+    layout: Layout,
+    /// The members in the site that has the majority or is alone.
+    near: Vec<u64>,
+    /// The members in the other site.
+    far: Vec<u64>,
+}
+
+impl Sites {
+    fn of(metrics: &RaftMetrics<TypeConfig>, mode: &SiteMode) -> Self {
+        let config = &metrics.membership_config;
+        let members = || config.nodes().filter(|(_, info)| info.dc != WITNESS_DC);
+        let ids_in = |dc: &str, is_inside: bool| -> Vec<u64> {
+            let found = members().filter(|(_, info)| (info.dc == dc) == is_inside);
+            found.map(|(id, _)| *id).collect()
+        };
+        let has_majority = |dc: &&str| {
+            let there = ids_in(dc, true);
+            let votes =
+                |voters: &BTreeSet<u64>| there.iter().filter(|id| voters.contains(id)).count();
+            let mut sets = config.membership().get_joint_config().iter();
+            sets.all(|voters| 2 * votes(voters) > voters.len())
+        };
+        let dcs: BTreeSet<&str> = members().map(|(_, info)| info.dc.as_str()).collect();
+        let majority = dcs.iter().copied().find(has_majority);
+        let lone = mode.lone_site().map(|lone| lone.dc.as_str());
+        let near = majority.or(lone).unwrap_or_default();
+        Sites {
+            layout: match majority {
+                Some(dc) if dcs.len() == 1 => Layout::OneSite(dc.to_owned()),
+                Some(dc) => Layout::MajorityIn(dc.to_owned()),
+                None => Layout::Spread,
+            },
+            near: ids_in(near, true),
+            far: ids_in(near, false),
+        }
+    }
+}
+
+impl SiteSwitcher {
+    pub fn new(node: Node) -> Self {
+        SiteSwitcher {
+            node,
+            leads: Streak::default(),
+            keeps_up: Streak::default(),
+        }
+    }
+
+    /// Runs until the task is dropped.
+    pub async fn run(mut self) {
+        loop {
+            sleep_to_tick(ROUND_INTERVAL).await;
+            let needs_operator = self.run_round().await;
+            self.node.inner.confirmation.set_needed(needs_operator);
+        }
+    }
+
+    /// Returns whether only an operator can make the primary continue alone.
+    async fn run_round(&mut self) -> bool {
+        let leadership = self.leadership();
+        let led_for = self.leads.observe(leadership.is_some());
+        let Some((raft, term)) = leadership else {
+            return false;
+        };
+        let (mut observed, sites) = self.observe(&raft);
+        let mut by = None;
+        if observed.may_go_alone() && !self.has_had_contact(&sites).await {
+            let Some(requester) = self.node.inner.confirmation.given() else {
+                return true;
+            };
+            by = Some(requester);
+            observed.other_site = OtherSite::Overdue;
+        } else if led_for < LEADERSHIP_MIN && observed.other_site == OtherSite::Overdue {
+            return false;
+        }
+        match observed.next_mode(self.node.now()) {
+            // While the wait for both sites ends, no site may be given a majority of the voters.
+            Some(SiteMode::Quorum) if self.node.begin_change(SALES_GROUP) => {
+                self.switch(&raft, term, SiteMode::Quorum, None).await;
+                self.node.end_change(SALES_GROUP);
+            }
+            Some(SiteMode::Quorum) | None => {}
+            Some(mode) => self.switch(&raft, term, mode, by).await,
+        }
+        false
+    }
+
+    /// The Raft instance and the term, if there may be something to switch and this node can do
+    /// it. It must lead with a quorum, and know all earlier switches.
+    fn leadership(&self) -> Option<(GroupRaft, u64)> {
+        let groups = self.node.groups();
+        let is_wanted = groups.meta_state.borrow().cluster.primary.0.is_some();
+        let is_in_use = is_wanted || groups.shards.sites.mode() != SiteMode::Quorum;
+        if !is_in_use || self.node.protocol_version() < protocol::PRIMARY_DC {
+            return None;
+        }
+        let raft = groups.raft(SALES_GROUP)?;
+        let quorum_timeout = self.node.timing().quorum_timeout();
+        let term = raft.with_metrics(|metrics| {
+            let leadership = Leadership(metrics);
+            let leads = leadership.is_caught_up() && leadership.has_recent_quorum(quorum_timeout);
+            leads.then_some(metrics.current_term)
+        })?;
+        Some((raft, term))
+    }
+
+    fn observe(&mut self, raft: &GroupRaft) -> (Observed, Sites) {
+        let groups = self.node.groups().clone();
+        let gate = &groups.shards.sites;
+        let cluster = self.node.cluster();
+        let mode = gate.mode();
+        let sites = raft.with_metrics(|metrics| Sites::of(metrics, &mode));
+        let has_planned_voters = raft.with_metrics(|metrics| {
+            let voters = metrics.membership_config.voter_ids();
+            !is_changing(metrics) && voters.eq(cluster.voters().iter().copied())
+        });
+        let observed = Observed {
+            mode,
+            primary: cluster.primary_dc().map(str::to_owned),
+            layout: sites.layout.clone(),
+            other_site: self.other_site(&cluster, &sites.far),
+            has_planned_voters: has_planned_voters && groups.has_caught_up(META_GROUP),
+            is_switch_stored: raft.with_metrics(|metrics| gate.is_switch_stored(metrics)),
+        };
+        (observed, sites)
+    }
+
+    /// Silence counts too, not only a waiting entry. So an idle cluster switches before its next
+    /// sale, and a new leader need not wait for another whole timeout.
+    fn other_site(&mut self, cluster: &Cluster, far: &[u64]) -> OtherSite {
+        let groups = self.node.groups();
+        let timeout = Duration::from_millis(cluster.primary_timeout_ms());
+        let is_alive = |id: &u64| *id == groups.node_id || groups.liveness.is_alive(*id);
+        let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
+        let keeps_up = |id: &u64| is_alive(id) && groups.is_follower_current(SALES_GROUP, *id);
+        let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
+        if groups.shards.sites.waited() >= timeout || far.iter().all(is_silent) {
+            OtherSite::Overdue
+        } else if kept_up_for >= STEADY_AFTER {
+            OtherSite::Steady
+        } else {
+            OtherSite::Unsteady
+        }
+    }
+
+    /// Whether any running node of the primary has had a heartbeat of the other site since it
+    /// started. Nodes of different incarnations exchange no heartbeats.
+    async fn has_had_contact(&self, sites: &Sites) -> bool {
+        let own = self.node.node_id();
+        let liveness = &self.node.groups().liveness;
+        let is_known = |id: &u64| *id == own || liveness.report(*id).last_seen.is_some();
+        if sites.far.iter().any(is_known) {
+            return true;
+        }
+        let ask = async |peer: u64, node: u64| {
+            let request = ShardRequest::Liveness { node };
+            let report = self
+                .node
+                .call_node(peer, MessageKind::Shard, &request, CONTACT_TIMEOUT);
+            let report: Result<LivenessReport, _> = report.await;
+            report.is_ok_and(|report| report.last_seen.is_some())
+        };
+        let mut questions = Vec::new();
+        for peer in sites.near.iter().filter(|id| **id != own) {
+            questions.extend(sites.far.iter().map(|node| ask(*peer, *node)));
+        }
+        join_all(questions).await.contains(&true)
+    }
+
+    /// Proposes a switch in `term`, and waits until its outcome is known or that term has ended.
+    async fn switch(&self, raft: &GroupRaft, term: u64, mode: SiteMode, by: Option<Requester>) {
+        let switch = SiteSwitch {
+            mode,
+            at: self.node.now(),
+            by: by.and_then(|requester| requester.by),
+        };
+        let node_id = self.node.node_id();
+        let leader = LeaderId { term, node_id };
+        let (sender, mut outcome) = oneshot::channel();
+        let callback = ProposalCallback::new(move |result| drop(sender.send(result)));
+        let write = raft.write(Payload(switch.encode())).with_leader(leader);
+        // If Raft has stopped, it drops the callback, which reports no result.
+        let _ = write.responder(callback).await;
+        while raft.with_metrics(|metrics| metrics.vote.leader_id) == leader {
+            match timeout(ROUND_INTERVAL, &mut outcome).await {
+                Ok(Ok(Some(Ok(_)))) => return log_switch(&switch.mode),
+                Ok(_) => return,
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+fn log_switch(mode: &SiteMode) {
+    match mode {
+        SiteMode::Alone(lone) => tracing::warn!(
+            dc = lone.dc,
+            "the other data centre stores nothing, so the primary continues alone: grabs are stored in one data centre until the other one is back"
+        ),
+        SiteMode::Rejoining(_) => tracing::info!("the other data centre has caught up"),
+        SiteMode::Both => tracing::info!("grabs are stored in both data centres"),
+        SiteMode::Quorum => tracing::info!("the cluster no longer has a primary data centre"),
+    }
+}

@@ -1,0 +1,86 @@
+//! What a node knows about the two data centres of a cluster with a primary, and the operator's
+//! confirmation that the primary may continue alone.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use qiang_engine::UnixMs;
+use qiang_engine::sites::SiteMode;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use crate::cluster::audit::Requester;
+
+/// One node's view of the data centres.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteStatus {
+    /// The mode according to this node's log.
+    pub mode: SiteMode,
+    /// On the sales leader: whether sales wait for the other data centre or for an operator.
+    pub needs_confirmation: bool,
+    /// The last heartbeat from outside this node's data centre, if it has had one since it started.
+    pub other_dc_seen_at: Option<UnixMs>,
+}
+
+impl SiteStatus {
+    /// Whether the node needs the other data centre to sell, and has not reached it since it
+    /// started.
+    pub fn awaits_other_dc(&self) -> bool {
+        self.mode.requires_both() && self.other_dc_seen_at.is_none()
+    }
+}
+
+/// An operator's confirmation. It is valid only while the leader waits for one, so it cannot apply
+/// to a later outage.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmation(Mutex<ConfirmationState>);
+
+#[derive(Debug, Default)]
+struct ConfirmationState {
+    is_needed: bool,
+    given_by: Option<Requester>,
+}
+
+impl Confirmation {
+    pub fn set_needed(&self, is_needed: bool) {
+        let mut state = self.lock();
+        state.is_needed = is_needed;
+        state.given_by.take_if(|_| !is_needed);
+    }
+
+    /// Records the confirmation if one is needed. Returns whether it is.
+    pub fn give(&self, requester: Requester) -> bool {
+        let mut state = self.lock();
+        state.given_by = state.is_needed.then_some(requester);
+        state.is_needed
+    }
+
+    pub fn given(&self) -> Option<Requester> {
+        self.lock().given_by.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ConfirmationState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Node {
+    /// This node's view of the data centres. `None` in a cluster without a primary.
+    pub fn site_status(&self) -> Option<SiteStatus> {
+        let groups = self.groups();
+        let mode = groups.shards.sites.mode();
+        if mode == SiteMode::Quorum {
+            return None;
+        }
+        let members = self.cluster().nodes.into_iter();
+        let others = members.filter(|(_, member)| member.info.dc != groups.info.dc);
+        let silences = others.filter_map(|(id, _)| groups.liveness.report(id).last_seen);
+        let silent_ms = silences
+            .min()
+            .and_then(|it| u64::try_from(it.as_millis()).ok());
+        Some(SiteStatus {
+            mode,
+            needs_confirmation: self.inner.confirmation.lock().is_needed,
+            other_dc_seen_at: silent_ms.map(|ms| UnixMs(self.now().0.saturating_sub(ms))),
+        })
+    }
+}

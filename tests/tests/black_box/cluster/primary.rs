@@ -1,0 +1,201 @@
+//! A primary data centre: the loss and the return of the other one, a power cut, a planned move,
+//! and the loss of the primary itself.
+
+use super::{FAILS_OVER_WITHIN, buyers, qiang};
+use qiang_tests::{Cluster, Node, Random, wait_until};
+use serde_json::{Value, json};
+
+/// Four nodes with the primary a and the shortest timeout that a busy machine keeps.
+fn with_primary() -> Cluster {
+    let cluster = Cluster::of_four();
+    let arguments = ["raft", "primary", "--dc=a", "--timeout-ms=2000", "--yes"];
+    qiang(&cluster, 1, &arguments).ok();
+    cluster
+}
+
+#[track_caller]
+fn wait_for_state(node: &Node, state: &str) -> Value {
+    wait_until(FAILS_OVER_WITHIN, state, || {
+        let primary = node.get("/v1/cluster").json()["primary"].take();
+        let is_reached = primary["state"] == state;
+        is_reached
+            .then(|| primary.clone())
+            .ok_or(primary.to_string())
+    })
+}
+
+#[track_caller]
+fn assert_has_metric(node: &Node, line: &str) {
+    let page = node.get("/metrics").text;
+    assert!(page.lines().any(|found| found == line), "{line}: {page}");
+}
+
+/// The actions of the audit trail that concern the primary, oldest first.
+fn switches(node: &Node) -> Vec<Value> {
+    let actions = ["primary_changed", "continued_alone", "rejoined"];
+    let query = actions.map(|action| format!("action=cluster.{action}"));
+    let page = node
+        .get(&format!("/v1/audit?{}", query.join("&")))
+        .expect(200);
+    let entries = page["entries"].as_array().expect("entries").iter();
+    entries.map(|entry| entry["action"].clone()).collect()
+}
+
+fn kill(cluster: &mut Cluster, ids: [u64; 2]) {
+    for id in ids {
+        cluster.node_mut(id).kill();
+    }
+}
+
+/// Starts nodes without waiting until they are ready.
+fn launch(cluster: &mut Cluster, ids: [u64; 2]) {
+    for id in ids {
+        cluster.node_mut(id).launch(false);
+    }
+}
+
+#[test]
+fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_grab() {
+    let random = Random::from_environment();
+    let mut cluster = with_primary();
+    let status = qiang(&cluster, 1, &["raft", "status"]);
+    assert!(!status.stderr.contains("warning"), "{}", status.stderr);
+    assert_has_metric(cluster.node(1), "qiang_majority_in_one_dc 0");
+    let history = |node: &Node| node.get("/v1/changes?limit=1").expect(200)["history"].take();
+    let history_before = history(cluster.node(1));
+    let buyers = buyers(&cluster, "p", &cluster.promotions(), &random);
+    buyers.wait_for_sales(50);
+
+    kill(&mut cluster, [3, 4]);
+    assert_eq!(wait_for_state(cluster.node(1), "alone")["alone"]["dc"], "a");
+    buyers.wait_for_sales(50);
+    let status = qiang(&cluster, 1, &["raft", "status"]);
+    status.ok();
+    let warning = "warning: grabs are stored in one data centre, a, since";
+    assert!(status.stderr.contains(warning), "{}", status.stderr);
+    assert_has_metric(cluster.node(1), "qiang_primary_alone 1");
+
+    launch(&mut cluster, [3, 4]);
+    wait_for_state(cluster.node(1), "both");
+    buyers.wait_for_sales(50);
+    assert_eq!(history(cluster.node(3)), history_before);
+    let expected = [
+        "cluster.primary_changed",
+        "cluster.continued_alone",
+        "cluster.rejoined",
+    ];
+    assert_eq!(switches(cluster.node(3)), expected);
+
+    kill(&mut cluster, [1, 2]);
+    let recover = |flags: &[&str]| {
+        qiang(
+            &cluster,
+            3,
+            &[&["raft", "recover", "--dc=b"], flags].concat(),
+        )
+    };
+    recover(&[]).fails_naming(
+        2,
+        &["a is the primary", "last reached it at", "cannot know"],
+    );
+    let unforced = recover(&["--yes"]);
+    assert!(
+        unforced.stderr.contains("use --force"),
+        "{}",
+        unforced.stderr
+    );
+    recover(&["--yes", "--force"]).ok();
+    buyers.wait_for_sales(50);
+    let (sold, failed) = buyers.stop();
+    assert!(failed.is_empty(), "{failed:?}");
+    cluster.assert_has_sales(&sold);
+    assert_eq!(
+        cluster.node(3).get("/v1/cluster").expect(200)["primary"],
+        Value::Null
+    );
+}
+
+#[test]
+fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
+    let mut cluster = with_primary();
+    cluster.node(1).promotion("P").create();
+    let confirm = ["raft", "primary", "--continue-alone", "--yes"];
+    let needless = qiang(&cluster, 1, &confirm);
+    assert!(
+        needless.stderr.contains("is waiting for a confirmation"),
+        "{}",
+        needless.stderr
+    );
+    kill(&mut cluster, [1, 2]);
+    kill(&mut cluster, [3, 4]);
+
+    launch(&mut cluster, [1, 2]);
+    wait_for_state(cluster.node(2), "waiting");
+    // The request waits longer than the primary's timeout.
+    let body = cluster.node(1).grab("o-1", "alice").of("P", 1).body();
+    assert_eq!(
+        cluster
+            .node(1)
+            .try_post("/v1/grabs", &body)
+            .expect("a response")
+            .status,
+        503
+    );
+    qiang(&cluster, 2, &["raft", "status"]).fails_naming(6, &["--continue-alone"]);
+    let unready = cluster.node(2).get("/readyz").text;
+    assert!(
+        unready.contains("has not reached the other data centre"),
+        "{unready}"
+    );
+    qiang(&cluster, 2, &confirm).ok();
+    cluster
+        .node(1)
+        .grab("o-1", "alice")
+        .of("P", 1)
+        .granted_within(FAILS_OVER_WITHIN);
+
+    // It was alone, so it needs no second confirmation.
+    kill(&mut cluster, [1, 2]);
+    launch(&mut cluster, [1, 2]);
+    cluster
+        .node(1)
+        .grab("o-2", "bob")
+        .of("P", 1)
+        .granted_within(FAILS_OVER_WITHIN);
+}
+
+#[test]
+fn the_primary_is_moved_maintained_and_cleared_under_load() {
+    let random = Random::from_environment();
+    let mut cluster = with_primary();
+    let buyers = buyers(&cluster, "m", &cluster.promotions(), &random);
+    buyers.wait_for_sales(50);
+    let voters = |node: &Node| node.get("/v1/cluster").expect(200)["shards"][0]["voters"].take();
+    assert_eq!(voters(cluster.node(3)), json!([1, 2, 3]));
+
+    qiang(&cluster, 1, &["raft", "primary", "--dc=b"]).ok();
+    assert_eq!(voters(cluster.node(3)), json!([1, 3, 4]));
+    for id in [1, 2] {
+        cluster.node_mut(id).stop_gracefully();
+    }
+    assert_eq!(wait_for_state(cluster.node(3), "alone")["alone"]["dc"], "b");
+    buyers.wait_for_sales(50);
+    launch(&mut cluster, [1, 2]);
+
+    qiang(&cluster, 3, &["raft", "primary", "--none"]).ok();
+    assert_eq!(voters(cluster.node(3)), json!([1, 2, 3, 4]));
+    buyers.wait_for_sales(50);
+    let (sold, failed) = buyers.stop();
+    assert!(failed.is_empty(), "{failed:?}");
+    cluster.assert_has_sales(&sold);
+
+    cluster.add(5, "witness");
+    let refused = cluster
+        .node(3)
+        .post("/v1/cluster/primary", &json!({"dc": "a"}));
+    let problem = refused.refused(409, "cluster_refused");
+    assert!(
+        problem["detail"].to_string().contains("exclude each other"),
+        "{problem}"
+    );
+}
