@@ -274,6 +274,7 @@ check_seeds() {
         check "seeds-$from+$count" simulate_seeds --from "$from" --seeds "$count"
         check "founding-$from+$count" simulate_seeds --from "$from" --seeds "$count" --founding
         check "generations-$from+$count" simulate_seeds --from "$from" --seeds "$count" --generations
+        check "primary-$from+$count" simulate_seeds --from "$from" --seeds "$count" --primary
     done
 }
 

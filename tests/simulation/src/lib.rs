@@ -15,6 +15,7 @@
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
+//! | `primary` | a separate random run, in which a cluster with a primary data centre loses sites |
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -22,6 +23,7 @@ mod checks;
 mod environment;
 mod faults;
 mod founding;
+mod primary;
 mod scenario;
 mod schedule;
 #[cfg(test)]
@@ -78,6 +80,14 @@ pub fn run_founding(seed: u64) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_generations(seed: u64) -> Result<Trace, Trace> {
     verdict(simulated(seed, founding::generations::play(seed)))
+}
+
+/// Runs one seed of a cluster with a primary data centre.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_primary(seed: u64) -> Result<Trace, Trace> {
+    verdict(simulated(seed, primary::play(seed)))
 }
 
 fn verdict(trace: Trace) -> Result<Trace, Trace> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{RunConfig, run, run_founding, run_generations};
+use qiang_simulation::{RunConfig, run, run_founding, run_generations, run_primary};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
@@ -18,6 +18,9 @@ struct Arguments {
     /// Simulate restores and recoveries, after which the old nodes return, instead of a sale
     #[arg(long, conflicts_with = "founding")]
     generations: bool,
+    /// Simulate the outages of a cluster with a primary data centre
+    #[arg(long, conflicts_with_all = ["founding", "generations"])]
+    primary: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -68,6 +71,8 @@ fn main() -> ExitCode {
             run_founding(seed)
         } else if arguments.generations {
             run_generations(seed)
+        } else if arguments.primary {
+            run_primary(seed)
         } else {
             run(seed, config)
         }

@@ -104,7 +104,7 @@ pub async fn play(seed: u64, config: RunConfig) -> Trace {
 
 /// Completes once the run has a violation. The rest of such a run would only cost time, and push
 /// the cause out of the printed events.
-async fn first_violation(trace: &Trace) {
+pub async fn first_violation(trace: &Trace) {
     while trace.violation().is_none() {
         sleep(Duration::from_millis(100)).await;
     }

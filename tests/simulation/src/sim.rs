@@ -11,6 +11,7 @@ use qiang_engine::PromotionId;
 use qiang_engine::routing::shard_of;
 use qiang_raft::Cluster;
 use qiang_raft::runtime::{Clock, Random};
+use qiang_storage::SimulatedDisk;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
@@ -146,6 +147,11 @@ impl Sim {
     /// The ids of all machines, except those that are starting right now.
     pub fn machines(&self) -> Vec<u64> {
         lock(&self.machines).keys().copied().collect()
+    }
+
+    /// The disk and the data directory of a machine that is not starting right now.
+    pub fn storage_of(&self, id: u64) -> Option<(SimulatedDisk, PathBuf)> {
+        lock(&self.machines).get(&id).map(Machine::storage)
     }
 
     /// Delays every sync on a machine, until its next crash.

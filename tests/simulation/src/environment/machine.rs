@@ -142,6 +142,11 @@ impl Machine {
         self.process.as_ref()
     }
 
+    /// The machine's disk and data directory, which stay valid while its process starts or is dead.
+    pub fn storage(&self) -> (SimulatedDisk, PathBuf) {
+        (self.disk.clone(), self.dir.clone())
+    }
+
     /// Restores a backup onto an empty disk.
     pub fn restore(&self, backup: &Path) -> Result<(), String> {
         let store = self.open(false)?;

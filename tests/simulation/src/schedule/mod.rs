@@ -176,7 +176,11 @@ fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
     process.node.group_statuses().swap_remove(shard)
 }
 
-async fn grab(process: &Process, promotion: &PromotionId, order: &str) -> Result<Granted, String> {
+pub async fn grab(
+    process: &Process,
+    promotion: &PromotionId,
+    order: &str,
+) -> Result<Granted, String> {
     let item = Item {
         promotion_id: promotion.clone(),
         quantity: 1,
