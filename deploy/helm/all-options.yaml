@@ -1,4 +1,5 @@
-# Values that enable every optional part of the chart, except a restore. deploy/check renders and installs them.
+# Values that enable every optional part of the chart, except a restore and a primary, which excludes the witness.
+# deploy/check renders and installs them.
 dataCentres:
   a: {nodeSelector: {topology.kubernetes.io/zone: zone-a}}
   b: {nodeSelector: {topology.kubernetes.io/zone: zone-b}}

@@ -89,6 +89,20 @@ groups:
         annotations:
           summary: "one data centre of {{ $labels.job }} has a majority of the voters, so its loss can lose grabs"
 
+      - alert: QiangPrimaryAlone
+        expr: max by (job) (qiang_primary_alone) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} stores grabs in one data centre, because its primary has lost the other one"
+
+      # The data centres rarely start at the same moment.
+      - alert: QiangPrimaryWaiting
+        expr: max by (job) (qiang_primary_waiting) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "sales of {{ $labels.job }} wait for the other data centre, or for qiang raft primary --continue-alone"
+
       - alert: QiangCertificateExpires
         expr: qiang_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 5m

@@ -372,6 +372,26 @@ tests:
           - exp_labels: {severity: warning, job: qiang}
             exp_annotations: {summary: "one data centre of qiang has a majority of the voters, so its loss can lose grabs"}
 
+  - name: a primary waits for an operator, continues alone, and is rejoined
+    interval: 10s
+    input_series:
+      - {series: 'qiang_primary_waiting{job="qiang", instance="n1"}', values: 0 1x5 0x12}
+      - {series: 'qiang_primary_alone{job="qiang", instance="n1"}', values: 0x6 1x5 0x5}
+    alert_rule_test:
+      - {eval_time: 20s, alertname: QiangPrimaryWaiting}
+      - {eval_time: 1m, alertname: QiangPrimaryAlone}
+      - eval_time: 1m
+        alertname: QiangPrimaryWaiting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "sales of qiang wait for the other data centre, or for qiang raft primary --continue-alone"}
+      - eval_time: 90s
+        alertname: QiangPrimaryAlone
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "qiang stores grabs in one data centre, because its primary has lost the other one"}
+      - {eval_time: 3m, alertname: QiangPrimaryAlone}
+
   - name: a certificate has 14 days left, until it is renewed
     interval: 1m
     input_series:

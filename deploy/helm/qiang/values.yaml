@@ -26,6 +26,13 @@ witness:
   enabled: false
   nodeSelector: {}
 
+# The data centre that keeps selling alone if the other one fails. It excludes a witness.
+# A Job sets it. Emptying the value changes nothing: run `qiang raft primary --none` for that.
+primary:
+  dataCentre: ""
+  # How long the other data centre may store nothing before the primary continues alone.
+  timeoutMs: 5000
+
 # Whether the nodes may found a cluster. A release founds only one: after the loss of all volumes,
 # its nodes wait for a restore. Set it to false if a new installation must not found one either.
 foundCluster: true
@@ -51,7 +58,8 @@ settings: {}
 
 auth:
   # A Secret with the keys peer-secret and tokens, plus feed-token for the sink and the archiver,
-  # and monitor-token for the ServiceMonitor. If empty, the chart generates one.
+  # monitor-token for the ServiceMonitor, and admin-token for a primary. If empty, the chart
+  # generates one.
   existingSecret: ""
   # More lines for the generated token file, as printed by `qiang token new`.
   tokens: []
