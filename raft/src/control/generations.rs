@@ -98,7 +98,13 @@ fn observation(node: &Node) -> Observation {
 }
 
 /// The latest instant at which the sales group is known to have had a quorum.
+///
+/// A primary that waits for the other data centre has a quorum, but cannot sell. That time does not
+/// count, so that a recovery of the other data centre wins against it.
 fn quorum_at(node: &Node) -> Option<Instant> {
+    if node.site_status().is_some_and(|it| it.awaits_other_dc()) {
+        return None;
+    }
     let groups = node.groups();
     let (leads, acked_at, voters) = groups.shards.with_metrics(|metrics| {
         let acked_at = Leadership(metrics).quorum_acked_at();

@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -134,11 +133,9 @@ impl SiteGate {
         !self.lock().held.is_empty()
     }
 
-    /// How long the oldest held entry has waited.
-    pub fn waited(&self) -> Duration {
-        let state = self.lock();
-        let oldest = state.held.front();
-        oldest.map_or(Duration::ZERO, |entry| entry.since.elapsed())
+    /// Since when the oldest held entry has waited.
+    pub fn held_since(&self) -> Option<Instant> {
+        self.lock().held.front().map(|entry| entry.since)
     }
 
     /// Makes [`SiteGate::run`] check the held entries, with the current Raft instance.
@@ -181,9 +178,13 @@ impl SiteGate {
         let is_deposed = |entry: &HeldEntry| entry.log_id.leader_id < metrics.vote.leader_id;
         let may_pass =
             |entry: &mut HeldEntry| !entry.is_own || is_stored(entry) || is_deposed(entry);
-        while let Some(entry) = state.held.pop_front_if(may_pass) {
+        while let Some(mut entry) = state.held.pop_front_if(may_pass) {
             if entry.is_own && !is_stored(&entry) {
                 self.mailbox.push_log(LogEvent::Deposed);
+                // This node's no-op entry must no longer start a write session.
+                if let LogEvent::Blank { leader, .. } = &mut entry.event {
+                    *leader = None;
+                }
             }
             self.pass(&mut state, entry.log_id, entry.event);
         }

@@ -118,3 +118,16 @@ fn a_deposed_leader_applies_its_entries_without_acknowledging_them() {
     gate.release(&metrics);
     assert_eq!(passed(&gate), [None, Some(2), None, Some(3), Some(4)]);
 }
+
+#[test]
+fn the_no_op_entry_of_a_deposed_leader_starts_no_write_session() {
+    let gate = holding();
+    let log_id = entry(TERM, 4);
+    let leader = Some(log_id);
+    gate.deliver(log_id, LogEvent::Blank { index: 4, leader }, true);
+    let mut metrics = leading([None, None]);
+    metrics.vote.leader_id.term += 1;
+    gate.release(&metrics);
+    let last = std::iter::from_fn(|| gate.mailbox.take_log()).last();
+    assert!(matches!(last, Some(LogEvent::Blank { leader: None, .. })));
+}

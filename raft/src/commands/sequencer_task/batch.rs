@@ -87,6 +87,8 @@ impl SequencerTask {
             .with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
         let began_at = self.leadership_began_at;
         let quorum_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
+        // The wait for a required data centre stops sales just as the loss of the quorum does.
+        let quorum_at = quorum_at.min(self.group.sites.held_since().unwrap_or(quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,

@@ -214,7 +214,8 @@ impl SiteSwitcher {
         let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
         let keeps_up = |id: &u64| is_alive(id) && groups.is_follower_current(SALES_GROUP, *id);
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
-        if groups.shards.sites.waited() >= timeout || far.iter().all(is_silent) {
+        let held_since = groups.shards.sites.held_since();
+        if held_since.is_some_and(|since| since.elapsed() >= timeout) || far.iter().all(is_silent) {
             OtherSite::Overdue
         } else if kept_up_for >= STEADY_AFTER {
             OtherSite::Steady

@@ -66,13 +66,13 @@ impl Disk {
     }
 
     /// Whether the log has a switch that does without the site `dc`, either after the order's entry
-    /// or as the last switch before it. A gap in the log may hide such a switch, so it excuses too.
+    /// or as the last switch before it. A gap before the entry may hide that switch, so it counts.
     fn excuses(&self, order_id: &[u8], dc: &str) -> bool {
         let mut has_order = false;
         let mut later_index = None;
         for (index, entry) in self.log.synced_entries(SALES_GROUP).iter().rev() {
             if later_index.is_some_and(|later| later != index + 1) {
-                return true;
+                return has_order;
             }
             later_index = Some(*index);
             has_order |= contains(entry, order_id);
@@ -85,7 +85,7 @@ impl Disk {
                 _ => {}
             }
         }
-        later_index > Some(1)
+        has_order && later_index > Some(1)
     }
 }
 

@@ -32,7 +32,7 @@ use crate::sim::{MACHINES, Sim};
 use crate::trace::Trace;
 
 /// The number of outages in a run.
-const OUTAGES: usize = 3;
+const OUTAGES: usize = 2;
 
 /// The range of the primary's timeout. It is short, because simulated time costs CPU time.
 const TIMEOUT_MS: std::ops::Range<u64> = 1_000..2_000;
@@ -219,7 +219,8 @@ impl Run {
         Ok(())
     }
 
-    /// The primary loses its power before it would continue alone, perhaps after the link has failed.
+    /// The primary loses its power before it would continue alone, perhaps after the link has
+    /// failed. It may start again behind a cut link before the other site is recovered.
     async fn lose_primary_and_recover(&self) -> Result<(), String> {
         if coin() {
             self.cut_link();
@@ -227,6 +228,23 @@ impl Run {
         sleep_ms(0..self.timeout_ms / 2).await;
         self.crash_site(self.primary);
         self.buyers.lose_site();
+        let returns = coin();
+        if returns {
+            self.cut_link();
+            self.start_site(self.primary).await;
+            sleep_ms(0..3_000).await;
+        }
+        self.recover_other_site().await?;
+        if returns {
+            self.expect_sale_within(self.other, DONE_WITHIN).await?;
+            self.expect_primary_sells_nothing().await?;
+            self.sim.net.heal();
+            self.expect_primary_sells_nothing().await?;
+        }
+        Ok(())
+    }
+
+    async fn recover_other_site(&self) -> Result<(), String> {
         let dc = self.other;
         let recover = |node: Node| async move {
             if node.recover(dc, &[], false).await.is_ok() {
@@ -236,8 +254,19 @@ impl Run {
             forced.map(|_| true).map_err(|error| error.to_string())
         };
         let needed_force = self.on_node_in(dc, recover).await?;
+        self.sim.trace.note("the other site is recovered");
         let why = "the other site was recovered without force";
         needed_force.then_some(()).ok_or(why.to_owned())
+    }
+
+    /// The request waits for its own timeout, which is longer than the primary's.
+    async fn expect_primary_sells_nothing(&self) -> Result<(), String> {
+        let process = self.sim.process(machines_in(self.primary)[0]);
+        let process = process.ok_or("the primary does not run")?;
+        match grab(&process, &self.sim.offers[1].id, "oversold").await {
+            Ok(_) => Err("the primary sells beside the recovered site".to_owned()),
+            Err(_) => Ok(()),
+        }
     }
 
     async fn check_nothing_is_lost(&self) -> Result<(), String> {

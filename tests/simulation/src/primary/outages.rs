@@ -141,9 +141,7 @@ impl Run {
         } else {
             self.primary
         };
-        for id in machines_in(first) {
-            self.start(id).await;
-        }
+        self.start_site(first).await;
         if was_alone && first == self.primary {
             return self.expect_sale_within(first, DONE_WITHIN).await;
         }
@@ -234,6 +232,12 @@ impl Run {
     pub(super) fn crash_site(&self, dc: &str) {
         for id in machines_in(dc) {
             self.crash(id);
+        }
+    }
+
+    pub(super) async fn start_site(&self, dc: &str) {
+        for id in machines_in(dc) {
+            self.start(id).await;
         }
     }
 
