@@ -1,7 +1,7 @@
 //! The periodic task behind the [disk budget](crate::disk). It measures this node's disk, keeps the
 //! reserve as large as the node's need, and decides whether the cluster has room for more orders.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,9 @@ pub async fn run_disk_monitor(groups: Arc<Groups>) {
         let budget = &groups.shards.disk;
         let mut reports = groups.liveness.disk_reports();
         reports.insert(groups.node_id, budget.is_full());
-        budget.decide(&reports, |nodes| can_acknowledge(&groups, nodes));
+        budget.decide(&reports, |nodes| {
+            can_acknowledge(&groups, nodes) && covers_sites(&groups, nodes, &reports)
+        });
         sleep_to_tick(READING_INTERVAL).await;
     }
 }
@@ -57,4 +59,15 @@ fn can_acknowledge(groups: &Groups, nodes: &BTreeSet<u64>) -> bool {
         sets.iter().all(is_majority)
     });
     has_quorum.unwrap_or(true)
+}
+
+/// Whether each data centre that must store a grab has one of these nodes. A data centre without a
+/// report is down rather than full, and a primary continues without it.
+fn covers_sites(groups: &Groups, nodes: &BTreeSet<u64>, reports: &BTreeMap<u64, bool>) -> bool {
+    let mode = groups.shards.sites.mode();
+    let cluster = groups.meta_state.borrow().cluster.clone();
+    let dc_of = |id: &u64| cluster.nodes.get(id).map(|member| member.info.dc.as_str());
+    let covered: BTreeSet<&str> = nodes.iter().filter_map(dc_of).collect();
+    let mut reporting = reports.keys().filter_map(dc_of);
+    reporting.all(|dc| !mode.requires(dc) || covered.contains(dc))
 }
