@@ -1,6 +1,6 @@
 //! Finds promotions by id, SKU and state.
 //!
-//! Invariant: every read is linearizable, and one call does a bounded amount of work.
+//! Invariant: every read is linearizable, and one search for a page does a bounded amount of work.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,9 @@ use super::{LIST_CHUNK_MAX, Service, as_read};
 
 /// How many promotions a search by SKU examines before it returns a cursor.
 const EXAMINED_MAX: usize = 4096;
+
+/// The most SKUs in one request to the leader's index.
+const LOOKUP_SKUS_MAX: usize = 64;
 
 /// The conditions that a promotion must all meet.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -69,10 +72,40 @@ impl Service {
         &self,
         skus: &BTreeSet<&str>,
     ) -> Result<Vec<Promotion>, Refusal> {
+        let Some(ids) = self.ids_of_skus(skus).await else {
+            return self.scan_for_skus(skus).await;
+        };
+        let found = self.find_by_id(&ids).await;
+        found.into_iter().filter_map(Result::transpose).collect()
+    }
+
+    /// Asks the leader's index. `None` if it does not answer, or if its answer may be incomplete.
+    async fn ids_of_skus(&self, skus: &BTreeSet<&str>) -> Option<Vec<PromotionId>> {
+        let skus: Vec<String> = skus.iter().copied().map(str::to_owned).collect();
+        let mut ids = BTreeSet::new();
+        for chunk in skus.chunks(LOOKUP_SKUS_MAX) {
+            let lookup = SkuLookup {
+                sku_ids: chunk.to_vec(),
+                selection: SkuSelection::All {
+                    after: None,
+                    limit: EXAMINED_MAX,
+                },
+            };
+            let matches = self.node.leader_reads().find_by_sku(lookup).await?;
+            if matches.iter().any(|own| own.len() >= EXAMINED_MAX) {
+                return None;
+            }
+            ids.extend(matches.into_iter().flatten());
+        }
+        Some(ids.into_iter().collect())
+    }
+
+    /// Reads every promotion, for the reasons given at [`Self::scan_for_sku`].
+    async fn scan_for_skus(&self, skus: &BTreeSet<&str>) -> Result<Vec<Promotion>, Refusal> {
         let deadline = self.deadline();
         let mut found = Vec::new();
         let mut after = None;
-        while !skus.is_empty() {
+        loop {
             let (views, next) = self
                 .list_chunk(None, after, LIST_CHUNK_MAX, deadline)
                 .await?;
