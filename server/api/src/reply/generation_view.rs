@@ -43,3 +43,10 @@ pub enum StandingView {
     #[serde(other)]
     Undecided,
 }
+
+impl OtherGenerationView {
+    /// Whether it keeps the responding node from selling.
+    pub fn stops_sales(&self) -> bool {
+        matches!(self.standing, StandingView::Won | StandingView::Winning)
+    }
+}
