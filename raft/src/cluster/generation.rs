@@ -54,6 +54,8 @@ pub struct Generation {
     /// its parent's time.
     pub began_at: UnixMs,
     pub has_begun: bool,
+    /// The `began_at` that it has inherited.
+    pub parent_began_at: UnixMs,
 }
 
 impl Generation {
@@ -69,6 +71,7 @@ impl Generation {
             created_at: UnixMs(0),
             began_at: UnixMs(0),
             has_begun: true,
+            parent_began_at: UnixMs(0),
         }
     }
 
@@ -84,6 +87,7 @@ impl Generation {
             created_at: now.max(self.created_at.plus_ms(1)),
             began_at: self.began_at,
             has_begun: false,
+            parent_began_at: self.began_at,
         }
     }
 
@@ -105,10 +109,16 @@ impl Generation {
         (self.created_at, &self.id) > (other.created_at, &other.id)
     }
 
+    /// Whether one of the two is implicit, and the other may be its record.
+    pub fn may_be(&self, other: &Generation) -> bool {
+        (self.is_implicit() || other.is_implicit())
+            && self.id.cluster_id == other.id.cluster_id
+            && self.id.incarnation == other.id.incarnation
+    }
+
     /// Whether this is a later state of the same generation than `other`.
     pub fn updates(&self, other: &Generation) -> bool {
-        let stage = |it: &Generation| (!it.is_implicit(), it.has_begun);
-        self.id == other.id && stage(self) > stage(other)
+        self.id == other.id && self.has_begun && !other.has_begun
     }
 }
 

@@ -6,7 +6,7 @@
 //! node reads the id from there.
 //!
 //! Invariant: the history changes only on proof of a loss: two committed entries that cannot both
-//! be in the same log.
+//! be in the same log, or a verdict against another generation with the same history.
 
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_storage::node_number;
@@ -15,6 +15,7 @@ use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::generation::id_in_lineage;
 use crate::cluster::history::HistoryChange;
 use crate::lease::leadership::Leadership;
+use crate::lineage::Standing;
 use crate::log::group_id::SALES_GROUP;
 use crate::log::types::LogId;
 use crate::node::Node;
@@ -23,7 +24,7 @@ use crate::runtime::{blocking, random_u64};
 
 impl Node {
     /// On the sales leader: starts a new history if this log lacks entries that a follower has
-    /// committed in the current history.
+    /// committed in the current history, or that a defeated generation has.
     pub(super) async fn start_history_if_entries_are_lost(&self) {
         let groups = self.groups();
         let committed = groups.shards.with_metrics(|metrics| {
@@ -36,6 +37,18 @@ impl Node {
             return;
         };
         let history = self.history();
+        // After a recovery in both data centres, the readers of the side that has lost move here.
+        let mut others = self.generations().into_iter().flat_map(|it| it.others);
+        let twin = others.find(|other| {
+            other.standing == Standing::Lost
+                && other.round.is_some()
+                && other.side.history == history
+        });
+        if let Some(twin) = twin {
+            return self
+                .start_history(history, committed, twin.side.node_id)
+                .await;
+        }
         for node in groups.liveness.alive() {
             if groups.is_follower_current(SALES_GROUP, node) {
                 continue;

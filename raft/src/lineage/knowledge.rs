@@ -44,8 +44,8 @@ struct Rival {
 #[derive(Debug, Default)]
 struct Contact {
     quorum_times: QuorumTimes,
-    /// The peer addresses of the nodes that have led it.
-    leader_addresses: BTreeSet<String>,
+    /// The peer addresses of its leaders, and of the generations that have defeated it.
+    addresses: BTreeSet<String>,
     seen_at: Option<Instant>,
     quorum_seen_at: Option<Instant>,
     leader_seen_at: Option<Instant>,
@@ -122,6 +122,8 @@ impl Knowledge {
                 self.record.generation = Some(generation.clone())
             }
             Some(own) if own.id == generation.id => {}
+            // The meta log is being replayed, and has not reached the record yet.
+            Some(own) if generation.is_implicit() && generation.may_be(own) => {}
             _ => self.record = generation.clone().into(),
         }
     }
@@ -166,9 +168,13 @@ impl Knowledge {
         let now = Some(Instant::now());
         contact.quorum_times.merge(&card.quorum_times);
         contact.seen_at = now;
+        let winners = card.verdicts.iter().map(|verdict| &verdict.winner);
+        let winners = winners.filter(|winner| winner.id() != card.side.id());
+        let addresses = winners.map(|winner| winner.peer_address.clone());
+        contact.addresses.extend(addresses);
         if card.has_quorum {
             contact.quorum_seen_at = now;
-            contact.leader_addresses.extend(card.leader_address.clone());
+            contact.addresses.extend(card.leader_address.clone());
         }
         if card.leads {
             contact.leader_seen_at = now;
@@ -182,7 +188,7 @@ impl Knowledge {
     }
 
     /// Forgets the rivals that have gone away and that no longer matter. A newer generation matters
-    /// to a node without a quorum, because an operator might recover that node.
+    /// to a node without a quorum, because an operator might recover that node or let it take over.
     pub fn forget_departed(&mut self, own: Contender<'_>) {
         let rivals = std::mem::take(&mut self.rivals);
         let matters = |rival: &Rival| {
@@ -284,10 +290,10 @@ impl Knowledge {
         let own = self.generation().map(|own| &own.id);
         let judged = self.verdicts().iter().filter_map(|it| it.opponent_of(own?));
         let sides = self.rivals.iter().map(|rival| &rival.side).chain(judged);
-        let leaders = self.rivals.iter();
-        let leaders = leaders.flat_map(|rival| rival.contact.leader_addresses.iter().cloned());
+        let related = self.rivals.iter();
+        let related = related.flat_map(|rival| rival.contact.addresses.iter().cloned());
         let nodes = sides.map(|side| side.peer_address.clone());
-        nodes.chain(leaders).collect()
+        nodes.chain(related).collect()
     }
 }
 

@@ -28,14 +28,24 @@ impl Contender<'_> {
         was_in_use && (self.quorum_times.contains(at) || is_in_current_period)
     }
 
+    /// Whether this generation was recovered from a cluster that was running when `other` began.
+    /// That cluster would have won, and a recovery does not forfeit that.
+    fn inherits_victory_over(self, other: Contender<'_>) -> bool {
+        let at = other.generation.began_at;
+        let is_of_parent = self.generation.parent_began_at < at && at < self.generation.created_at;
+        is_of_parent && self.quorum_times.contains(at)
+    }
+
+    fn replaces(self, earlier: Contender<'_>) -> bool {
+        !earlier.was_running(self.generation.began_at) || self.inherits_victory_over(earlier)
+    }
+
     /// The generation that began later wins, unless the other one was running at that time. If
     /// neither has accepted a change since they parted, the older one wins.
     pub fn beats(self, other: Contender<'_>) -> bool {
-        let own_start = self.generation.began_at;
-        let other_start = other.generation.began_at;
-        match own_start.cmp(&other_start) {
-            std::cmp::Ordering::Greater => !other.was_running(own_start),
-            std::cmp::Ordering::Less => self.was_running(other_start),
+        match self.generation.began_at.cmp(&other.generation.began_at) {
+            std::cmp::Ordering::Greater => self.replaces(other),
+            std::cmp::Ordering::Less => !other.replaces(self),
             std::cmp::Ordering::Equal => other.generation.is_newer_than(self.generation),
         }
     }
@@ -116,6 +126,17 @@ mod tests {
         let copy = child("copy", 150).begun(UnixMs(200));
         let recovered = child("recovered", 300);
         let own_times = [(0, 250), (300, 400)];
-        assert!(wins((&recovered, &own_times), (&copy, &[(150, 400)])));
+        for own in [recovered.begun(UnixMs(350)), recovered] {
+            assert!(wins((&own, &own_times), (&copy, &[(150, 400)])));
+        }
+    }
+
+    #[test]
+    fn a_forced_recovery_loses_to_its_own_parent_if_that_was_running() {
+        let parent = child("parent", 150).begun(UnixMs(200));
+        let forced = parent.child(child("forced", 0).id, UnixMs(300));
+        let forced = forced.begun(UnixMs(350));
+        let own_times = [(150, 250), (300, 400)];
+        assert!(wins((&parent, &[(150, 400)]), (&forced, &own_times)));
     }
 }

@@ -84,14 +84,15 @@ impl LineageState {
         if let Some(generation) = self.seen.generation(false) {
             let before = self.knowledge.generation().cloned();
             self.knowledge.adopt(&generation);
-            if before.as_ref().map(|before| &before.id) != Some(&generation.id) {
+            let is_same = |it: &Generation| it.id == generation.id || it.may_be(&generation);
+            if !before.as_ref().is_some_and(is_same) {
                 self.ask_again();
             }
             self.has_news |= before.as_ref() != self.knowledge.generation();
         }
         self.learn(&verdicts);
         if let Some(generation) = self.generation().cloned() {
-            let has_quorum = self.has_quorum();
+            let has_quorum = self.has_quorum() && !self.seen.is_excluded;
             self.knowledge.forget_departed(Contender {
                 generation: &generation,
                 quorum_times: &self.quorum_times,
@@ -107,9 +108,11 @@ impl LineageState {
         match self.last_quorum {
             Some((last, _)) if at <= last => return,
             Some((last, last_time)) if at - last < outage_min => {
-                // If the clock has jumped, the time in between has not passed.
                 if Duration::from_millis(time.ms_since(last_time)) < 2 * outage_min {
                     from = last_time.min(time);
+                } else {
+                    // The machine may have been suspended together with its monotonic clock.
+                    self.ask_again();
                 }
             }
             _ => self.ask_again(),
@@ -208,7 +211,7 @@ impl LineageState {
         let Some(own) = self.generation() else {
             return true;
         };
-        if own.id == *card.side.id() {
+        if own.id == *card.side.id() || own.may_be(&card.side.generation) {
             self.quorum_times.merge(&card.quorum_times);
         } else {
             let known = self.knowledge.addresses();
@@ -221,6 +224,10 @@ impl LineageState {
                     "a node of another generation of this cluster is running; only one generation may sell"
                 );
                 self.has_news = true;
+                // Its card may name further addresses, which this survey has missed.
+                if !self.has_asked() {
+                    self.ask_again();
+                }
             }
             let leader = card.leader_address.as_ref().filter(|_| card.has_quorum);
             self.has_news |= leader.is_some_and(|leader| !known.contains(leader));
@@ -277,11 +284,12 @@ impl LineageState {
             return (seen.meta.cluster.revision > 0).then(|| self.next_generation().into());
         };
         let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
-        if own.generation.is_implicit() && !is_first {
+        // A record has a new id, to which a verdict against the implicit one would not apply.
+        let is_stopped = self.permission() == Permission::Refuse;
+        if own.generation.is_implicit() && !is_first && !is_stopped {
             // An older protocol has restored or recovered this cluster. It has been in use since an
             // unknown time.
-            let dated = own.generation.child(own.generation.id.clone(), seen.now);
-            return Some(dated.begun(seen.now).into());
+            return Some(self.next_generation().begun(seen.now).into());
         }
         let side = self.side().filter(|_| self.leads())?;
         Some(vec![self.knowledge.due_verdict(own, &side)?].into())

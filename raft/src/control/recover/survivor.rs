@@ -37,7 +37,13 @@ impl Node {
         // A restarted node forgets its exclusion until a peer rejects it again. So also use the
         // newer incarnation that is recorded on its disk.
         let identity = self.groups().store.identity();
-        let outlived = identity.outlived_by.map(Exclusion::SupersededBy);
+        // A card may name that incarnation before any handshake does.
+        let others = self.generations().into_iter().flat_map(|it| it.others);
+        let ids = others.map(|other| other.side.generation.id);
+        let ids = ids.filter(|id| id.cluster_id == identity.cluster_id);
+        let met = ids.map(|id| id.incarnation).max();
+        let met = met.filter(|incarnation| *incarnation > identity.incarnation);
+        let outlived = identity.outlived_by.max(met).map(Exclusion::SupersededBy);
         let has_generations = self.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
             // The request may come from an abandoned node that runs an older binary.

@@ -17,7 +17,7 @@ use qiang_engine::{ChangeSet, FlowRecord, PromotionId};
 use qiang_raft::backup::LogPosition;
 
 use super::catalog::{ArchiveSeries, check_no_gap, open_archive};
-use super::restore::numbered;
+use super::restore::{newest_winner, numbered};
 use super::{cursor_after, cursor_text, time_text};
 use crate::client::Client;
 use crate::client::backup::fetch_segment;
@@ -108,7 +108,10 @@ pub fn find_call_off(
 ) -> Result<(ArchivedCallOff, ArchiveEnd), Failure> {
     let all = open_archive(archive)?;
     let series = numbered(&all, number)?.last();
-    let series = series.expect("an archive has a series");
+    let mut series = series.expect("an archive has a series");
+    if number.is_none() && !series.dir.lost_to().is_empty() {
+        series = newest_winner(&all)?;
+    }
     let (id, number) = (promotion_id, series.dir.number);
     let (mut found, position) = call_offs_in(series, id)?;
     if found.len() > 1 {

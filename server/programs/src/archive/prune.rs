@@ -33,7 +33,11 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
             all[kept].dir.path.display()
         ));
     }
-    let files = obsolete_files(&all, kept.unwrap_or(series), series, base);
+    // While the newest series is of a generation that has lost, a restore needs the winner's.
+    let winners = all.last().map(|it| it.dir.lost_to()).unwrap_or_default();
+    let has_won = |older: &usize| winners.contains(&all[*older].dir.history);
+    let first_kept = kept.into_iter().chain((0..series).rfind(has_won)).min();
+    let files = obsolete_files(&all, first_kept.unwrap_or(series), series, base);
     if !files.is_empty() {
         all[series].bases[base].verify()?;
     }

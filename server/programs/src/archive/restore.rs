@@ -124,6 +124,12 @@ fn choose(
     }
 }
 
+/// The newest series, or that of the winner if its generation has lost.
+pub(super) fn newest_winner(all: &[ArchiveSeries]) -> Result<&ArchiveSeries, Failure> {
+    let newest = choose(all, RestoreTarget::End)?;
+    Ok(skip_losers(all, newest, RestoreTarget::End)?.0)
+}
+
 /// Replaces the choice of a generation that has lost by the newest series of the winner.
 fn skip_losers<'a>(
     all: &'a [ArchiveSeries],

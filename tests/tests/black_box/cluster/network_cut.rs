@@ -290,6 +290,12 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
     }
     let is_ready = |node: u64| cluster.node(node).get("/readyz").status == 200;
     assert_ne!(is_ready(1), is_ready(3), "exactly one side sells");
+    let winner = cluster.node(if is_ready(1) { 1 } else { 3 });
+    wait_until(FAILS_OVER_WITHIN, "the winner has its own history", || {
+        let shown = winner.get("/v1/cluster?local=true").expect(200);
+        let is_new = shown["generation"]["history"] != shown["cluster_id"];
+        is_new.then_some(()).ok_or_else(|| shown.to_string())
+    });
 }
 
 /// The Raft term of every group.
