@@ -1,16 +1,18 @@
 //! Until a cluster has switched to protocol 14, no command that uses it may be forwarded, and the
-//! leader writes nothing for it. Nodes of protocol 13 could read neither. The same holds for 15.
+//! leader writes nothing for it. Nodes of protocol 13 could read neither. The same holds for 15
+//! and 16.
 
+use qiang_engine::change::{ChangeEvent, events_in};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    Exchange, ExtraTermsChange, Grab, GrabOptions, OrderFilter, OrderSearch, OrderStage, Position,
-    PromotionChange,
+    CancelScope, Exchange, ExtraTermsChange, Grab, GrabFlags, GrabOptions, OrderFilter,
+    OrderSearch, OrderStage, Position, PromotionChange,
 };
 use qiang_engine::keys::{KeyLimit, RequestKey};
 use qiang_engine::order::Item;
 use qiang_engine::promotion::{CallerRate, Channel, Channels, Limits, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
-use qiang_engine::{Answer, Command, UnixMs, protocol};
+use qiang_engine::{Answer, ChangeSet, Command, UnixMs, protocol};
 
 use crate::changes::{Leader, change, confirm, grab_of, refund};
 use crate::sale_script::SaleScript;
@@ -219,5 +221,47 @@ fn a_search_follows_the_order_of_a_list_only_with_protocol_15() {
         assert_eq!(matches!(next, Some(Position::Entry { .. })), version == 15);
         search.from = next;
         assert_eq!(Command::FindOrders(search).min_protocol_version(), version);
+    }
+}
+
+#[test]
+fn the_options_of_grabs_and_cancels_are_sent_only_with_protocol_16() {
+    let mut cancel = refund("o-1");
+    if let Command::Cancel { scope, .. } = &mut cancel {
+        *scope = Since(Some(CancelScope::Missing(Vec::new())));
+    }
+    let flags = with(|flags: &mut GrabFlags| flags.is_cart_item = true);
+    for command in [cancel, grab_with(|grab| grab.flags = Since(Some(flags)))] {
+        assert_eq!(command.min_protocol_version(), 16, "{command:?}");
+    }
+}
+
+#[test]
+fn a_swap_that_protocol_15_books_as_a_refund_is_read_as_an_exchange() {
+    for version in [15, 16] {
+        let mut sale = SaleScript::new();
+        sale.protocol_version = version;
+        let mut decide = |line| sale.batch(vec![ScriptLine::of(line).command()]).1.unwrap();
+        decide("create L quantity=1 price=70");
+        decide("create M quantity=1 price=30");
+        decide("grab o ann 10.0.0.1 M:1");
+        decide("confirm o");
+        let entry = decide("patch o keep=M:0 take=L:1 refund keep-price");
+
+        let change_set = ChangeSet::decode(&entry).unwrap();
+        let records = change_set.records();
+        let needed = records.map(|(_, record)| record.min_protocol_version());
+        assert_eq!(needed.max() == Some(16), version == 16);
+
+        let events = events_in(&entry).unwrap();
+        let [ChangeEvent::Order(swap)] = &events[..] else {
+            panic!("{events:?}")
+        };
+        let mut moved: Vec<i128> = swap.amounts.iter().map(|amount| amount.moved).collect();
+        moved.sort_unstable();
+        assert_eq!(moved, [-30, 30]);
+        for amount in &swap.amounts {
+            assert_eq!((amount.total.paid.0, amount.total.refunded.0), (0, 0));
+        }
     }
 }
