@@ -156,6 +156,10 @@ async def test_a_cancel_takes_missing_units_off_sale(t: Fixture) -> None:
         await c.grab(order, p)
         expect(await c("cancel", order, reason="stock", **cancel), ok=True, order={"state": "returned"})
     expect(await c("get_promotion", p), remaining=3, added=-2)
+    order = unique("o")
+    await c.grab(order, p)
+    await c("cancel", order, reason="stock", restock=False, missing=[]).is_rejected("invalid_request")
+    expect(await c("get_promotion", p), held=1, added=-2)
 
 
 async def test_an_entry_is_moved_to_the_front_and_shrunk(t: Fixture) -> None:

@@ -141,6 +141,10 @@ func (c *Client) Confirm(ctx context.Context, orderID string) (OrderResult, erro
 
 // Cancel releases all units of an order.
 func (c *Client) Cancel(ctx context.Context, orderID string, cancel Cancel) (OrderResult, error) {
+	// An empty list is not sent, so the server would take all items off sale if Restock is false.
+	if cancel.Missing != nil && len(cancel.Missing) == 0 {
+		return OrderResult{}, invalidRequest("missing must not be empty")
+	}
 	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
 		return c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, &cancel})
 	}))

@@ -114,7 +114,8 @@ final class Adapter {
         return type.isRecord()
                 ? Stream.of(type.getRecordComponents()).map(RecordComponent::getAccessor)
                 : Stream.of(type.getDeclaredMethods())
-                        .filter(method -> method.getModifiers() == Modifier.PUBLIC && method.getParameterCount() == 0);
+                        .filter(method -> method.getModifiers() == Modifier.PUBLIC && method.getParameterCount() == 0)
+                        .filter(method -> !method.getName().matches("get[A-Z].*"));
     }
 
     private static Map<String, Object> fieldsOf(Object value) {
