@@ -151,12 +151,17 @@ function giveBack(order, among, deed) {
       state === "waiting"
         ? [t("order.leaves_list")]
         : [amount && element("strong", {}, t("refund.amount", { amount })), t(`${deed}.about`), t("order.goes_back")],
-    fields: [{ name: "reason", label: t("order.reason"), options, value: "user" }],
+    fields: [
+      { name: "reason", label: t("order.reason"), options, value: "user" },
+      ...(state === "waiting" ? [] : [{ name: "missing", label: t("order.missing"), type: "checkbox" }]),
+    ],
     action: t(`${deed}.action`),
     danger: true,
     send: (values) => {
       const reason = /** @type {keyof typeof options} */ (values.reason);
-      return api.cancelOrder(id, among, { reason, refund: deed === "refund" });
+      // A missing unit is not the buyer's fault, so it must not count as the buyer's cancel.
+      const outcome = values.missing ? { reason: /** @type {const} */ ("stock"), restock: false } : { reason };
+      return api.cancelOrder(id, among, { ...outcome, refund: deed === "refund" });
     },
     done: () => t(`${deed}.done`, { id }),
   });

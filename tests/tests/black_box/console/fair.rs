@@ -37,6 +37,9 @@ fn the_form_creates_a_draw_in_a_pool(page: &Browser, node: &Node) {
         .press("Keep units for the first in line")
         .press("Count waiting orders towards the limits")
         .press("Create")
+        .sees("one large order could block the sale")
+        .press("I have reviewed these warnings")
+        .press("Create")
         .sees("Remaining 5 of 5 Available 2");
     let shoe = node.promotion_by_id("shoe").view();
     assert_eq!(shoe["draw"]["at"], "2099-11-12T12:00:00.000Z");
