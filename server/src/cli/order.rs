@@ -45,7 +45,7 @@ pub(crate) enum OrderCommand {
     Update(UpdateOrderArgs),
     /// Cancel an order and release its units
     #[command(
-        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --reason stock --no-restock\n\n\
+        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --no-restock\n\n\
         A cancellation that arrives before its grab blocks that grab, if you list the promotions with --promotions."
     )]
     Cancel(CancelArgs),
@@ -136,7 +136,10 @@ pub(crate) struct RefundArgs {
 #[derive(Debug, Args)]
 pub(crate) struct CancelArgs {
     #[command(flatten)]
-    target: RefundArgs,
+    order: OrderArgs,
+    /// The reason for the cancellation [default: user, or stock with --no-restock or --missing]
+    #[arg(long, value_enum)]
+    reason: Option<ReasonArg>,
     /// Cancel the order even if it was paid
     #[arg(long)]
     refund: bool,
@@ -173,7 +176,13 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
         OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()?).await?,
         OrderCommand::Confirm(order) => client.post(&order.path("/confirm"), None).await?,
         OrderCommand::Cancel(args) => {
-            let mut body = json!({"reason": args.target.reason});
+            // The reason `user` may count against the buyer, who is not at fault for missing stock.
+            let default_reason = if args.no_restock || !args.missing.is_empty() {
+                ReasonArg::Stock
+            } else {
+                ReasonArg::User
+            };
+            let mut body = json!({"reason": args.reason.unwrap_or(default_reason)});
             if args.refund {
                 body["refund"] = json!(true);
             }
@@ -189,7 +198,7 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
                 body["promotion_ids"] = json!(ids);
             }
             client
-                .post(&args.target.order.path("/cancel"), Some(&body))
+                .post(&args.order.path("/cancel"), Some(&body))
                 .await?
         }
         OrderCommand::Refund(args) => {
