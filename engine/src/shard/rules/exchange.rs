@@ -161,7 +161,7 @@ impl ShardSet<'_> {
                     quantity: 0,
                     granted_quantity: 0,
                     remaining: promotion.counters.remaining - u64::from(added),
-                    price: None,
+                    price,
                 });
             }
             lines[position].quantity = wanted.quantity;

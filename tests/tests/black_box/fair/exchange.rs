@@ -72,7 +72,7 @@ fn an_exchange_refunds_only_what_the_buyer_gets_back() {
             let amount = amounts.find(|amount| amount["promotion_id"] == id).unwrap();
             fields(amount, "paid_cents refunded_cents moved_cents")
         });
-        let audit = node.get("/v1/audit?order_id=o-1").expect(200);
+        let audit = node.get("/v1/audit?order_id=o-1&order=desc").expect(200);
         json!([audit["entries"][0]["action"], amounts[0], amounts[1]])
     };
     let swapped = json!(["order.exchanged", [0, 0, 3_000], [0, 0, -3_000]]);

@@ -186,13 +186,13 @@ fn the_totals_of_all_promotions_count_each_unit_once() {
     let path = format!("/v1/timeline?to={}", rfc3339(HOUR_MS));
     wait_until(WITHIN, "the timeline has all orders", || {
         let timeline = node.get(&path).expect(200);
-        let totals = "orders granted confirmed refunded cancelled";
+        let totals = "orders granted confirmed refunded exchanged cancelled";
         let remaining = timeline["steps"]["remaining"].as_array();
         let found = json!([
             fields(&timeline["totals"], totals),
             remaining.and_then(|steps| steps.last())
         ]);
-        (found == json!([[2, 4, 2, 1, 2], 2]))
+        (found == json!([[2, 4, 2, 0, 1, 2], 2]))
             .then_some(())
             .ok_or(found.to_string())
     });
