@@ -51,8 +51,7 @@ pub fn refuse(
         let mut rejection = Rejection::new(code, promotion_id);
         if matches!(code, Code::RateLimited { .. }) {
             let remaining = published.counters().remaining;
-            let free = remaining.saturating_sub(published.kept_units());
-            rejection.note_sell_out(grab, terms, free, context.protocol_version);
+            rejection.note_sell_out(grab, terms, remaining, context.protocol_version);
         }
         let overtakes_max = if counts_as_attempt {
             overtakes_max(published, grab, context)

@@ -140,9 +140,7 @@ impl EarlyResponder {
             && let Some(view) = self.read_view.view(&item.promotion_id)
         {
             let terms = &view.promotion.terms;
-            let pools = terms.pools.iter().filter_map(|id| self.read_view.view(id));
-            let free = pools.fold(view.free_units(), |free, pool| free.min(pool.free_units()));
-            rejection.note_sell_out(grab, terms, free, context.protocol_version);
+            rejection.note_sell_out(grab, terms, view.available(), context.protocol_version);
         }
         Some(rejection)
     }

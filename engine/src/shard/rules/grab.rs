@@ -12,7 +12,7 @@ use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, Grab, Rejection};
-use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
+use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::{
@@ -157,15 +157,8 @@ impl ShardSet<'_> {
         if let (Code::RateLimited { .. }, Some(id)) = (rejection.code, &rejection.promotion_id)
             && let Some(promotion) = self.shard_of(id).promotion(id)
         {
-            let free = |source: &PromotionId| {
-                let shard = self.shard_of(source);
-                shard.known_promotion(source).map_or(0, |number| {
-                    let kept = shard.newest_kept(number).map_or(0, |kept| kept.units);
-                    let remaining = shard.promotion_at(number).counters.remaining;
-                    remaining.saturating_sub(kept)
-                })
-            };
-            let available = promotion.sources().map(free).min().unwrap_or(0);
+            let pools = self.pool_remaining(promotion).unwrap_or(u64::MAX);
+            let available = promotion.counters.remaining.min(pools);
             rejection.note_sell_out(grab, &promotion.terms, available, context.protocol_version);
         }
         rejection

@@ -126,15 +126,3 @@ fn a_rate_limited_grab_learns_that_the_promotion_or_its_pool_is_sold_out() {
     node.grab("last", "cai").of("hall", 1).granted();
     assert_eq!(is_sold_out("seat"), Some(json!(true)));
 }
-
-#[test]
-fn a_rate_limited_grab_learns_that_all_remaining_units_are_kept() {
-    let node = Node::start();
-    let sale = node.promotion("A").quantity(2).rate(3_600_000, 2);
-    sale.with("waiting_list", json!({"max": 9, "strict": true}))
-        .create();
-    node.grab("sold", "ann").of("A", 1).granted();
-    node.grab("pair", "bob").of("A", 2).waits();
-    let late = node.grab("late", "cai").of("A", 1);
-    assert_eq!(late.refused(429, "rate_limited")["sold_out"], true);
-}
