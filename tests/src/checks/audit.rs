@@ -41,6 +41,7 @@ pub struct PromotionTotals {
     pub returned: i64,
     /// Units in orders that were paid.
     pub confirmed: i64,
+    was_closed: bool,
     per_pin: Option<i64>,
     per_ip: Option<i64>,
     by_pin: BTreeMap<String, i64>,
@@ -128,7 +129,8 @@ impl Audit {
             FlowKind::Returned => self.return_order(shard, flow, "returned"),
             FlowKind::Undone => self.undo(shard, flow),
             FlowKind::OrderChanged => self.change_order(shard, flow),
-            FlowKind::Closed | FlowKind::Sealed | FlowKind::Other => {}
+            FlowKind::Closed => self.close(flow),
+            FlowKind::Sealed | FlowKind::Other => {}
         }
     }
 
@@ -146,7 +148,14 @@ impl Audit {
         };
         totals.set_limits(&flow.json["limits"]);
         let before = self.promotions.insert(id, totals);
-        assert!(before.is_none(), "created twice: {}", flow.json);
+        let is_free = before.is_none_or(|old| old.was_closed && old.granted == 0);
+        assert!(is_free, "created twice: {}", flow.json);
+    }
+
+    /// A promotion that is closed without orders may be discarded, which frees its id.
+    fn close(&mut self, flow: &Flow) {
+        let id = flow.promotion_id().expect("a closing names its promotion");
+        self.promotion(id).was_closed = true;
     }
 
     fn change(&mut self, flow: &Flow) {

@@ -231,5 +231,9 @@ fn a_duplicate_keeps_the_duration_of_the_original_and_rejects_truncated_skus() {
         .fill("Promotion ID", "long")
         .fill("Ends", "2099-11-12T00:00")
         .fill("Starts", "2099-11-11T08:00");
-    page.press("Create").sees("Ends 2099-11-12 00:00:00");
+    page.press("Create")
+        .sees("Another promotion sells the same SKU")
+        .press(CONFIRMATION)
+        .press("Create")
+        .sees("Ends 2099-11-12 00:00:00");
 }

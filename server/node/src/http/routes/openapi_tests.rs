@@ -314,6 +314,7 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
         "query.take_ids(\"",
         "query.take_number(\"",
         "query.take_flag(\"",
+        "take_parsed(&mut query, \"",
     ];
     let mut known = BTreeSet::new();
     for text in sources() {
