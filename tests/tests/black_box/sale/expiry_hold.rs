@@ -56,7 +56,10 @@ fn an_operators_hold_covers_orders_and_offers_and_survives_a_restart() {
     let status = node.cli(&["raft", "status"]);
     assert!(status.stderr.contains("expiry is held until"), "{status:?}");
     let checked = node.cli(&["check"]);
-    assert!(checked.stdout.contains("expiry is held until"), "{checked}");
+    assert!(
+        checked.stdout.contains("no unpaid order expires before"),
+        "{checked}"
+    );
     let remaining = node.metric("qiang_expiry_hold_remaining_seconds");
     assert!((3_000.0..=3_600.0).contains(&remaining), "{remaining}");
     node.order("paid").confirm().expect(200);
