@@ -47,10 +47,14 @@ fn kill(cluster: &mut Cluster, ids: [u64; 2]) {
     }
 }
 
-/// Starts nodes without waiting until they are ready.
+/// Starts nodes and waits until they respond. They need not be ready.
 fn launch(cluster: &mut Cluster, ids: [u64; 2]) {
     for id in ids {
         cluster.node_mut(id).launch(false);
+        wait_until(FAILS_OVER_WITHIN, "the node responds", || {
+            let response = cluster.node(id).try_get("/livez");
+            response.map(drop).map_err(|error| error.to_string())
+        });
     }
 }
 
