@@ -69,7 +69,7 @@ fn any_order_fixes_the_start_and_prevents_a_discard() {
     let command = postpone(&unused);
     assert_eq!(outcome(&mut unused, command), Ok(PromotionState::Scheduled));
     for lines in [
-        "create A quantity=1; grab o ann 10.0.0.1 A:1; cancel o",
+        "create A quantity=1; grab o ann 10.0.0.1 A:1; cancel o user",
         "create A quantity=0 list=9; grab o ann 10.0.0.1 A:1 wait",
     ] {
         let mut sale = sale_after(lines);

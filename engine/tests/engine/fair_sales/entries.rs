@@ -1,11 +1,13 @@
 //! Checks one log entry: its records can be reverted and replayed, and its change events describe
 //! what the model did.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use qiang_engine::change::{
     ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in, request_starts,
 };
+use qiang_engine::promotion::CloseReason;
+use qiang_engine::record::FlowRecord;
 use qiang_engine::{ChangeSet, OrderId, PromotionId, Replica, Shard};
 
 use crate::model::OrderUpdate;
@@ -61,11 +63,34 @@ fn remaining(shards: &[Shard]) -> BTreeMap<PromotionId, i64> {
         .collect()
 }
 
+/// For each delete of each promotion, in order, whether it is a discard.
+fn deletes_in(entry: &[u8]) -> BTreeMap<PromotionId, VecDeque<bool>> {
+    let mut deletes: BTreeMap<PromotionId, VecDeque<bool>> = BTreeMap::new();
+    let change_set = ChangeSet::decode(entry).unwrap();
+    for (_, record) in change_set.records() {
+        match record {
+            FlowRecord::PromotionClosed {
+                promotion_id: id,
+                reason: CloseReason::Deleted,
+                ..
+            } => deletes.entry(id.clone()).or_default().push_back(false),
+            FlowRecord::PromotionForgotten { promotion, .. } => {
+                if let Some(last) = deletes.get_mut(&promotion.id).and_then(VecDeque::back_mut) {
+                    *last = true;
+                }
+            }
+            _ => {}
+        }
+    }
+    deletes
+}
+
 /// The entry, cut after any event, must leave the stock that the requests up to there describe.
 /// Reverting the cut entry must give the state before it. `shards` is that state.
 pub fn check_cuts(entry: &[u8], shards: &mut [Shard]) {
     let digests: Vec<u64> = shards.iter().map(Shard::digest).collect();
     let mut expected = remaining(shards);
+    let mut deletes = deletes_in(entry);
     let (events, starts) = (events_in(entry).unwrap(), request_starts(entry).unwrap());
     for (position, event) in (0..).zip(&events) {
         let request = events.iter().zip(&starts);
@@ -84,6 +109,14 @@ pub fn check_cuts(entry: &[u8], shards: &mut [Shard]) {
                 }
                 ChangeEvent::PromotionChanged(changed) => {
                     *expected.get_mut(&changed.promotion_id).unwrap() += changed.add_quantity;
+                }
+                ChangeEvent::PromotionClosed {
+                    promotion_id,
+                    reason: CloseReason::Deleted,
+                    ..
+                } => {
+                    let is_discard = deletes.get_mut(promotion_id).unwrap().pop_front().unwrap();
+                    expected.retain(|id, _| !is_discard || id != promotion_id);
                 }
                 _ => {}
             }
