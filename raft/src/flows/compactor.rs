@@ -317,10 +317,11 @@ async fn write_snapshot(
     bytes: u64,
 ) -> Result<(), BuildError> {
     let fail = |why: String| BuildError::Write(io::Error::other(why));
-    // Leave enough disk space for the log to keep growing. A backup needs a snapshot of the meta
-    // group, which is small enough to come out of the log's share.
+    // Leave the log half of its need, which is room for a table file. Demanding all of it would
+    // keep retention from freeing a full disk. A backup needs a snapshot of the meta group, which
+    // is small enough to come out of the log's share.
     let needed = match group {
-        SALES_GROUP => bytes + disk_need(groups).log_bytes,
+        SALES_GROUP => bytes + disk_need(groups).log_bytes / 2,
         _ => bytes + SNAPSHOT_MARGIN_BYTES,
     };
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
