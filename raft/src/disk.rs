@@ -58,12 +58,13 @@ impl DiskBudget {
             ..
         } = reading;
         let was_full = self.is_full();
-        let margin = if was_full {
-            2 * HEADROOM_BYTES + needed_bytes / RESUME_DIVISOR
+        // Part of a claim may still be free. So a claim keeps a node from becoming full, but does
+        // not give a full node room.
+        let is_full = if was_full {
+            free_bytes < needed_bytes + 2 * HEADROOM_BYTES + needed_bytes / RESUME_DIVISOR
         } else {
-            HEADROOM_BYTES
+            free_bytes.saturating_add(reading.claimed_bytes) < needed_bytes + HEADROOM_BYTES
         };
-        let is_full = free_bytes.saturating_add(reading.claimed_bytes) < needed_bytes + margin;
         *self.lock() = Some(DiskStatus {
             free_bytes,
             is_full,
@@ -142,8 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_in_progress_does_not_count_twice() {
-        assert!(!is_full(&DiskBudget::default(), 124, 40));
+    fn a_snapshot_in_progress_neither_stops_nor_resumes_a_sale() {
+        let budget = DiskBudget::default();
+        assert!(!is_full(&budget, 124, 40));
+        assert!(is_full(&budget, 163, 0));
+        assert!(is_full(&budget, 163, 40));
     }
 
     #[test]

@@ -197,7 +197,11 @@ async fn release_old_entries(
             if before_last.is_none() {
                 return Ok(());
             }
+            let shards = &groups.shards;
+            let log_bytes = shards.log_bytes.load(Ordering::Relaxed);
             write_snapshot(groups, SALES_GROUP, before_last, bytes).await?;
+            // Otherwise the disk budget would count this log again, on top of the new snapshot.
+            shards.snapshot_bytes.store(log_bytes, Ordering::Relaxed);
         }
         make_snapshot(groups, SALES_GROUP, raft, bytes).await?;
     } else if !is_held {
