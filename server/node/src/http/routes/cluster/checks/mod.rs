@@ -7,8 +7,6 @@ mod findings;
 mod nodes;
 mod promotions;
 mod readers;
-#[cfg(test)]
-mod tests;
 
 use qiang_api::reply::checks_view::ChecksView;
 use qiang_api::reply::response::{ApiResult, Reply};
@@ -43,3 +41,6 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     ];
     Ok(Reply::json(200, &ChecksView { checks }))
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use qiang_api::cluster_config::ClusterConfig;
 use qiang_api::reply::checks_view::CheckView;
-use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_api::reply::cluster_view::{ClusterView, NodeView, PrimaryState};
 use qiang_api::reply::generation_view::StandingView;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 
@@ -79,6 +79,9 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
         if let Some(alone) = &primary.alone {
             let detail = format!("grabs are stored in one data centre, {}", alone.dc);
             found.fail(detail, "Restore the other data centre");
+        }
+        if primary.state == PrimaryState::Waiting {
+            found.fail("sales wait for the other data centre", SEE_STATUS);
         }
     } else if let Some((dc, _)) = voters.iter().find(|(_, count)| 2 * **count > total) {
         let detail = format!("the loss of data centre {dc} can lose acknowledged grabs");

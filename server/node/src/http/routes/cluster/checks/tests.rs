@@ -66,6 +66,8 @@ fn a_primary_passes_with_its_majority_unless_it_is_alone() {
     cluster["nodes"][3]["voter"] = false.into();
     cluster["primary"] = json!({"dc": "a", "timeout_ms": 5_000, "state": "both"});
     assert!(problems(cluster.clone()).is_empty());
+    cluster["primary"]["state"] = "waiting".into();
+    assert!(problems(cluster.clone())[0].detail.contains("sales wait"));
     cluster["primary"]["alone"] = json!({"dc": "a", "since": NOW});
     assert!(problems(cluster)[0].detail.contains("one data centre, a"));
 }
