@@ -28,7 +28,7 @@ fn a_missing_unit_costs_no_waiting_order_its_place_and_its_buyer_no_strike() {
     let late = node.order("o-2").cancel_with(&cancel);
     late.refused(409, "order_returned");
     let audit = node.get("/v1/audit?order_id=o-1").expect(200);
-    assert_eq!(audit["entries"][0]["subject"]["restocked"], false);
+    assert_eq!(audit["entries"][0]["restocked"], false);
     assert_flows_add_up(node);
 }
 
