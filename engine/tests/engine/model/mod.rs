@@ -90,6 +90,8 @@ pub struct Model {
     pub orders: BTreeMap<OrderId, SubOrder>,
     notes: BTreeMap<OrderId, Notes>,
     arrivals: usize,
+    /// The promotion of every discard so far.
+    discards: Vec<PromotionId>,
     /// The changes of orders since the caller last cleared this list.
     pub updates: Vec<OrderUpdate>,
     /// Further reasons for refusing the last command, if it changed an order. The specification

@@ -223,6 +223,7 @@ impl Model {
         view.promotion.version += 1;
         view.attempts = 0;
         self.sales.remove(promotion_id);
+        self.discards.push(promotion_id.clone());
         let created = false;
         Ok(Answer::Promotion { view, created })
     }

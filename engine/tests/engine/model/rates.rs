@@ -103,10 +103,15 @@ impl Model {
     }
 
     /// Returns to an earlier state, as the leader does when the log refuses its changes. Attempts
-    /// are not in the log, so they stay counted.
+    /// are not in the log, so they stay counted, unless their promotion was discarded.
     pub fn revert_to(&mut self, mut earlier: Model) {
+        let discarded = &self.discards[earlier.discards.len()..];
         for (id, sale) in &mut earlier.sales {
-            sale.windows = self.sales[id].windows.clone();
+            sale.windows = if discarded.contains(id) {
+                Windows::default()
+            } else {
+                self.sales[id].windows.clone()
+            };
         }
         *self = earlier;
     }
