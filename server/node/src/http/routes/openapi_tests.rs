@@ -24,7 +24,7 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 26] = [
+const BODIES: [(&str, &str); 27] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
@@ -51,6 +51,7 @@ const BODIES: [(&str, &str); 26] = [
     ("LeaderBody", "Leader"),
     ("RecoverBody", "Recovery"),
     ("SinkBody", "SinkReport"),
+    ("PrimaryBody", "PrimaryChoice"),
 ];
 
 fn document() -> Value {
