@@ -72,9 +72,9 @@ impl ResponseCode {
     /// Redis only: too few replicas acknowledged the write.
     pub const NOT_REPLICATED: ResponseCode = ResponseCode(32);
     /// Redis replied with an error.
-    pub const REDIS_ERROR: ResponseCode = ResponseCode(42);
+    pub const REDIS_ERROR: ResponseCode = ResponseCode(43);
     /// A code that is not in the list of known codes.
-    pub const OTHER: ResponseCode = ResponseCode(43);
+    pub const OTHER: ResponseCode = ResponseCode(44);
 
     /// Looks up a code by name.
     pub fn of(name: &[u8]) -> Self {
