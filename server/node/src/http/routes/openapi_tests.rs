@@ -252,14 +252,19 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
             let (_, body) = rest.split_once('{').expect("its members");
             let mut fields = BTreeMap::new();
             let mut is_optional = by_default;
+            // With its own deserializer, an `Option` may be null, but has no implicit default.
+            let mut has_deserializer = false;
             for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
                 if line.starts_with("#[serde(") {
                     is_optional |= line.contains("default");
+                    has_deserializer |= line.contains("deserialize_with");
                 } else if let Some((name, kind)) =
                     line.split_once(": ").filter(|_| !line.starts_with("//"))
                 {
                     let name = name.rsplit(' ').next().expect("a name").to_owned();
-                    fields.insert(name, !is_optional && !kind.starts_with("Option<"));
+                    is_optional |= kind.starts_with("Option<") && !has_deserializer;
+                    fields.insert(name, !is_optional);
+                    has_deserializer = false;
                     is_optional = by_default;
                 }
             }
