@@ -137,6 +137,15 @@ impl AvailabilityView {
         self.is_stale = true;
     }
 
+    /// Turns the last view of a promotion that no longer exists into that of a deleted one.
+    pub fn mark_deleted(&mut self) {
+        self.state = PromotionState::Deleted;
+        self.availability = Availability {
+            rejection: Some(Code::Deleted),
+            is_list_open: false,
+        };
+    }
+
     pub fn promotion_id(&self) -> &PromotionId {
         &self.promotion_id
     }
@@ -164,6 +173,9 @@ impl AvailabilityView {
     pub fn json(&self) -> AvailabilityJson<'_> {
         let terms = &*self.terms;
         let (price_state, current_price_cents) = current_price(terms, self.has_sale_price());
+        // A promotion without an original price stores its sale price in both amounts.
+        let sale_cents = terms.price.as_ref().map(|price| price.promotion_cents);
+        let is_secret = !self.is_revealed && current_price_cents == sale_cents;
         let error_code = |code| Problem::from(Rejection::new(code, None)).code();
         let reason = self.availability.rejection.map(error_code);
         let reason = reason.or(self.is_stale.then_some("unavailable"));
@@ -178,7 +190,7 @@ impl AvailabilityView {
             total_quantity: self.total_quantity,
             limit_per_pin: self.limit_per_pin,
             price_state,
-            current_price_cents,
+            current_price_cents: current_price_cents.filter(|_| !is_secret),
             currency: terms.price.as_ref().map(|price| price.currency.as_str()),
             price: terms.price.as_ref().filter(|_| self.is_revealed),
             starts_at: terms.starts_at.map(Time),

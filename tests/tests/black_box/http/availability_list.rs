@@ -183,6 +183,19 @@ fn by_default_the_public_finds_nothing_by_sku_and_sees_no_coming_price() {
 }
 
 #[test]
+fn the_current_price_does_not_reveal_a_coming_sale_without_an_original_price() {
+    let node = public_node(&[]);
+    let admin = node.with_token(ADMIN);
+    let price = json!({"promotion_cents": 11, "currency": "CNY"});
+    let sale = admin.promotion("plain").with("price", price);
+    sale.starts_in_ms(25 * HOUR_MS).create();
+    let query = "promotion_id=soon&promotion_id=plain";
+    let prices = |client: &Client| shown(&list(client, query), &["current_price_cents"]);
+    assert_eq!(prices(&node), json!([[900], [null]]));
+    assert_eq!(prices(&admin), json!([[900], [11]]));
+}
+
+#[test]
 fn a_preview_reveals_only_the_sales_that_start_within_it() {
     let node = public_node(&[("PREVIEW_MS", "7200000")]);
     let response = list(&node, "sku_id=tea&sku_id=tomorrow&promotion_id=tomorrow");

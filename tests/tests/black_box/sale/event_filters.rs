@@ -160,6 +160,23 @@ fn without_ids_availability_events_cover_all_open_promotions_until_they_close() 
 }
 
 #[test]
+fn a_discarded_promotion_gets_a_last_availability_event() {
+    let node = Node::start();
+    for query in ["availability=true", "promotion_id=A&availability=true"] {
+        node.promotion("A").with("sku_ids", json!(["tea"])).create();
+        let mut subscriber = Subscriber::new(&node, query, "");
+        let mut next = || {
+            let event = subscriber.next_availability();
+            json!([event["state"], event["buyable"], event["sku_ids"]])
+        };
+        assert_eq!(next(), json!(["active", true, ["tea"]]));
+        node.post("/v1/promotions/A/discard", &json!({}))
+            .expect(200);
+        assert_eq!(next(), json!(["deleted", false, ["tea"]]));
+    }
+}
+
+#[test]
 fn invalid_event_filters_are_named() {
     let node = Node::start();
     let many: Vec<String> = (0..=100).map(|at| format!("promotion_id=P{at}")).collect();

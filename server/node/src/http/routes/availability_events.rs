@@ -46,8 +46,8 @@ struct Subscription<'a> {
     service: &'a Service,
     /// If empty, the subscriber follows all open promotions.
     ids: &'a BTreeSet<PromotionId>,
-    /// The hash of the last event of each promotion that is followed.
-    sent: BTreeMap<PromotionId, u64>,
+    /// The hash of the last event of each promotion that is followed, and its latest view.
+    sent: BTreeMap<PromotionId, (u64, AvailabilityView)>,
 }
 
 impl Subscription<'_> {
@@ -75,7 +75,12 @@ impl Subscription<'_> {
         let storefront = self.service.storefront(Disclosure::FULL);
         for id in followed.iter().chain(&closed) {
             if let Some(view) = storefront.one_in(replica, id) {
-                self.add_if_changed(&view, storefront.now, text);
+                self.add_if_changed(view, storefront.now, text);
+            } else if let Some((_, mut view)) = self.sent.get(id).cloned() {
+                // A discard deletes and purges at once, so no scan sees the deleted promotion.
+                view.mark_deleted();
+                self.add_if_changed(view, storefront.now, text);
+                self.sent.remove(id);
             }
         }
         for id in &closed {
@@ -84,7 +89,7 @@ impl Subscription<'_> {
         last
     }
 
-    fn add_if_changed(&mut self, view: &AvailabilityView, now: UnixMs, text: &mut String) {
+    fn add_if_changed(&mut self, view: AvailabilityView, now: UnixMs, text: &mut String) {
         let data = EventData {
             availability: view.json(),
             sku_ids: &view.terms().sku_ids,
@@ -93,11 +98,13 @@ impl Subscription<'_> {
         let mut hasher = DefaultHasher::new();
         (&data.availability, data.sku_ids).hash(&mut hasher);
         let hash = hasher.finish();
-        if self.sent.insert(view.promotion_id().clone(), hash) != Some(hash) {
+        let id = view.promotion_id();
+        if self.sent.get(id).is_none_or(|(sent, _)| *sent != hash) {
             text.push_str("event: availability\ndata: ");
             text.push_str(&serde_json::to_string(&data).expect("all keys are strings"));
             text.push_str("\n\n");
         }
+        self.sent.insert(id.clone(), (hash, view));
     }
 }
 
