@@ -142,7 +142,13 @@ impl ShardSet<'_> {
             OrderState::Returned { reason, .. } if withdraws && reason != cancel.reason => {
                 reject(Code::OrderReturned, None)
             }
-            OrderState::Returned { .. } => Ok(self.answer(first)),
+            OrderState::Returned { .. } => {
+                // The order does not store what was withdrawn, so only the names can be checked.
+                if let Some(missing) = cancel.missing.filter(|_| withdraws) {
+                    self.missing_lines(first, missing)?;
+                }
+                Ok(self.answer(first))
+            }
             state => {
                 let returned = Closing::Returned(cancel.reason);
                 let mut records =
@@ -165,8 +171,11 @@ impl ShardSet<'_> {
     ) -> Result<Items, Rejection> {
         let shard = self.shard(first.shard_index);
         let mut items = shard.requested_items(first.slot);
-        if missing.iter().any(|id| units_in(&items, id) == 0) {
-            return Err(self.mismatch(first));
+        if let Some(absent) = missing.iter().find(|id| units_in(&items, id) == 0) {
+            return Err(Rejection {
+                promotion_id: Some(absent.clone()),
+                ..self.mismatch(first)
+            });
         }
         items.retain(|item| missing.is_empty() || missing.contains(&item.promotion_id));
         let mut lines = with_pools(&items, shard.pool_links(first.slot));

@@ -36,6 +36,7 @@ impl From<Rejection> for Problem {
             Basis::Key(key) => of_key(code, name, key),
             Basis::UnknownChannel(channel) => return unknown_channel(channel),
             Basis::SoldOut => sold_out_and_rate_limited(name),
+            Basis::Order(_) if code == Code::OrderMismatch && !name.is_empty() => not_an_item(name),
             _ => of_code(code, name),
         };
         let problem = match code {
@@ -77,6 +78,12 @@ fn sold_out_and_rate_limited(promotion: &str) -> Problem {
     let what = "the rate limit is reached, and it is also sold out: do not retry";
     let detail = detail_about(promotion, what);
     Problem::new(429, "rate_limited", "Rate limit exceeded", detail)
+}
+
+fn not_an_item(promotion: &str) -> Problem {
+    let what = "`missing` names it, but the order has no such item";
+    let detail = detail_about(promotion, what);
+    Problem::new(422, "order_mismatch", "Order ID already in use", detail)
 }
 
 /// Builds the problem for a key that is missing or has reached its limit.

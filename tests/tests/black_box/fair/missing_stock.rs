@@ -33,6 +33,25 @@ fn a_missing_unit_costs_no_waiting_order_its_place_and_its_buyer_no_strike() {
 }
 
 #[test]
+fn a_missing_promotion_that_the_order_lacks_is_named_also_after_the_cancel() {
+    let node = Node::start();
+    let sale = node.promotion("A").create();
+    node.grab("o-1", "alice").of("A", 1).granted();
+    let cancel = |id: &str| {
+        let body = json!({"reason": "stock", "missing": [id]});
+        node.order("o-1").cancel_with(&body)
+    };
+    for _ in 0..2 {
+        let problem = cancel("typo").refused(422, "order_mismatch");
+        let detail = "promotion typo: `missing` names it, but the order has no such item";
+        assert_eq!(problem["detail"], detail);
+        assert_eq!(problem["promotion_id"], "typo");
+        cancel("A").expect(200);
+        assert_eq!(sale.number("added"), -1);
+    }
+}
+
+#[test]
 fn only_the_missing_items_of_a_cart_and_their_pools_lose_stock() {
     let (node, address) = serving(Node::builder());
     let mug = id_on_another_shard("mug", &["seat"]);
