@@ -456,7 +456,7 @@ type Promotion struct {
 	// Only in reads, and only while units are kept.
 	Kept *Kept `json:"kept"`
 
-	// Only in the response to a creation: likely mistakes in the terms.
+	// Only in the response to a creation or a change: likely mistakes in the terms.
 	Warnings []string `json:"warnings"`
 }
 

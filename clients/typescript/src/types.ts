@@ -437,7 +437,7 @@ export interface Promotion {
   imported_quantity?: number;
   /** Only in reads, and only while units are kept. */
   kept?: Kept;
-  /** Only in the response to a creation: likely mistakes in the terms. */
+  /** Only in the response to a creation or a change: likely mistakes in the terms. */
   warnings?: string[];
 }
 

@@ -252,7 +252,7 @@ class Promotion(Model):
     imported_quantity: int | None = dataclasses.field(default=None, compare=False)
     #: Only in reads, and only while units are kept.
     kept: Kept | None = dataclasses.field(default=None, compare=False)
-    #: Only in the response to a creation: likely mistakes in the terms.
+    #: Only in the response to a creation or a change: likely mistakes in the terms.
     warnings: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
 

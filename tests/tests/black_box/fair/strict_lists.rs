@@ -40,6 +40,16 @@ fn an_entry_above_the_total_quantity_is_passed_over_until_stock_is_added() {
 }
 
 #[test]
+fn a_change_warns_if_it_leaves_a_strict_list_without_a_limit_per_order() {
+    let node = Node::start();
+    let sale = node.promotion("A").waiting_list(9).create();
+    let changed = sale.patch(&json!({"waiting_list": strict()})).expect(200);
+    assert_eq!(changed["warnings"], json!(["strict_without_per_order"]));
+    let limited = sale.patch(&json!({"limits": {"per_order": 2}})).expect(200);
+    assert_eq!(limited.get("warnings"), None);
+}
+
+#[test]
 fn an_entry_keeps_the_free_units_of_each_pool_and_every_reader_sees_them() {
     let mut node = Node::start();
     for day in ["saturday", "sunday"] {

@@ -46,9 +46,9 @@ const STATES: [PromotionState; 6] = [
     PromotionState::Deleted,
 ];
 
-/// The response to the creation of a promotion.
+/// The response to the creation or a change of a promotion.
 #[derive(Debug, Serialize)]
-struct CreatedJson<'a> {
+struct WrittenJson<'a> {
     #[serde(flatten)]
     promotion: PromotionJson<'a>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -90,14 +90,19 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
         .service
         .promotion(&offer.promotion_id, offer.create().audited(request.by()))
         .await?;
+    let status = if created { 201 } else { 200 };
+    Ok(show_with_warnings(context, status, &view))
+}
+
+fn show_with_warnings(context: &ServerContext, status: u16, view: &PromotionView) -> Reply {
     let terms = &view.promotion.terms;
     let is_strict = terms.waiting_list.is_some_and(|list| list.strict);
     let may_block = is_strict && terms.limits.per_order.is_none();
-    let shape = CreatedJson {
-        promotion: PromotionJson::new(&view, context.service.now()),
+    let shape = WrittenJson {
+        promotion: PromotionJson::new(view, context.service.now()),
         warnings: Vec::from_iter(may_block.then_some(Warning::StrictWithoutPerOrder)),
     };
-    Ok(Reply::json(if created { 201 } else { 200 }, &shape))
+    Reply::json(status, &shape)
 }
 
 /// Reads a promotion from a replica, with `consistency=stale`. A read without parameters is a
@@ -140,14 +145,16 @@ pub(crate) async fn change(
     let media = media.split(';').next().unwrap_or("").trim();
     if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
         let view = merge_patch::change(context, &promotion_id, request.body, by).await?;
-        return Ok(show(context, 200, &view));
+        return Ok(show_with_warnings(context, 200, &view));
     }
     let command = Command::ChangePromotion {
         promotion_id: promotion_id.clone(),
         change: context.fit_to_protocol(parse_change(request.body, &context.service)?),
     };
     context.check_protocol(&command)?;
-    run(context, &promotion_id, command.audited(by)).await
+    let command = command.audited(by);
+    let (view, _) = context.service.promotion(&promotion_id, command).await?;
+    Ok(show_with_warnings(context, 200, &view))
 }
 
 /// Stops a promotion, or resumes it.
@@ -273,11 +280,8 @@ fn count_fitting(views: &[PromotionView]) -> usize {
 
 async fn run(context: &ServerContext, promotion_id: &PromotionId, command: Command) -> ApiResult {
     let (view, _) = context.service.promotion(promotion_id, command).await?;
-    Ok(show(context, 200, &view))
-}
-
-fn show(context: &ServerContext, status: u16, view: &PromotionView) -> Reply {
-    Reply::json(status, &PromotionJson::new(view, context.service.now()))
+    let promotion = PromotionJson::new(&view, context.service.now());
+    Ok(Reply::json(200, &promotion))
 }
 
 fn parse_target(id: &str, query: Option<&str>) -> Result<PromotionId, Problem> {

@@ -1157,7 +1157,7 @@ public final class Details {
             return kept();
         }
 
-        /** Only in the response to a creation: likely mistakes in the terms. */
+        /** Only in the response to a creation or a change: likely mistakes in the terms. */
         public List<String> warnings() {
             return json.strings("warnings");
         }
