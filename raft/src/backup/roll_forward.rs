@@ -18,7 +18,7 @@ use qiang_engine::{ChangeSetId, Replica, Shard, UnixMs};
 
 use super::format::{BackupError, Cut, Header, Reader, damaged};
 use super::restore::{RestoreError, RestoreOptions, restore_state};
-use super::segment::{LogPosition, Segment, decided_at, last_event_at, unreadable};
+use super::segment::{LogPosition, Segment, decided_at, last_event_at, last_use_at, unreadable};
 use super::{open, read_meta_state, undecodable};
 use crate::cluster::state::MetaState;
 use crate::flows::cursor::cursors_of;
@@ -172,6 +172,8 @@ impl RollForward {
         self.replica.clear_dirty();
         if let Some(at) = last_event_at(&change_sets)? {
             self.at = at;
+        }
+        if let Some(at) = last_use_at(&change_sets)? {
             // The base backup may be older than its generation's first change.
             let generation = &mut self.meta.lineage.generation;
             *generation = generation.as_ref().map(|it| it.begun(at));

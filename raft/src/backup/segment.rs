@@ -12,7 +12,8 @@
 //! change set comes from another log.
 
 use bytes::Bytes;
-use qiang_engine::change::events_in;
+use qiang_engine::change::{ChangeEvent, OrderEventKind, events_in};
+use qiang_engine::order::ReturnReason;
 use qiang_engine::{ChangeSet, ChangeSetId, UnixMs, codec, protocol};
 use serde::{Deserialize, Serialize};
 
@@ -185,9 +186,31 @@ pub(super) fn decided_at(index: u64, bytes: &[u8]) -> Result<Option<UnixMs>, Bac
 pub(super) fn last_event_at(
     change_sets: &[(u64, impl AsRef<[u8]>)],
 ) -> Result<Option<UnixMs>, BackupError> {
+    last_matching_at(change_sets, |_| true)
+}
+
+/// Like [`last_event_at`], but without expiries, which happen in a cluster that no client uses.
+pub(super) fn last_use_at(
+    change_sets: &[(u64, impl AsRef<[u8]>)],
+) -> Result<Option<UnixMs>, BackupError> {
+    last_matching_at(change_sets, |event| {
+        let ChangeEvent::Order(order) = event else {
+            return true;
+        };
+        match &order.kind {
+            OrderEventKind::Returned { release, .. } => release.reason != ReturnReason::Expired,
+            _ => true,
+        }
+    })
+}
+
+fn last_matching_at(
+    change_sets: &[(u64, impl AsRef<[u8]>)],
+    counts: fn(&ChangeEvent) -> bool,
+) -> Result<Option<UnixMs>, BackupError> {
     for (index, bytes) in change_sets.iter().rev() {
         let events = events_in(bytes.as_ref()).map_err(|error| unreadable(*index, &error))?;
-        if let Some(event) = events.last() {
+        if let Some(event) = events.into_iter().rfind(counts) {
             return Ok(Some(event.at()));
         }
     }

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use qiang_engine::UnixMs;
 use tokio::time::Instant;
@@ -147,9 +147,21 @@ impl SteadyTimeUpdater {
 }
 
 /// The steady time that a node last wrote to this data directory.
-pub fn stored_steady_time(dir: &Path) -> Option<UnixMs> {
+fn stored_steady_time(dir: &Path) -> Option<UnixMs> {
     let text = fs::read_to_string(dir.join(FILE)).ok()?;
     text.trim().parse().ok().map(UnixMs)
+}
+
+/// The latest time at which a node may have run in this data directory. It would have written the
+/// file again after that. Steady time can be behind, so the file's own time counts too.
+pub fn latest_run(dir: &Path, now: UnixMs) -> Option<UnixMs> {
+    let stored = stored_steady_time(dir)?;
+    let modified = fs::metadata(dir.join(FILE)).and_then(|file| file.modified());
+    let modified = modified
+        .ok()
+        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let written_at = stored.max(UnixMs(modified.map_or(0, ms)));
+    Some(written_at.plus_ms(ms(SAVE_EVERY)).min(now))
 }
 
 /// Replaces a small file atomically: a crash leaves either the old or the new content.
@@ -180,6 +192,19 @@ mod tests {
                 .await;
         }
         updater.time.now().0 - BEGAN
+    }
+
+    #[test]
+    fn a_node_may_have_run_until_its_next_write_was_due() {
+        let dir = tempfile::tempdir().unwrap();
+        let latest = |now| latest_run(dir.path(), UnixMs(now));
+        assert_eq!(latest(BEGAN), None);
+        replace_file(dir.path(), FILE, (BEGAN - DAY).to_string()).unwrap();
+        let file = File::options().write(true).open(dir.path().join(FILE));
+        let written_at = UNIX_EPOCH + Duration::from_millis(BEGAN);
+        file.unwrap().set_modified(written_at).unwrap();
+        assert_eq!(latest(BEGAN + 5_000), Some(UnixMs(BEGAN + 5_000)));
+        assert_eq!(latest(BEGAN + DAY), Some(UnixMs(BEGAN + ms(SAVE_EVERY))));
     }
 
     #[tokio::test(start_paused = true)]

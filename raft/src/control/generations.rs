@@ -1,8 +1,8 @@
 //! Applies the rule of [`crate::lineage`] on a running node: observes the cluster, exchanges cards
 //! with the known peers, and commits what the meta leader must record.
 //!
-//! Invariant: a node contacts only addresses that it was given, that a member has had, or from
-//! which a node of its lineage has called. So a copy with its own addresses finds no other cluster.
+//! Invariant: a node contacts only addresses that it was given, that a member has had, or that a
+//! node of its lineage has named. So a copy with its own addresses finds no other cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::cluster::generation::LineageRecord;
 use crate::control::recover::abandoned::abandoned_addresses;
 use crate::group::status::members;
 use crate::lease::leadership::Leadership;
-use crate::lineage::card::Card;
+use crate::lineage::card::{Card, CardReply};
 use crate::lineage::{Lineage, LineageState, LineageStatus, Observation};
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::node::Node;
@@ -215,9 +215,16 @@ async fn interrupted_by_news(lineage: &Lineage, work: impl Future<Output = ()>) 
 async fn exchange(node: &Node, address: &str) -> Option<PeerIdentity> {
     let lineage = node.lineage();
     let own = lineage.read(LineageState::card)?.fit_for_request();
-    let (who, card) = node.inner.discovery.transport.meet(address, own).await?;
-    if let Some(card) = card {
-        lineage.update(|state| state.receive(&card));
+    let transport = &node.inner.discovery.transport;
+    let (who, reply) = transport.meet(address, own).await?;
+    if let CardReply::Card(card) = &reply {
+        lineage.update(|state| state.receive(card));
+    } else if matches!(reply, CardReply::NotUnderstood)
+        && lineage.read(|state| state.may_stem_from(&who.cluster_id))
+        && let Some(older) = transport.ask_older(address).await
+        && older.identity == who
+    {
+        lineage.update(|state| state.receive_older(&older));
     }
     Some(who)
 }
@@ -279,6 +286,9 @@ impl Node {
         if !permit.is_refused() || reversals.is_empty() {
             let why = "no other generation keeps this one from selling, so nothing is reversed";
             return Err(MetaResponse::Refused(why.to_owned()));
+        }
+        if let Some(why) = self.generations().and_then(|it| it.older_source()) {
+            return Err(MetaResponse::Refused(why));
         }
         if self.protocol_version() < protocol::GENERATIONS {
             let why = "the cluster cannot record a verdict before its upgrade is complete: run `qiang raft finalize-upgrade` first";

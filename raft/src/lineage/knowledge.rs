@@ -44,7 +44,8 @@ struct Rival {
 #[derive(Debug, Default)]
 struct Contact {
     quorum_times: QuorumTimes,
-    /// The peer addresses of its leaders, and of the generations that have defeated it.
+    /// The peer addresses of its leaders, and of the generations that have defeated it. An older
+    /// binary does not name its leader, so all its peers are listed.
     addresses: BTreeSet<String>,
     seen_at: Option<Instant>,
     quorum_seen_at: Option<Instant>,
@@ -185,6 +186,13 @@ impl Knowledge {
             self.rivals.remove(0);
         }
         known.is_none()
+    }
+
+    /// Records further addresses at which the rival `id` may have nodes.
+    pub fn add_addresses(&mut self, id: &GenerationId, addresses: &[String]) {
+        if let Some(rival) = self.rivals.iter_mut().find(|it| it.side.id() == id) {
+            rival.contact.addresses.extend(addresses.iter().cloned());
+        }
     }
 
     /// Forgets the rivals that have gone away and that no longer matter. A newer generation matters

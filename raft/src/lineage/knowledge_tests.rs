@@ -2,9 +2,11 @@
 
 use qiang_engine::{UnixMs, codec};
 
+use super::super::card::OlderNode;
 use super::super::quorum_times::tests::times;
 use super::*;
 use crate::cluster::generation::tests::{child, side, verdict};
+use crate::peer::PeerIdentity;
 
 /// The card of a leader that had a quorum in these periods.
 pub fn card(generation: &Generation, periods: &[(u64, u64)]) -> Card {
@@ -126,6 +128,33 @@ fn a_cluster_that_an_older_protocol_has_restored_gives_way_without_a_verdict() {
     let mut source = Observer::of(old());
     source.knowledge.meet(&earlier);
     assert_eq!(source.standings(), [Standing::Undecided]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_pauses_without_a_verdict_while_an_older_binary_has_a_quorum() {
+    let older = |leads| OlderNode {
+        identity: PeerIdentity {
+            cluster_id: "first".to_owned(),
+            incarnation: 1,
+            node_id: 1,
+        },
+        address: "first:7500".to_owned(),
+        leads,
+        peers: Vec::new(),
+    };
+    for own in [new(), unused()] {
+        let mut restored = Observer::of(own);
+        restored.knowledge.meet(&older(false).card());
+        assert_eq!(restored.standings(), [Standing::Undecided]);
+        restored.knowledge.meet(&older(true).card());
+        assert_eq!(restored.standings(), [Standing::Contests]);
+        assert_eq!(restored.due_winner(), None);
+        tokio::time::advance(PRESENT_FOR).await;
+        assert_eq!(restored.standings(), [Standing::Undecided]);
+        // The source is upgraded.
+        restored.knowledge.meet(&old());
+        assert_eq!(restored.due_winner().as_deref(), Some("first"));
+    }
 }
 
 #[test]

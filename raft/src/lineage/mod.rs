@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use self::files::StateFile;
 use self::quorum_times::QuorumTimes;
-use crate::clock::steady_time::stored_steady_time;
+use crate::clock::steady_time::latest_run;
 use crate::group::sales_permit::Permission;
 use crate::group::shard_group::ShardGroup;
 use crate::options::NodeOptions;
@@ -82,7 +82,7 @@ impl Lineage {
             // An older binary has recorded no times. Assume a quorum for as long as it has run.
             let mut assumed = QuorumTimes::default();
             let is_older = on_disk.identity.has_history && on_disk.protocol < protocol::GENERATIONS;
-            if let Some(last_run) = stored_steady_time(dir).filter(|_| is_older) {
+            if let Some(last_run) = latest_run(dir, on_disk.now).filter(|_| is_older) {
                 assumed.add(UnixMs(0), last_run);
             }
             assumed

@@ -9,12 +9,14 @@ use qiang_engine::{UnixMs, protocol};
 use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::Instant;
 
-use super::card::Card;
+use super::card::{Card, OlderNode};
 use super::knowledge::{Knowledge, OtherGeneration, Standing};
 use super::observation::Observation;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
-use crate::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
+use crate::cluster::generation::{
+    Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
+};
 use crate::cluster::member::NodeInfo;
 use crate::group::sales_permit::Permission;
 use crate::options::Timing;
@@ -234,6 +236,21 @@ impl LineageState {
         }
         self.learn(&card.verdicts);
         true
+    }
+
+    /// Whether this cluster may have been restored or rebuilt from the cluster `cluster_id`.
+    pub fn may_stem_from(&self, cluster_id: &str) -> bool {
+        let lineage = lineage_of(cluster_id);
+        self.seen.is_restored()
+            && cluster_id != self.seen.identity.cluster_id
+            && self.seen.lineages().iter().any(|it| it == lineage)
+    }
+
+    /// Takes in what a node without a card has said. Its leader is among its peers.
+    pub fn receive_older(&mut self, older: &OlderNode) {
+        let card = older.card();
+        self.receive(&card);
+        self.knowledge.add_addresses(card.side.id(), &older.peers);
     }
 
     fn learn(&mut self, verdicts: &[Verdict]) {

@@ -38,6 +38,13 @@ impl Node {
     /// it continues alone. The switch follows within a moment.
     pub async fn continue_alone(&self) -> Result<(), MetaResponse> {
         self.check_primary_is_supported()?;
+        if self.groups().shards.permit.is_refused() {
+            let why = self.superseded();
+            let why = why.unwrap_or_else(|| "the cluster has excluded this node".to_owned());
+            return Err(MetaResponse::Refused(format!(
+                "split brain: this side cannot continue alone, because {why}. See docs/operations/split-brain.md"
+            )));
+        }
         let by = self.requester.as_ref().and_then(|it| it.by.clone());
         let requester = Requester { by };
         let was_needed = match self.leader() {

@@ -8,7 +8,7 @@ use super::time::Time;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GenerationView {
     pub id: String,
-    /// The id of its change feed.
+    /// The id of its change feed. Empty for a generation that runs a version before 0.3.0.
     pub history: String,
     /// False from a restore or a recovery until the first change from a client.
     pub has_changes: bool,

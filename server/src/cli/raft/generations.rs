@@ -53,6 +53,10 @@ fn confirmation_text(view: &ClusterView) -> Option<String> {
 
 fn loss_of(other: &OtherGenerationView) -> String {
     let generation = &other.generation;
+    if generation.history.is_empty() {
+        let name = name_of(other);
+        return format!("This cannot stop {name}, which runs a version before 0.3.0.");
+    }
     let changes = match generation.began_at {
         _ if !generation.has_changes => "It had accepted no change of its own".to_owned(),
         Some(at) => format!("It has accepted changes since {}", local_time(at)),

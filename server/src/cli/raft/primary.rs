@@ -103,7 +103,14 @@ async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), 
         prompt,
         out,
     } = session;
-    let revision = client.cluster(true).await?.revision;
+    let view = client.cluster(true).await?;
+    if let Some(why) = view.node(view.told_by).and_then(|own| own.fenced.as_ref()) {
+        return Err(Failure::Refused(format!(
+            "split brain: this side cannot continue alone, because {}. See docs/operations/split-brain.md",
+            printable(why)
+        )));
+    }
+    let revision = view.revision;
     prompt.confirm(
         "Continue without the other data centre? Confirm only if nobody has run `qiang raft recover` there. \
          Otherwise both data centres sell the same stock.",

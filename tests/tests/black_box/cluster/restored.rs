@@ -80,6 +80,15 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     assert!(advice.iter().all(|it| reason.contains(it)), "{reason}");
     source.cli(&["raft", "status"]).fails_naming(6, &advice);
     assert!(source.log().contains(&address));
+    let checked = source.cli(&["check"]).stdout;
+    let finding = format!("the generation at {address} sells instead");
+    assert!(checked.contains(&finding), "{checked}");
+    assert!(!checked.contains("Start it"), "{checked}");
+    let alone = source.post_text("/v1/cluster/primary/continue-alone", "");
+    let alone = alone.refused(409, "cluster_refused").to_string();
+    assert!(alone.contains("split brain"), "{alone}");
+    let alone = source.cli(&["raft", "primary", "--continue-alone"]);
+    assert!(alone.stderr.contains("take-over"), "{}", alone.stderr);
     let alert = format!("qiang_second_life_peer{{peer_address=\"{address}\"}} 1");
     assert!(source.get("/metrics").text.contains(&alert));
     for path in ["/v1/orders/old", "/v1/changes", "/v1/promotions"] {

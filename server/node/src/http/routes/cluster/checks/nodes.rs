@@ -26,6 +26,17 @@ fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
 
 pub(super) fn health(view: &ClusterView) -> CheckView {
     let mut found = Findings::default();
+    let others = &view.other_generations;
+    if let Some(winner) = others.iter().find(|other| other.stops_sales()) {
+        // Every other finding follows from this one.
+        let address = &winner.peer_address;
+        let detail = format!("split brain: the generation at {address} sells instead");
+        found.fail(
+            detail,
+            "Run `qiang raft status`, which says how to resolve it",
+        );
+        return found.into_check("nodes", "");
+    }
     if let Some(other) = &view.second_life {
         let detail = format!(
             "another cluster at {} has the same units",
@@ -33,14 +44,9 @@ pub(super) fn health(view: &ClusterView) -> CheckView {
         );
         found.fail(detail, SEE_STATUS);
     }
-    for other in &view.other_generations {
-        let address = &other.http_address;
-        if other.stops_sales() {
-            found.fail(
-                format!("the generation at {address} sells instead"),
-                SEE_STATUS,
-            );
-        } else if other.standing == StandingView::Undecided {
+    for other in others {
+        let address = &other.peer_address;
+        if other.standing == StandingView::Undecided {
             found.warn(
                 format!("another generation was seen at {address}"),
                 SEE_STATUS,
@@ -56,10 +62,12 @@ pub(super) fn health(view: &ClusterView) -> CheckView {
     };
     for node in view.nodes.iter().filter(|node| !is_well(node)) {
         let detail = format!("node {} ({}) is {}", node.id, node.http_address, node.state);
-        found.fail(
-            detail,
-            "Start it, wait until it has caught up, or remove it",
-        );
+        let remedy = if node.fenced.is_some() {
+            SEE_STATUS
+        } else {
+            "Start it, wait until it has caught up, or remove it"
+        };
+        found.fail(detail, remedy);
     }
     let count = view.nodes.len();
     found.into_check("nodes", format!("{count} of {count} ready"))
@@ -195,11 +203,10 @@ pub(super) fn disk(view: &ClusterView) -> CheckView {
     let least = reachable(view)
         .filter_map(|node| node.disk_free_bytes)
         .min();
-    let least_mib = least.unwrap_or(0) >> 20;
-    found.into_check(
-        "disk",
-        format!("every node has {least_mib} MiB free or more"),
-    )
+    let detail = least.map_or("no node reports its free space".to_owned(), |bytes| {
+        format!("every node has {} MiB free or more", bytes >> 20)
+    });
+    found.into_check("disk", detail)
 }
 
 pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
