@@ -1,8 +1,9 @@
 //! The disk budget: decides when the cluster has no disk space for more orders.
 //!
 //! A node *needs* the space to go on without new grabs: for its log, for a restart, and for the
-//! snapshots after which retention can delete flows. It is *full* when it has little more than that.
-//! A follower cannot refuse log entries, so each node reports in its heartbeats whether it is full.
+//! snapshots after which retention can delete flows. It is *full* when it has little more than
+//! that. A follower cannot refuse log entries, so each node reports in its heartbeats whether it is
+//! full.
 //!
 //! Invariant: new grabs are refused only if some node is full, and the nodes with room could not
 //! acknowledge a grab by themselves.

@@ -92,7 +92,8 @@ impl AuditArgs {
     }
 }
 
-/// The rows of one record. Only the first row shows the time, the token, the action and the subject.
+/// The rows of one record. Only the first row shows the time, the token, the action and the
+/// subject.
 fn rows_of(entry: &AuditEntryJson) -> Vec<Vec<String>> {
     let mut head = vec![
         local_time(entry.at),

@@ -1,8 +1,8 @@
 //! Makes room for RocksDB's flushes.
 //!
-//! RocksDB allocates a whole WAL file in advance, so the log needs new space only when the memtables
-//! are flushed: for a table file, and for the next WAL file. A flush that finds no space faults the
-//! store.
+//! RocksDB allocates a whole WAL file in advance, so the log needs new space only when the
+//! memtables are flushed: for a table file, and for the next WAL file. A flush that finds no space
+//! faults the store.
 //!
 //! Invariant: space that the reserve gives up for a flush is used at once.
 

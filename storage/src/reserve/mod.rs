@@ -1,8 +1,8 @@
 //! The disk reserve: a file that holds no data, but keeps space from other programs on the volume.
 //!
-//! A writer that is about to need space *claims* it. The reserve then shrinks by as much as the disk
-//! lacks. It never shrinks in advance, because the program that fills the disk would take that space
-//! too.
+//! A writer that is about to need space *claims* it. The reserve then shrinks by as much as the
+//! disk lacks. It never shrinks in advance, because the program that fills the disk would take that
+//! space too.
 //!
 //! Invariant: the reserve does not grow into space that is claimed. The file may be deleted at any
 //! time, so its size is always read from the disk.

@@ -29,8 +29,8 @@ const HEAD_VERSION: u8 = 2;
 /// so older nodes never get this version.
 const HEAD_VERSION_AUDIT: u8 = 3;
 
-/// Like [`HEAD_VERSION_AUDIT`], followed by the site mode. Only a cluster with a primary data centre
-/// writes this version.
+/// Like [`HEAD_VERSION_AUDIT`], followed by the site mode. Only a cluster with a primary data
+/// centre writes this version.
 const HEAD_VERSION_SITES: u8 = 4;
 
 /// The buffer size of one wave per thread, in bytes. It fits about a million orders, and a larger

@@ -1,4 +1,5 @@
-//! Planning week after week in a browser: a new layout, a repeated SKU, time slots and the calendar.
+//! Planning week after week in a browser: a new layout, a repeated SKU, time slots and the
+//! calendar.
 
 use qiang_tests::{Browser, Node};
 use serde_json::json;

@@ -22,7 +22,8 @@ const PROMOTIONS_MAX: usize = 4_096;
 const TAG_BYTES: usize = 12;
 
 thread_local! {
-    /// The two latest views of each promotion: the one for readers with a token, and the public one.
+    /// The two latest views of each promotion: the one for readers with a token, and the public
+    /// one.
     static CACHE: RefCell<FxHashMap<PromotionId, [Option<Box<Encoded>>; 2]>> = RefCell::default();
 }
 
