@@ -180,8 +180,13 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         dashboard["templating"].to_string(),
     );
     let metrics = names(&rules, "qiang_").chain(names(&variables, "qiang_"));
-    // This node has no archiver, sink or certificate. Their own tests check these metrics.
-    let elsewhere = ["qiang_archive_", "qiang_sink_", "qiang_certificate_"];
+    // This node has no archiver, sink, certificate or kept units. Their own tests check these.
+    let elsewhere = [
+        "qiang_archive_",
+        "qiang_sink_",
+        "qiang_certificate_",
+        "qiang_promotion_kept",
+    ];
     for metric in metrics.filter(|metric| !elsewhere.iter().any(|it| metric.starts_with(it))) {
         prometheus.wait_for_series(metric, f64::is_finite);
     }

@@ -54,6 +54,8 @@ fn the_lag_grows_while_the_node_is_down_and_the_alerts_use_real_metrics() {
     let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let used: Vec<&str> = words
         .filter(|word| word.starts_with("qiang_archive_"))
+        // The nodes export this one, and the test of the archiver's reports checks it.
+        .filter(|word| *word != "qiang_archive_reported_timestamp_seconds")
         .collect();
     assert!(used.contains(&"qiang_archive_lag_seconds"));
     for metric in used {

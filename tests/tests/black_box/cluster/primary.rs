@@ -113,10 +113,11 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
-    assert_eq!(
-        cluster.node(3).get("/v1/cluster").expect(200)["primary"],
-        Value::Null
-    );
+    // The new leader ends the wait for both data centres with a log entry of its own.
+    wait_until(FAILS_OVER_WITHIN, "there is no primary", || {
+        let primary = cluster.node(3).get("/v1/cluster").expect(200)["primary"].take();
+        primary.is_null().then_some(()).ok_or(primary.to_string())
+    });
 }
 
 #[test]

@@ -280,8 +280,8 @@ fn decisions(node: &Node) -> u64 {
     let page = node.get("/metrics").text;
     let lines = page.lines();
     let lines = lines.filter(|line| line.starts_with("qiang_shard_decisions_total"));
-    let count = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-    lines.map(count).sum()
+    let count = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
+    lines.map(|line| count(line).expect("a count")).sum()
 }
 
 #[test]

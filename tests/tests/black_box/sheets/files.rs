@@ -121,7 +121,7 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     let response = preview(&node, file);
     let refused = json!([
         [6, "- promotion_exists"],
-        [7, "B7 not_a_number, A7 duplicate_id, D7 ends_before_start"],
+        [7, "A7 duplicate_id, B7 not_a_number, D7 ends_before_start"],
         [8, "A8 missing"],
         [9, "- extra_cells"],
         [10, "A10 not_an_id"]
