@@ -33,6 +33,7 @@ pub struct DiskStatus {
 
 /// A measurement of a node's disk.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
 pub struct DiskReading {
     /// The space that the node can still use, including its reserve.
     pub free_bytes: u64,

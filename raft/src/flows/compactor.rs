@@ -244,6 +244,7 @@ fn snapshot_bytes_after(snapshot_bytes: u64, log_bytes: u64) -> u64 {
 }
 
 /// The free disk space that a node needs to go on without new grabs.
+#[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
 pub struct DiskNeed {
     /// For the log, and for a restart.
     pub log_bytes: u64,

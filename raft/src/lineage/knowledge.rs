@@ -120,7 +120,7 @@ impl Knowledge {
     pub fn adopt(&mut self, generation: &Generation) {
         match self.generation() {
             Some(own) if generation.updates(own) => {
-                self.record.generation = Some(generation.clone())
+                self.record.generation = Some(generation.clone());
             }
             Some(own) if own.id == generation.id => {}
             // The meta log is being replayed, and has not reached the record yet.

@@ -43,10 +43,7 @@ pub(crate) struct InitArgs {
 
 /// Validates the address, and keeps it as it was written.
 fn database(text: &str) -> Result<String, String> {
-    let address = text.parse::<DatabaseUrl>();
-    address
-        .map(|_| text.to_owned())
-        .map_err(|error| error.to_string())
+    text.parse::<DatabaseUrl>().map(|_| text.to_owned())
 }
 
 pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {

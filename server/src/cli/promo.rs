@@ -83,7 +83,7 @@ pub(crate) enum PromoCommand {
         promotions are refused. In both cases the exit code is 1. It is safe to import a file again: \
         existing promotions stay unchanged."
     )]
-    Import(import::ImportArgs),
+    Import(Box<import::ImportArgs>),
     /// Close a promotion permanently; its held orders remain until they are paid or expire
     #[command(after_help = "Example:\n  qiang promo delete A --yes")]
     Delete(PromotionArg),

@@ -62,8 +62,9 @@ impl<'a> ShardSet<'a> {
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }
-            Command::FindOrders(_) | Command::ErasePin { .. } => all(),
-            Command::DiscardPromotion { .. } => all(),
+            Command::FindOrders(_)
+            | Command::ErasePin { .. }
+            | Command::DiscardPromotion { .. } => all(),
             _ if new_pools(command).is_some() => all(),
             Command::ListPromotions { .. } => {
                 let shard = sent_to.unwrap_or_default();

@@ -218,7 +218,9 @@ impl ListSummary {
             keeps = keeps_of(&candidates, &entries.tree, own);
             // The head keeps the units of one pool even if another pool has none.
             candidates.truncate(1);
-            candidates.iter_mut().for_each(|(_, units)| *units = 0);
+            if let Some((_, units)) = candidates.first_mut() {
+                *units = 0;
+            }
         } else if let Some((_, units)) = candidates.last_mut() {
             // The limit may have cut off smaller entries. The last candidate takes the smallest
             // quantity, so that the list is still found.

@@ -29,9 +29,9 @@ impl Model {
             }
         }
         let mut owed = Sums::new();
-        released
-            .into_iter()
-            .for_each(|unit| add_unit(&mut owed, unit));
+        for unit in released {
+            add_unit(&mut owed, unit);
+        }
         // What the new units cost in each currency, less the payments that have moved to them.
         let mut open = BTreeMap::<Currency, u128>::new();
         for ((id, currency), cents) in due {

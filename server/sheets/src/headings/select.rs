@@ -129,10 +129,10 @@ impl Table<'_> {
         let (Some(first), None) = (self.column(time), self.column(time.day())) else {
             return;
         };
-        let has_only = |at, test: fn(&str) -> bool| {
-            self.values(at).next().is_some() && self.values(at).all(test)
-        };
-        let (is_day, is_clock): (fn(&str) -> bool, fn(&str) -> bool) = match self.slots() {
+        type CellTest = fn(&str) -> bool;
+        let has_only =
+            |at, test: CellTest| self.values(at).next().is_some() && self.values(at).all(test);
+        let (is_day, is_clock): (CellTest, CellTest) = match self.slots() {
             Some(_) => (
                 |cell| Written::days(cell).is_some(),
                 |cell| Written::slots(cell).is_some(),

@@ -37,6 +37,10 @@ const UNREAD_MAX: usize = 32;
 
 /// The rows of a table.
 #[derive(Debug, Default)]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the fields are named as in the preview"
+)]
 pub(super) struct Rows {
     pub rows: Vec<Row>,
     /// The numbers of the total rows, which are skipped.

@@ -236,7 +236,7 @@ fn the_order_of_day_and_month_is_proved_by_the_file_or_stated() {
     assert_eq!(read, json!([january, "unclear_time"]));
     let apart = rows("id,qty,date,time\na,5,2/1/2127,8:00\nb,5,1/15/2127,8:00");
     assert_eq!(apart[0][1]["starts_at"], february);
-    let proved = sheet_with(&file("b,5,1/15/2127"), &options(&[])).unwrap();
+    let proved = sheet_with(file("b,5,1/15/2127"), &options(&[])).unwrap();
     assert_eq!(proved.mapping.date_order, None);
 }
 

@@ -272,7 +272,7 @@ impl Changes {
             let mut row = delta();
             match flow.kind {
                 FlowKind::Granted => {
-                    (row.remaining, row.held, row.granted) = (-units, units, units)
+                    (row.remaining, row.held, row.granted) = (-units, units, units);
                 }
                 FlowKind::Confirmed => (row.held, row.confirmed) = (-units, units),
                 FlowKind::Returned | FlowKind::OrderChanged | FlowKind::OrderExchanged => {
@@ -283,7 +283,7 @@ impl Changes {
                     }
                 }
                 FlowKind::Undone => {
-                    (row.remaining, row.held, row.granted) = (units, -units, -units)
+                    (row.remaining, row.held, row.granted) = (units, -units, -units);
                 }
                 FlowKind::PromotionCreated
                 | FlowKind::PromotionChanged

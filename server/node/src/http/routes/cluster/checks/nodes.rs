@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use qiang_api::cluster_config::ClusterConfig;
 use qiang_api::reply::checks_view::CheckView;
-use qiang_api::reply::cluster_view::{ClusterView, NodeView, PrimaryState};
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView, PrimaryState};
 use qiang_api::reply::generation_view::StandingView;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 
@@ -80,7 +80,7 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
     }
     let total: usize = voters.values().sum();
     let mut found = Findings::default();
-    if !view.groups().all(|group| group.votes_as_planned()) {
+    if !view.groups().all(GroupView::votes_as_planned) {
         found.fail("the voters are not the planned ones", SEE_STATUS);
     }
     if let Some(primary) = &view.primary {
