@@ -173,13 +173,20 @@ async fn flows_that_snapshots_cover_are_deleted_without_space_for_another_snapsh
     clock::grab(&node, "o-1", "A").await.expect("granted");
     let newest = covering(&last_flow(&node, "A").await).await;
 
+    // The reserve would grow with the need below, and fill the disk that all tests share. A link to
+    // a directory cannot grow.
+    let link = dir.path().join("link");
+    std::os::unix::fs::symlink(dir.path(), &link).expect("a link");
+    std::fs::rename(link, dir.path().join("reserve")).expect("the reserve is replaced");
+
     // The next snapshot is expected to be as large as this sparse file.
     let free = node.store().disk_free_bytes().expect("a file system");
     let file = std::fs::File::options().write(true).open(newest.path);
     file.and_then(|file| file.set_len(2 * free))
         .expect("extended");
     assert!(node.disk_needed_bytes() > free);
-    clock::grab(&node, "o-2", "A").await.expect("granted");
+    // This makes a snapshot due. A grab would be refused, because the disk counts as full.
+    clock::create(&node, "B", 10).await;
     keep_flows_for(&node, 1);
     loses(&node, &first).await;
     node.stop().await;
