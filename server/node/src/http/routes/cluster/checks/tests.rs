@@ -78,7 +78,7 @@ fn each_fault_fails_its_own_check() {
     let hold = json!({"until": NOW, "reason": "operator"});
     let winner = json!([{
         "generation": {"id": "g", "history": "h", "has_changes": true, "orders": 1},
-        "standing": "won", "newer": true, "node_id": 1, "peer_address": "", "http_address": "new:1",
+        "standing": "won", "newer": true, "node_id": 1, "peer_address": "new:1", "http_address": "",
     }]);
     for (pointer, value, name, detail) in [
         ("/nodes/3/disk_free_bytes", json!(1 << 30), "disk", "1024"),
