@@ -76,6 +76,11 @@ async def test_terms_that_are_not_set_are_not_sent(t: Fixture) -> None:
     terms: Json = {"limits": {"per_pin": 1}, "rate": {"window_ms": 1000, "attempts": 0}}
     call = (await t.client(mock))("change_promotion", "P", **terms)
     request = await mock.next()
+    if request.method == "GET":
+        # Java first reads the options that its records lack. This promotion has none.
+        request.respond(200, PROMOTION)
+        request = await mock.next()
+        terms["expected_version"] = PROMOTION["version"]
     assert json.loads(request.body) == terms, request.body
     request.respond(200, PROMOTION)
     expect(await call, available=None)
