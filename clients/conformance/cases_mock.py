@@ -78,9 +78,9 @@ async def test_terms_that_are_not_set_are_not_sent(t: Fixture) -> None:
     request = await mock.next()
     if request.method == "GET":
         # Java first reads the options that its records lack. This promotion has none.
-        request.respond(200, PROMOTION)
+        request.respond(200, PROMOTION | {"version": 7})
         request = await mock.next()
-        terms["expected_version"] = PROMOTION["version"]
+        terms["expected_version"] = 7
     assert json.loads(request.body) == terms, request.body
     request.respond(200, PROMOTION)
     expect(await call, available=None)
