@@ -12,7 +12,7 @@
 //! Invariants:
 //! - A damaged or truncated file is rejected before anything is created.
 //! - A restored cluster has a new id, so it never mixes with the original cluster. The id
-//!   names the same [lineage](crate::lineage), so only one of the two may sell.
+//!   names the same lineage, so only one of the two may sell.
 
 mod format;
 mod read_segment;
