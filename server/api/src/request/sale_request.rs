@@ -72,9 +72,14 @@ pub struct CancelOrder {
 impl CancelOrder {
     /// The engine's command.
     pub fn into_command(self) -> Command {
+        // The reason `user` can count against the buyer, who is not at fault for missing units.
+        let reason = match self.reason {
+            ReturnReason::User if self.missing.is_some() => ReturnReason::Stock,
+            reason => reason,
+        };
         Command::Cancel {
             order_id: self.order_id,
-            reason: self.reason,
+            reason,
             refund: self.refund,
             promotion_ids: self.promotion_ids,
             promotion_hint: self.promotion_id,

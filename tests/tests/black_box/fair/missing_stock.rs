@@ -14,7 +14,8 @@ fn a_missing_unit_costs_no_waiting_order_its_place_and_its_buyer_no_strike() {
     node.grab("o-1", "alice").of("A", 1).granted();
     node.grab("o-2", "bob").of("A", 1).waits();
     let cancel = json!({"reason": "stock", "restock": false});
-    for _ in 0..2 {
+    for reason in ["user", "stock"] {
+        let cancel = json!({"reason": reason, "restock": false});
         node.order("o-1").cancel_with(&cancel).expect(200);
         assert_eq!(fields(&sale.view(), "remaining added"), json!([0, -1]));
     }
