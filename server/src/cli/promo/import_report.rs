@@ -139,7 +139,9 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         let number = row.number;
         if let Some(promotion) = row.promotion.as_ref().filter(|_| !row.changes.is_empty()) {
             let changes = describe_changes(&row.changes, &promotion["price"], zone);
-            out.text(&format!("row {number}, changed: {}", printable(&changes)))?;
+            let id = row.promotion_id.as_deref().unwrap_or_default();
+            let line = format!("row {number}, changed: {changes} ({id})");
+            out.text(&printable(&line))?;
         }
         // Unread content is listed once for the whole sheet.
         let is_unread = |warning| {

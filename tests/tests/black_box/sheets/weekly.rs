@@ -59,6 +59,24 @@ fn a_sku_sells_again_and_a_row_with_its_sku_and_start_is_the_existing_promotion(
 }
 
 #[test]
+fn a_row_in_a_vacated_slot_does_not_replace_the_moved_sale() {
+    let node = Node::start();
+    let flags = "--id-from sku,start --update";
+    let first = "SKU,qty,start\nM,5,2127/11/2 10:00\n";
+    import(&node, first, flags).ok();
+    let id = "M-21271102-1000";
+    let later = json!({"starts_at": MIDNIGHT});
+    node.promotion_by_id(id).patch(&later).expect(200);
+    import(&node, first, flags).fails_naming(1, &["differs from the start of", id]);
+    let both = format!("{first}M,7,2127/11/11 00:00\n");
+    import(&node, &both, &format!("{flags} --skip-bad"))
+        .fails_naming(0, &["0 created, 1 updated", "1 refused"]);
+    assert_eq!(ids(&node), json!([id]));
+    assert_eq!(node.promotion_by_id(id).view()["starts_at"], MIDNIGHT);
+    assert_eq!(node.promotion_by_id(id).remaining(), 7);
+}
+
+#[test]
 fn the_slots_of_a_row_share_its_quantity_through_a_pool() {
     let node = Node::start();
     let sheet =
@@ -66,6 +84,11 @@ fn the_slots_of_a_row_share_its_quantity_through_a_pool() {
     import(&node, sheet, "").fails_naming(1, &["add --slots each"]);
     import(&node, sheet, "--slots shared").fails_naming(0, &["5 created"]);
     import(&node, sheet, "--slots shared --update").fails_naming(0, &["5 there already"]);
+    import(&node, sheet, "--slots each --update").fails_naming(1, &["shares the quantity of"]);
+    let more = sheet.replace("M,3", "M,4");
+    let preview = import(&node, &more, "--slots shared --update --dry-run");
+    let change = "quantity 3 → 4 (M-21271112-2000)";
+    assert!(preview.stdout.contains(change), "{}", preview.stdout);
     let trimmed = sheet.replace("10:00-12:00;", "");
     import(&node, &trimmed, "--slots shared --update").fails_naming(1, &["would get a new pool"]);
     let slots = ["M-21271111-1000", "M-21271112-2000"];

@@ -30,6 +30,8 @@ pub(super) struct Lines<'a> {
     /// Each offer's JSON, which shows the fields that were given.
     pub bodies: &'a [Value],
     pub is_current_stock: bool,
+    /// Each line stands for the sale with its SKUs and its start, so it cannot move a sale.
+    pub is_identified_by_start: bool,
 }
 
 /// Returns one result for each line.
@@ -112,6 +114,9 @@ fn compare(
     if !has_original_price(&old) && !has_original_price(&new) {
         changes.retain(|change| change.field != "price.original_cents");
     }
+    if lines.is_identified_by_start && known.state(now) != PromotionState::Ended {
+        check_same_sale(known, body, &changes)?;
+    }
     if changes.is_empty() {
         return Ok(None);
     }
@@ -154,6 +159,34 @@ fn compare(
     };
     context.check_protocol(&command)?;
     Ok(Some((command, changes)))
+}
+
+/// Refuses a line that has the id of `known`, but describes another sale: one with another start,
+/// or one with its own stock in place of a time slot that shares a pool.
+fn check_same_sale(
+    known: &Promotion,
+    body: &Value,
+    changes: &[FieldChange],
+) -> Result<(), Problem> {
+    let id = &known.id;
+    if changes.iter().any(|change| change.field == "starts_at") {
+        let reason = format!(
+            "differs from the start of {id}, which has this row's id: to correct that sale, give \
+             it and the row the same start; to add a sale, start it a minute later or import it \
+             with an id of its own"
+        );
+        return Err(Problem::invalid("starts_at", &reason));
+    }
+    let mut pools = known.terms.pools.iter();
+    let shared = pools.find(|pool| qiang_sheets::is_pool_of_slots(pool.as_str()));
+    if let (Some(pool), None) = (shared, body.get("pools")) {
+        let reason = format!(
+            "is missing, but {id} shares the quantity of {pool}: import the row with shared \
+             slots, or first discard the slots and their pool"
+        );
+        return Err(Problem::invalid("pools", &reason));
+    }
+    Ok(())
 }
 
 /// Whether a time slot would move to the pool of another first slot. That pool would sell the

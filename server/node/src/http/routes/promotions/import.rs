@@ -163,6 +163,7 @@ impl Batch {
                 offers: &self.offers,
                 bodies: &self.bodies,
                 is_current_stock: self.rules.current_stock,
+                is_identified_by_start: self.rules.match_sku_and_start,
             };
             corrections::import(context, lines, dry_run, by).await
         } else {

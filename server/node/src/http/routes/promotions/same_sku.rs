@@ -23,12 +23,17 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) 
         let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
         (skus, terms.starts_at)
     };
-    let own_ids: HashSet<PromotionId> = offers.iter().map(|own| own.promotion_id.clone()).collect();
+    let own_starts: HashMap<PromotionId, Option<UnixMs>> = offers
+        .iter()
+        .map(|own| (own.promotion_id.clone(), own.terms.starts_at))
+        .collect();
     let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
     let mut deleted = HashMap::new();
     for promotion in known {
-        if own_ids.contains(&promotion.id) {
+        // A moved promotion belongs to the offer with its start, not to the one with its id.
+        let own_start = own_starts.get(&promotion.id);
+        if own_start.is_some_and(|start| start.is_none() || *start == promotion.terms.starts_at) {
             continue;
         }
         let sale = identity(&promotion.terms);
