@@ -22,7 +22,7 @@ use crate::lineage::{Lineage, LineageState, LineageStatus, Observation};
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::node::Node;
 use crate::node::messages::{MetaRequest, MetaResponse};
-use crate::peer::PeerIdentity;
+use crate::peer::{Exclusion, PeerIdentity};
 use crate::runtime::{sleep_to_tick, spawn};
 
 /// How often the cluster is observed, and how often while sales wait for that.
@@ -249,6 +249,20 @@ impl Node {
     /// If another generation sells instead of this one: a message that names it.
     pub(crate) fn superseded(&self) -> Option<String> {
         self.generations()?.refusal(self.store().dir())
+    }
+
+    /// If a peer's handshake has excluded this node: the peer's reason. When three generations
+    /// meet, a recovered one can exclude this one without any verdict, and then neither sells.
+    pub(crate) fn excluded(&self) -> Option<String> {
+        let credentials = self.groups().peers.credentials();
+        let why = credentials.fenced()?;
+        let is_superseded = matches!(credentials.exclusion(), Some(Exclusion::SupersededBy(_)));
+        if is_superseded && !self.lineage().read(LineageState::reversals).is_empty() {
+            return Some(format!(
+                "{why}. To sell here instead, run `qiang raft take-over`"
+            ));
+        }
+        Some(why)
     }
 
     /// Responds to another node's card. A node of another lineage gets none.

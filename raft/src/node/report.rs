@@ -98,7 +98,6 @@ impl Node {
     pub fn report(&self) -> NodeReport {
         let store = &self.inner.groups.store;
         let identity = store.identity();
-        let excluded = || self.inner.groups.peers.credentials().fenced();
         NodeReport {
             node_id: self.node_id(),
             info: self.inner.options.info.clone(),
@@ -108,7 +107,7 @@ impl Node {
             started_at: self.inner.started_at.0,
             draining: self.is_draining(),
             fault: store.fault(),
-            fenced: self.superseded().or_else(excluded),
+            fenced: self.superseded().or_else(|| self.excluded()),
             groups: self.group_statuses(),
             catching_up: Since(self.catching_up()),
             certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
