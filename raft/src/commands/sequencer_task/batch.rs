@@ -97,7 +97,7 @@ impl SequencerTask {
             policy: policy.filter(|_| is_current),
         });
         // A leader that has lost its quorum still proposes entries, and they are committed when the
-        // quorum returns. So the deadlines stand still from the end of its lease.
+        // quorum returns. So the deadlines are paused from the end of its lease.
         let without_quorum = quorum_at.elapsed().saturating_sub(self.context.lease.get());
         let without_quorum_ms = u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX);
         may_expire.then(|| without_quorum_ms.saturating_add(self.context.clock.uncertainty_ms()))

@@ -134,7 +134,7 @@ impl Run {
         }
         self.crash_site(self.primary);
         self.crash_site(self.other);
-        // A response may still be on its way to a buyer.
+        // A response to a buyer may still be in flight.
         sleep(POLL_INTERVAL).await;
         let first = if Random.random_range(0..3) == 0 {
             self.other
