@@ -155,6 +155,28 @@ impl Run {
     async fn heal(&mut self) -> Result<(), String> {
         self.end_faults().await;
         let revision = self.sim.newest_cluster().map(|cluster| cluster.revision);
+        let until = Instant::now() + DONE_WITHIN;
+        loop {
+            // The primary's timeout may still fire before the sites have reconnected. A sale that
+            // leaves both sites required shows that they have.
+            if self.is_healthy(revision) {
+                self.expect_sale_within(self.primary, DONE_WITHIN).await?;
+                if self.is_healthy(revision) {
+                    break;
+                }
+            }
+            if Instant::now() >= until {
+                return Err("a healthy cluster has not returned to both sites".to_owned());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        self.sim.trace.note("both sites are required");
+        self.checker.check(&self.sim);
+        Ok(())
+    }
+
+    /// Whether every node requires both sites, and has the voters of this revision or a later one.
+    fn is_healthy(&self, revision: Option<u64>) -> bool {
         let is_healthy = |node: &Node| {
             let cluster = node.cluster();
             let statuses = || node.group_statuses().into_iter();
@@ -165,21 +187,8 @@ impl Run {
                 && statuses()
                     .all(|it| it.has_quorum && !it.changing && it.voters == cluster.voters())
         };
-        let until = Instant::now() + DONE_WITHIN;
-        while !self
-            .sim
-            .processes()
-            .iter()
-            .all(|(_, it)| is_healthy(&it.node))
-        {
-            if Instant::now() >= until {
-                return Err("a healthy cluster has not returned to both sites".to_owned());
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        self.sim.trace.note("both sites are required");
-        self.checker.check(&self.sim);
-        self.expect_sale_within(self.primary, DONE_WITHIN).await
+        let processes = self.sim.processes();
+        processes.iter().all(|(_, it)| is_healthy(&it.node))
     }
 
     /// Sends one new order to the nodes of `dc` again and again, until it is acknowledged.
