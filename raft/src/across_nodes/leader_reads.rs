@@ -38,7 +38,7 @@ pub enum LeaderContact {
     Direct,
     /// An election may be running, or the leader may be reachable through another node.
     Uncertain,
-    /// This node cannot reach a majority of the voters.
+    /// This node exchanges no heartbeats with a majority of the voters.
     Lost,
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crossbeam::atomic::AtomicCell;
-use qiang_raft::{Node, ReadView};
+use qiang_raft::{LeaderContact, Node, ReadView};
 use tokio::time::{Instant, sleep};
 
 /// How long a checkpoint is valid. This is long enough for two fetches, even if each waits for an
@@ -76,6 +76,11 @@ impl Checkpoints {
         self.fetched.extend(self.last_fetch_at.zip(commit_index));
     }
 
+    /// Whether a leader with a quorum has responded to a fetch that is still valid at `now`.
+    fn has_reached_leader(&self, now: Instant) -> bool {
+        self.reached(u64::MAX, now).is_some()
+    }
+
     /// Whether the latest fetch may still make the replica recent soon.
     fn is_worth_waiting(&self, now: Instant) -> bool {
         let newest = self.fetched.last().map(|(at, _)| *at);
@@ -97,6 +102,17 @@ impl RecentReads {
         let (result, index) = self.node.read_replica(read)?;
         let is_recent = self.is_recent(index) || self.node.leader_reads().is_local();
         is_recent.then_some(result)
+    }
+
+    /// Whether a request to the leader can succeed. Missing heartbeats do not rule that out: if a
+    /// firewall blocks only the connections to this node, it can still call the leader.
+    pub(super) fn leader_contact(&self) -> LeaderContact {
+        match self.node.leader_reads().contact() {
+            LeaderContact::Lost if self.checkpoints().has_reached_leader(Instant::now()) => {
+                LeaderContact::Uncertain
+            }
+            contact => contact,
+        }
     }
 
     /// Waits briefly for the replica to become recent. After a time without reads, it lacks only a
@@ -158,6 +174,16 @@ mod tests {
         assert!(!is_recent(19, later + STALENESS_MAX));
         assert!(is_recent(20, later + STALENESS_MAX));
         assert!(!is_recent(20, later + 2 * STALENESS_MAX));
+    }
+
+    #[test]
+    fn a_valid_checkpoint_proves_contact_with_the_leader_although_the_replica_lags() {
+        let (mut checkpoints, start) = (Checkpoints::default(), Instant::now());
+        checkpoints.begin_fetch(start);
+        assert!(!checkpoints.has_reached_leader(start));
+        checkpoints.end_fetch(Some(10));
+        assert!(checkpoints.has_reached_leader(start + STALENESS_MAX));
+        assert!(!checkpoints.has_reached_leader(start + 2 * STALENESS_MAX));
     }
 
     #[test]

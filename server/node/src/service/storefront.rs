@@ -159,8 +159,9 @@ impl Storefront<'_> {
         query: &AvailabilityQuery<'_>,
     ) -> Result<AvailabilityList, Refusal> {
         let node = self.service.node();
-        if node.leader_reads().contact() != LeaderContact::Lost {
-            self.service.recent_reads().catch_up().await;
+        let recent = self.service.recent_reads();
+        if recent.leader_contact() != LeaderContact::Lost {
+            recent.catch_up().await;
         }
         if let Some(list) = self.try_list(query) {
             return Ok(list);
@@ -210,15 +211,16 @@ impl Storefront<'_> {
         })
     }
 
-    /// Runs a read on the leader. It fails as soon as this node loses contact with the majority,
-    /// and after `uncertain_timeout` unless the node has direct contact with the leader.
+    /// Runs a read on the leader. It fails as soon as this node loses contact with the leader and
+    /// the majority, and after `uncertain_timeout` unless the node has direct contact with the
+    /// leader.
     async fn ask_leader<T>(
         self,
         read: impl Future<Output = Result<T, Refusal>>,
         uncertain_timeout: Duration,
     ) -> Result<T, Refusal> {
         let started_at = Instant::now();
-        let timeout = || match self.service.node().leader_reads().contact() {
+        let timeout = || match self.service.recent_reads().leader_contact() {
             LeaderContact::Direct => self.service.request_timeout(),
             LeaderContact::Uncertain => uncertain_timeout,
             LeaderContact::Lost => Duration::ZERO,

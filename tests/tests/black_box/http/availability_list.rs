@@ -4,7 +4,7 @@
 use super::proxies::send;
 use qiang_tests::{Client, Cluster, Node, Random, RawConnection, Response, rfc3339, wait_until};
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ADMIN: &str = "admin-0123456789abcdef0123456789abcdef";
 const HOUR_MS: i64 = 3_600_000;
@@ -271,6 +271,8 @@ fn wait_for_list(node: &Node, query: &str, is_stale: bool, expected: &[&str]) ->
 
 #[test]
 fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_without_one() {
+    const MISSES: usize = 200;
+    const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
     let mut cluster = Cluster::of_one(Node::builder());
     sell_tea(cluster.node(1));
     let learner = Node::builder().node_id(2, "a").behind_proxy();
@@ -283,21 +285,47 @@ fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_withou
     let body = json!({"node_id": 2, "address": learner.peer_address(), "dc": "a", "learner": true});
     cluster.node(1).post("/v1/cluster/nodes", &body).expect(200);
     learner.wait_ready();
-    wait_for_list(&learner, "sku_id=now", false, &["now"]);
 
-    let before = leader_reads(&learner);
-    for number in 0..200 {
+    // The requests are pipelined, so that they need little of the 2 s for which a replica counts as
+    // recent.
+    let request = |number| {
         let query = format!("sku_id=now&sku_id=none-{number}&promotion_id=none-{number}");
-        assert_eq!(ids(&learner, &query), ["now"]);
+        format!("GET /v1/availability/list?{query} HTTP/1.1\r\nhost: node\r\n\r\n")
+    };
+    let requests: String = (0..MISSES).map(request).collect();
+    let mut connection = RawConnection::connect(&learner.http_address());
+    let before = wait_until(WITHIN, "the learner's replica is recent", || {
+        let before = leader_reads(&learner);
+        wait_for_list(&learner, "sku_id=now", false, &["now"]);
+        let is_recent = leader_reads(&learner) == before;
+        is_recent
+            .then_some(before)
+            .ok_or("it has asked the leader".to_owned())
+    });
+    connection.send(requests);
+    for _ in 0..MISSES {
+        let list = connection.read(WITHIN).response().expect(200);
+        assert_eq!(ids_in(&list), ["now"]);
+        assert_eq!(list["stale"], false);
     }
     assert_eq!(leader_reads(&learner), before);
 
-    // The learner receives no more entries, but still reaches the leader.
+    // The learner receives no more entries or heartbeats, but still reaches the leader.
     learner.proxy().cut();
     let late = cluster.node(1).promotion("late");
     late.with("sku_ids", json!(["now"])).create();
     wait_for_list(&learner, "sku_id=now", false, &["late", "now"]);
     assert!(leader_reads(&learner) > before);
+    // That stays so when the learner counts the silent voter as lost.
+    let cut_off_at = Instant::now();
+    wait_until(WITHIN, "the leader is asked long after the cut", || {
+        let is_late = cut_off_at.elapsed() > VOTER_LOST_AFTER;
+        let response = list(&learner, "sku_id=now");
+        let is_fresh = ids_in(&response.expect(200)) == ["late", "now"];
+        (is_late && is_fresh)
+            .then_some(())
+            .ok_or(response.to_string())
+    });
 
     cluster.node_mut(1).kill();
     let stale = wait_for_list(&learner, "sku_id=now", true, &["now"]);
