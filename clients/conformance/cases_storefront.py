@@ -32,9 +32,10 @@ async def test_an_availability_list_finds_promotions_by_sku_and_by_id(t: Fixture
     plain = await t.promotion(c, 1, starts_at=TIME)
     sale = await t.promotion(c, 5, sku_ids=[sku, "other"], price=price, limits={"per_pin": 2})
     wanted: Json = {"sku_ids": [sku, "none"], "promotion_ids": [plain, "none"]}
-    # A follower may lack a new promotion for a moment.
+    # A follower may lack a new promotion for a moment, and a list is stale during an election.
     for _ in range(600):
-        if len((found := await c("availability_list", **wanted))["promotions"]) == 2:
+        found = await c("availability_list", **wanted)
+        if len(found["promotions"]) == 2 and not found["stale"]:
             break
         await asyncio.sleep(0.05)
     first = {"promotion_id": sale, "sku_ids": [sku], "price": price, "total_quantity": 5, "limit_per_pin": 2}

@@ -4,8 +4,8 @@
 //! which the machine was stalled does not count towards the timeout.
 
 use std::io::Write;
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The shortest polling interval. It is short compared with the documented deadlines (one second).
@@ -17,6 +17,12 @@ const POLL_MAX: Duration = Duration::from_millis(100);
 
 /// The stall detector syncs a byte to disk once in this many ticks.
 const SYNC_EVERY: u64 = 10;
+
+/// A stall of this length can make a request time out, together with the work that it delays.
+const LONG_STALL: Duration = Duration::from_secs(1);
+
+/// When the last long stall ended.
+static LONG_STALL_ENDED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Polls `condition` until it returns `Ok`, for at most `within`. An `Err` describes the current
 /// state for the timeout message. The polling interval grows with the time waited.
@@ -84,12 +90,23 @@ pub fn total_stall_time() -> Duration {
                     let written = file.write_all(b".").and_then(|()| file.sync_data());
                     written.expect("a byte on the disk");
                 }
-                let late = began.elapsed().saturating_sub(4 * POLL).as_millis();
-                MS.fetch_add(u64::try_from(late).unwrap_or(0), Ordering::Relaxed);
+                let late = began.elapsed().saturating_sub(4 * POLL);
+                let late_ms = u64::try_from(late.as_millis()).unwrap_or(0);
+                MS.fetch_add(late_ms, Ordering::Relaxed);
+                if late >= LONG_STALL {
+                    let ended_at = LONG_STALL_ENDED_AT.lock();
+                    *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                }
             }
         });
     });
     Duration::from_millis(MS.load(Ordering::Relaxed))
+}
+
+/// Whether the machine has stalled for a second or more at a time after `since`.
+pub(crate) fn has_stalled_since(since: Instant) -> bool {
+    let ended_at = LONG_STALL_ENDED_AT.lock();
+    *ended_at.unwrap_or_else(PoisonError::into_inner) > Some(since)
 }
 
 /// Whether `condition` became true within `within`. Use it in cleanup code, where a second panic

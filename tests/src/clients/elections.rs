@@ -1,21 +1,25 @@
 //! Lets a cluster test survive an election that it did not plan. On a busy machine, a leader can
 //! miss its heartbeats at any time.
 //!
-//! Invariant: a request is sent again only while a fault is injected or after the term has changed.
-//! Any other temporary error is an outage, and fails the test. A test that expects a 503 or a 504
-//! sees the first response.
+//! Invariant: a request is sent again only while a fault is injected, after the term has changed,
+//! or after a measured stall of the machine. Any other temporary error is an outage, and fails the
+//! test. A test that expects a 503 or a 504 sees the first response.
 
+use crate::wait::has_stalled_since;
 use crate::{Client, Response, wait_until};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Long enough for several elections on a busy machine.
 const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
 /// An election that explains an error ends within this time.
 const NEW_TERM_WITHIN: Duration = Duration::from_secs(5);
+
+/// A node's default request timeout. A stall explains an error only if it ended within this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last path segments of the `POST` routes that are idempotent.
 const IDEMPOTENT: [&str; 7] = [
@@ -48,14 +52,19 @@ pub(super) fn can_resend(method: &str, path: &str, status: u16) -> bool {
 }
 
 impl Client {
-    /// Asserts that an injected fault or an election explains this temporary error.
+    /// Asserts that an injected fault, an election or a stall explains this temporary error. A
+    /// stalled disk delays commits, but not heartbeats, so it causes no election.
     #[track_caller]
     pub fn assert_disturbed(&self, error: &dyn Display) {
         if self.disturbances.has_fault() {
             return;
         }
         let what = format!("an election explains this error, as no fault is injected: {error}");
+        let sent_at = Instant::now().checked_sub(REQUEST_TIMEOUT);
         wait_until(NEW_TERM_WITHIN, &what, || {
+            if sent_at.is_some_and(has_stalled_since) {
+                return Ok(());
+            }
             let status = self.cluster_status()?;
             let is_explained = self.disturbances.has_new_term(&status);
             is_explained

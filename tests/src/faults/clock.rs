@@ -12,6 +12,8 @@ use crate::{Node, NodeBuilder, skip_missing};
 pub struct FakeClock {
     library: PathBuf,
     home: TempDir,
+    /// Whether a running process sees a jump at once, and not after a second or two.
+    is_exact: bool,
 }
 
 impl FakeClock {
@@ -25,9 +27,21 @@ impl FakeClock {
             return None;
         };
         let home = TempDir::with_prefix("qiang-clock-").expect("a temporary directory");
-        let clock = FakeClock { library, home };
+        let clock = FakeClock {
+            library,
+            home,
+            is_exact: false,
+        };
         clock.set_ahead(seconds);
         Some(clock)
+    }
+
+    /// Makes running processes see each jump at once. They then read a file for every timestamp,
+    /// which slows down every request.
+    #[must_use]
+    pub fn exact(mut self) -> Self {
+        self.is_exact = true;
+        self
     }
 
     /// Makes the clock jump to `seconds` ahead of real time.
@@ -54,10 +68,15 @@ impl FakeClock {
 
     /// The environment variables that make a process use this clock.
     pub fn environment(&self) -> [(&'static str, String); 5] {
+        let caching = if self.is_exact {
+            "FAKETIME_NO_CACHE"
+        } else {
+            "FAKETIME_CACHE_DURATION"
+        };
         [
             ("LD_PRELOAD", self.library.display().to_string()),
             ("FAKETIME_TIMESTAMP_FILE", self.file().display().to_string()),
-            ("FAKETIME_NO_CACHE", "1".to_owned()),
+            (caching, "1".to_owned()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
             ("FAKETIME_DISABLE_SHM", "1".to_owned()),
         ]

@@ -27,8 +27,17 @@ impl Cluster {
     /// Starts nodes 1 and 2 in data centre `a`, and nodes 3 and 4 in `b`.
     #[track_caller]
     pub fn of_four() -> Self {
-        let mut cluster = Self::of_one(Node::builder());
-        cluster.add_three();
+        Self::of_four_with(|node| node)
+    }
+
+    /// Like [`Self::of_four`], with custom settings on every node.
+    #[track_caller]
+    pub fn of_four_with(configure: impl Fn(NodeBuilder) -> NodeBuilder) -> Self {
+        let mut cluster = Self::of_one(configure(Node::builder()));
+        for (id, dc) in [(2, "a"), (3, "b"), (4, "b")] {
+            cluster.add_with(configure(Node::builder().node_id(id, dc)));
+        }
+        cluster.settle();
         cluster
     }
 
@@ -71,14 +80,6 @@ impl Cluster {
         };
         cluster.adopt(node);
         cluster
-    }
-
-    #[track_caller]
-    fn add_three(&mut self) {
-        for (id, dc) in [(2, "a"), (3, "b"), (4, "b")] {
-            self.add(id, dc);
-        }
-        self.settle();
     }
 
     /// The virtual network between the nodes.

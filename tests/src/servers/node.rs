@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Long enough for a start on a loaded machine that replays a large log.
@@ -150,6 +150,13 @@ impl NodeBuilder {
     #[must_use]
     pub fn patient(self) -> Self {
         self.env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "35000")
+    }
+
+    /// Raises the election timeout to a second, so that a stall of the machine starts no election.
+    /// Use it on all nodes of a test that inspects the state of one leader.
+    #[must_use]
+    pub fn slow_to_elect(self) -> Self {
+        self.env("QIANG_PEER__ELECTION_TIMEOUT_MS", "1000")
     }
 
     /// Starts the node for the first time and waits until it is ready.
@@ -455,25 +462,18 @@ impl Node {
     /// Waits until `/readyz` returns 200.
     #[track_caller]
     pub fn wait_ready(&mut self) {
-        let deadline = Instant::now() + START_WITHIN;
         let mut state = String::from("not polled yet");
-        loop {
+        wait_until(START_WITHIN, "the node is ready", || {
             if let Some(status) = self.exited() {
                 panic!("the node ended ({status}) instead of becoming ready; last state: {state}");
             }
-            let result = self.client.try_get("/readyz");
-            state = match result {
-                Ok(response) if response.status == 200 => return,
+            state = match self.client.try_get("/readyz") {
+                Ok(response) if response.status == 200 => return Ok(()),
                 Ok(response) => response.to_string(),
                 Err(error) => error.to_string(),
             };
-            assert!(
-                Instant::now() < deadline,
-                "not ready within {START_WITHIN:?}: {state}"
-            );
-            // The polling interval.
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            Err(state.clone())
+        });
     }
 
     fn exited(&mut self) -> Option<ExitStatus> {

@@ -12,8 +12,8 @@ const GRABS: usize = 8_192;
 
 #[test]
 fn the_largest_batch_is_executed_in_order_across_all_shards() {
-    let mut cluster = Cluster::of_one(Node::builder());
-    cluster.add(2, "a");
+    let mut cluster = Cluster::of_one(Node::builder().patient());
+    cluster.add_with(Node::builder().node_id(2, "a").patient());
     cluster.settle();
     let leader = cluster.leader_of(0);
     let follower = cluster.node(3 - leader);

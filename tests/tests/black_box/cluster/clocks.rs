@@ -27,7 +27,7 @@ fn wait_for_state(node: &Node, promotion: &str, state: &str) {
 
 #[test]
 fn a_clock_that_is_days_ahead_for_a_moment_ends_and_expires_nothing() {
-    let Some(clock) = FakeClock::ahead(0) else {
+    let Some(clock) = FakeClock::ahead(0).map(FakeClock::exact) else {
         return;
     };
     let node = clock.apply_to(Node::builder()).start();
@@ -48,7 +48,7 @@ fn a_clock_that_is_days_ahead_for_a_moment_ends_and_expires_nothing() {
 
 #[test]
 fn a_sale_ended_by_a_wrong_clock_resumes_but_a_called_off_sale_does_not() {
-    let Some(clock) = FakeClock::ahead(0) else {
+    let Some(clock) = FakeClock::ahead(0).map(FakeClock::exact) else {
         return;
     };
     let mut node = clock.apply_to(Node::builder()).start();

@@ -189,12 +189,12 @@ fn a_second_full_disk_stops_new_grabs_until_one_of_the_two_has_room() {
     let (Ok(second), Ok(third)) = (SmallDisk::mount(160), SmallDisk::mount(160)) else {
         return skip("mounting a small file system needs root");
     };
-    let mut cluster = Cluster::of_one(Node::builder());
+    let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
     for (id, dc, disk) in [(2, "a", &second), (3, "b", &third)] {
-        let node = Node::builder().node_id(id, dc);
+        let node = Node::builder().node_id(id, dc).slow_to_elect();
         cluster.add_with(node.data_dir(&disk.path().join("data")));
     }
-    cluster.add(4, "b");
+    cluster.add_with(Node::builder().node_id(4, "b").slow_to_elect());
     cluster.settle();
     let leader = cluster.node(1);
     leader.promotion("A").create();

@@ -289,8 +289,14 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
         status.fails_naming(6, &["split brain"]);
     }
     let is_ready = |node: u64| cluster.node(node).get("/readyz").status == 200;
-    assert_ne!(is_ready(1), is_ready(3), "exactly one side sells");
-    let winner = cluster.node(if is_ready(1) { 1 } else { 3 });
+    let winner = wait_until(FAILS_OVER_WITHIN, "one side sells", || {
+        match (is_ready(1), is_ready(3)) {
+            (true, true) => panic!("both sides sell"),
+            (true, false) => Ok(cluster.node(1)),
+            (false, true) => Ok(cluster.node(3)),
+            (false, false) => Err("neither is ready".to_owned()),
+        }
+    });
     wait_until(FAILS_OVER_WITHIN, "the winner has its own history", || {
         let shown = winner.get("/v1/cluster?local=true").expect(200);
         let is_new = shown["generation"]["history"] != shown["cluster_id"];

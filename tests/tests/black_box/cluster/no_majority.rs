@@ -3,6 +3,7 @@
 use super::{FAILS_OVER_WITHIN, QUANTITY};
 use qiang_tests::{Cluster, wait_until};
 use serde_json::{Value, json};
+use std::thread;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -27,11 +28,16 @@ fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
     let early = batch(0);
     assert!(matches!(early.status, 200 | 504), "{early}");
     // With that many records in flight, these few grabs stay queued instead of forming a log entry.
-    for number in 100..110 {
-        let response = node.post("/v1/grabs", &order(number));
-        // The node's last internal retry may time out.
-        assert!(matches!(response.status, 503 | 504), "{response}");
-    }
+    // Each waits for the whole request timeout, so they are sent together.
+    thread::scope(|scope| {
+        for grab in (100..110).map(order) {
+            scope.spawn(move || {
+                let response = node.post("/v1/grabs", &grab);
+                // The node's last internal retry may time out.
+                assert!(matches!(response.status, 503 | 504), "{response}");
+            });
+        }
+    });
     // A definite rejection of a later grab shows that none of these is still queued.
     wait_until(FAILS_OVER_WITHIN, "a grab is definitely rejected", || {
         let response = node.post("/v1/grabs", &order(110));

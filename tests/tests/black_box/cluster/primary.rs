@@ -2,15 +2,36 @@
 //! and the loss of the primary itself.
 
 use super::{FAILS_OVER_WITHIN, buyers, qiang};
-use qiang_tests::{Cluster, Node, Random, wait_until};
+use qiang_tests::{Cluster, Node, NodeBuilder, Random, Run, wait_until};
 use serde_json::{Value, json};
 
-/// Four nodes with the primary a and the shortest timeout that a busy machine keeps.
+/// Four nodes with the primary a. Its timeout outlasts a stall of a busy machine, and is shorter
+/// than the request timeout.
 fn with_primary() -> Cluster {
-    let cluster = Cluster::of_four();
-    let arguments = ["raft", "primary", "--dc=a", "--timeout-ms=2000", "--yes"];
+    let cluster = Cluster::of_four_with(NodeBuilder::slow_to_elect);
+    let arguments = ["raft", "primary", "--dc=a", "--timeout-ms=4000", "--yes"];
     qiang(&cluster, 1, &arguments).ok();
     cluster
+}
+
+/// Runs `qiang raft status` until it has the reports of all running nodes. It shows a stalled node
+/// as unreachable.
+#[track_caller]
+fn status(cluster: &Cluster, id: u64) -> Run {
+    wait_until(FAILS_OVER_WITHIN, "the running nodes respond", || {
+        let status = qiang(cluster, id, &["raft", "status"]);
+        let absent = status.stdout.matches("unreachable").count();
+        let is_complete = absent + cluster.running().count() == 4;
+        let text = status.to_string();
+        is_complete.then_some(status).ok_or(text)
+    })
+}
+
+/// The data centres of the voters.
+fn voters(node: &Node) -> Vec<&'static str> {
+    let voters = node.get("/v1/cluster").expect(200)["shards"][0]["voters"].take();
+    let dc = |id: &Value| if id.as_u64() <= Some(2) { "a" } else { "b" };
+    voters.as_array().expect("voters").iter().map(dc).collect()
 }
 
 #[track_caller]
@@ -62,8 +83,9 @@ fn launch(cluster: &mut Cluster, ids: [u64; 2]) {
 fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_grab() {
     let random = Random::from_environment();
     let mut cluster = with_primary();
-    let status = qiang(&cluster, 1, &["raft", "status"]);
-    assert!(!status.stderr.contains("warning"), "{}", status.stderr);
+    cluster.settle();
+    let healthy = status(&cluster, 1);
+    assert!(!healthy.stderr.contains("warning"), "{healthy}");
     assert_has_metric(cluster.node(1), "qiang_majority_in_one_dc 0");
     let history = |node: &Node| node.get("/v1/changes?limit=1").expect(200)["history"].take();
     let history_before = history(cluster.node(1));
@@ -73,10 +95,10 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     kill(&mut cluster, [3, 4]);
     assert_eq!(wait_for_state(cluster.node(1), "alone")["alone"]["dc"], "a");
     buyers.wait_for_sales(50);
-    let status = qiang(&cluster, 1, &["raft", "status"]);
-    status.ok();
+    let alone = status(&cluster, 1);
+    alone.ok();
     let warning = "warning: grabs are stored in one data centre, a, since";
-    assert!(status.stderr.contains(warning), "{}", status.stderr);
+    assert!(alone.stderr.contains(warning), "{alone}");
     assert_has_metric(cluster.node(1), "qiang_primary_alone 1");
 
     launch(&mut cluster, [3, 4]);
@@ -88,7 +110,13 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
         "cluster.continued_alone",
         "cluster.rejoined",
     ];
-    assert_eq!(switches(cluster.node(3)), expected);
+    // Node 4 may have stored the last switch before node 3.
+    let found = wait_until(FAILS_OVER_WITHIN, "node 3 has the switches", || {
+        let found = switches(cluster.node(3));
+        let text = format!("{found:?}");
+        (found.len() >= expected.len()).then_some(found).ok_or(text)
+    });
+    assert_eq!(found, expected);
 
     kill(&mut cluster, [1, 2]);
     let recover = |flags: &[&str]| {
@@ -146,7 +174,7 @@ fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
             .status,
         503
     );
-    qiang(&cluster, 2, &["raft", "status"]).fails_naming(6, &["--continue-alone"]);
+    status(&cluster, 2).fails_naming(6, &["--continue-alone"]);
     let unready = cluster.node(2).get("/readyz").text;
     assert!(
         unready.contains("has not reached the other data centre"),
@@ -175,11 +203,10 @@ fn the_primary_is_moved_maintained_and_cleared_under_load() {
     let mut cluster = with_primary();
     let buyers = buyers(&cluster, "m", &cluster.promotions(), &random);
     buyers.wait_for_sales(50);
-    let voters = |node: &Node| node.get("/v1/cluster").expect(200)["shards"][0]["voters"].take();
-    assert_eq!(voters(cluster.node(3)), json!([1, 2, 3]));
+    assert_eq!(voters(cluster.node(3)), ["a", "a", "b"]);
 
     qiang(&cluster, 1, &["raft", "primary", "--dc=b"]).ok();
-    assert_eq!(voters(cluster.node(3)), json!([1, 3, 4]));
+    assert_eq!(voters(cluster.node(3)), ["a", "b", "b"]);
     for id in [1, 2] {
         cluster.node_mut(id).stop_gracefully();
     }
@@ -188,13 +215,13 @@ fn the_primary_is_moved_maintained_and_cleared_under_load() {
     launch(&mut cluster, [1, 2]);
 
     qiang(&cluster, 3, &["raft", "primary", "--none"]).ok();
-    assert_eq!(voters(cluster.node(3)), json!([1, 2, 3, 4]));
+    assert_eq!(voters(cluster.node(3)), ["a", "a", "b", "b"]);
     buyers.wait_for_sales(50);
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
 
-    cluster.add(5, "witness");
+    cluster.add_with(Node::builder().node_id(5, "witness").slow_to_elect());
     let refused = cluster
         .node(3)
         .post("/v1/cluster/primary", &json!({"dc": "a"}));

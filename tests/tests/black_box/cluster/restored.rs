@@ -28,9 +28,9 @@ fn restore(backup: &Path, node: &Node, flags: &[&str]) {
     node.cli(&[&arguments, flags].concat()).ok();
 }
 
-/// A restored node that has not started yet, and has no peers.
+/// A restored node that has not started yet, and has no peers. Its first sale waits for seconds.
 fn restored(backup: &Path, flags: &[&str]) -> Node {
-    let node = Node::builder().prepare();
+    let node = Node::builder().patient().prepare();
     restore(backup, &node, flags);
     node
 }
@@ -130,7 +130,7 @@ fn a_restore_beside_its_running_source_loses_unless_it_is_a_copy_or_has_another_
     let source = secret("p").start();
     let backup = back_up(&source);
     let beside = |name, flags: &[&str]| {
-        let mut node = secret(name).prepare();
+        let mut node = secret(name).patient().prepare();
         restore(&backup, &node, flags);
         list_as_peer(&mut node, &source);
         node.launch(false);
@@ -240,6 +240,8 @@ fn a_majority_that_a_forced_recovery_has_abandoned_sells_nothing_when_it_returns
     cluster.settle();
     cluster.node(1).promotion("A").quantity(10).create();
     sell(cluster.node(3), "old");
+    // Nodes 1 and 2 commit without node 3, which must have the promotion for its recovery.
+    cluster.settle();
     for id in [1, 2] {
         cluster.node_mut(id).kill();
     }

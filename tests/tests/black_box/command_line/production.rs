@@ -14,6 +14,13 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 
+/// Replaces the page's `qiang check`. A check that succeeds may still ask to be repeated, until the
+/// nodes have compared their clocks.
+const CHECK: &str = r"
+final_check() { local status=0; qiang check >checked || status=1; cat checked; ((status == 0)) && ! grep -q 'Check again' checked; }
+echo CHECK; eventually final_check; echo CHECK
+";
+
 /// Runs after the page's commands: a sale, the scrapes, and the page's later changes.
 const AFTERWARDS: &str = r#"
 ssh root@10.0.0.1 "if grep expect /etc/qiang/node.toml; then exit 1; fi"
@@ -44,8 +51,7 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
     }
     let commands: String = examples(PAGE).into_iter().map(|it| it.commands).collect();
     assert!(commands.lines().count() <= 15 && !commands.contains("&&"));
-    let check = "echo CHECK; eventually qiang check; echo CHECK\n";
-    let commands = commands.replace("qiang check\n", check) + AFTERWARDS;
+    let commands = commands.replace("qiang check\n", CHECK) + AFTERWARDS;
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut unshare = Command::new("unshare");
     unshare

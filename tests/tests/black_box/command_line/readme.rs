@@ -247,6 +247,8 @@ impl Reader {
             // Make the run independent of this machine's core count and proxy settings.
             .env("QIANG_STORAGE__LOGS", "1")
             .env("no_proxy", "*")
+            // The pages show no retried command, so a stall must not start an election.
+            .env("QIANG_PEER__ELECTION_TIMEOUT_MS", "1000")
             .env("TMPDIR", self.home.path());
         shell
     }

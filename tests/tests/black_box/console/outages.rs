@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use qiang_tests::{Browser, Cluster, Node, wait_until};
+use qiang_tests::{Browser, Cluster, Node, NodeBuilder, wait_until};
 
 const READS_FAIL_WITHIN: Duration = Duration::from_secs(30);
 
@@ -137,7 +137,7 @@ fn the_console_sets_a_primary_and_shows_when_it_is_alone() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
-    let mut cluster = Cluster::of_four();
+    let mut cluster = Cluster::of_four_with(NodeBuilder::slow_to_elect);
     page.open(cluster.node(1), "cluster")
         .press("Make primary")
         .press("Make a the primary")

@@ -59,11 +59,14 @@ fn the_configuration_is_updated_by_compare_and_set() {
 
 /// Fakes a newer version of the binary by renaming one configuration field in it.
 fn later_version(folder: &Path) -> PathBuf {
-    const KNOWN: &[u8] = b"degraded_percent";
+    const KNOWN: &str = "degraded_percent";
     let mut program = fs::read(binary()).expect("the program");
-    let offsets = program.windows(KNOWN.len()).enumerate();
-    let offsets = offsets.filter(|(_, name)| *name == KNOWN).map(|(at, _)| at);
-    for at in offsets.collect::<Vec<usize>>() {
+    // Unoptimized code would search the large file for many seconds.
+    let mut grep = Command::new("grep");
+    grep.env("LC_ALL", "C").args(["-aboF", KNOWN]).arg(binary());
+    for line in run(&mut grep).ok().lines() {
+        let (offset, _) = line.split_once(':').expect("an offset and the name");
+        let at: usize = offset.parse().expect("a number");
         program[at..at + KNOWN.len()].copy_from_slice(b"degraded_permill");
     }
     let (patched, path) = (folder.join("patched"), folder.join("qiang-later"));

@@ -38,6 +38,7 @@ fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
 /// A node with small files, so that the preallocated space runs out in seconds instead of minutes.
 fn start_on(disk: &SmallDisk) -> Node {
     let node = Node::builder()
+        .patient()
         .data_dir(&disk.path().join("data"))
         .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
         .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304")
@@ -74,7 +75,7 @@ fn a_sale_stops_while_a_lower_retention_can_still_free_the_disk() {
     let (Some(clock), Ok(disk)) = (FakeClock::ahead(-600), SmallDisk::mount(64)) else {
         return skip("this needs libfaketime and a small file system");
     };
-    let builder = clock.apply_to(Node::builder());
+    let builder = clock.apply_to(Node::builder().patient());
     let mut node = builder
         .data_dir(&disk.path().join("data"))
         .env("QIANG_STORAGE__MEMTABLE_BYTES", "1048576")

@@ -100,9 +100,17 @@ fn only_a_put_that_names_the_hold_changes_it() {
 fn a_hold_that_has_ended_does_not_block_other_changes() {
     let node = Node::start();
     node.promotion("A").payment_timeout_ms(1).create();
-    let held = node.cli(&["--output", "json", "config", "set", "expiry_held_until=+3s"]);
-    let until = time_of(&held.json()["expiry_held_until"]);
+    node.cli(&["config", "set", "expiry_held_until=+1h"]).ok();
     node.grab("o-1", "alice").of("A", 1).granted();
+    // The node rejects an end that has passed by the time that the request arrives.
+    let until = wait_until(TIMEOUT, "the hold is shortened", || {
+        let config = json!({"version": 1, "expiry_held_until": rfc3339(1_000)});
+        let response = node.put("/v1/config", &config);
+        if response.status == 200 {
+            return Ok(time_of(&config["expiry_held_until"]));
+        }
+        Err(response.invalid_field("expiry_held_until").to_string())
+    });
     wait_for_state(&node, "o-1", "returned");
     assert!(time_of(&node.order("o-1").view()["closed_at"]) >= until);
     let changed = node.cli(&["--output", "json", "config", "set", "degraded=true"]);
