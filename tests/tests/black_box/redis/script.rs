@@ -2,6 +2,7 @@
 
 use super::serving;
 use qiang_tests::{FakeClock, Node, Random, RedisClient, RedisServer, skip_missing, wait_until};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -29,9 +30,11 @@ fn redis_and_a_node_give_the_same_replies_to_the_same_script_calls() {
         return skip_missing("redis-server");
     };
     let (node, address) = serving(Node::builder());
-    node.promotion("A").quantity(40).create();
+    // The two windows of attempts would end at different calls, so both outlast the test.
+    let rate = json!({"window_ms": 3_600_000, "attempts": 100_000});
+    node.promotion("A").quantity(40).with("rate", rate).create();
     let mut both = [server.address(), &address].map(RedisClient::connect);
-    assert_eq!(both[0].call("HSET C_{A}_S o 40 b 40"), "2");
+    assert_eq!(both[0].call("HSET C_{A}_S o 40 b 40 w 9999999999"), "3");
     let [grab, rollback] = ["grab.lua", "rollback.lua"].map(|name| {
         let shas = both.each_mut().map(|redis| load(redis, name));
         assert_eq!(shas[0], shas[1]);
