@@ -254,7 +254,7 @@ impl<'a> EventLoop<'a> {
             if !std::mem::replace(&mut connection.is_watched, true) {
                 self.watched.push_back(token);
             }
-            match connection.write_responses(now, &mut self.headers, self.inbox) {
+            match connection.write_responses(now, &mut self.headers) {
                 NextAction::Wait => {}
                 NextAction::Continue => self.on_ready(token),
                 NextAction::Close => drop(self.remove(token)),

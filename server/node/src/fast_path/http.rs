@@ -1,5 +1,5 @@
-//! HTTP on the fast path. It serves sale requests and availability reads, and leaves unusual
-//! requests to hyper.
+//! HTTP on the fast path. It serves sale requests, small batches and availability reads, and leaves
+//! unusual requests to hyper.
 //!
 //! Invariant: clients get the same responses as from hyper. Only the latency differs.
 
@@ -9,13 +9,14 @@ use hyper::Method;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+use qiang_api::reply::response::Reply;
 use qiang_api::{Problem, Route};
 use qiang_engine::Answer;
 
 use super::http_request::{self, HttpParse, SaleRequest};
 use super::parsed::{Parsed, ResponseFormat};
 use crate::auth::host::HostCache;
-use crate::auth::{Permission, TokenCache};
+use crate::auth::{Caller, ClientIdentity, Permission, TokenCache};
 use crate::frontend::availability::{AvailabilityRequest, add_shared_headers};
 use crate::frontend::panics::catch;
 use crate::frontend::request_ids::RequestIds;
@@ -44,6 +45,12 @@ impl HeaderCache {
             self.date = date.expect("a clock's year has four digits");
         }
     }
+
+    /// Appends a response that has its own body to `out`.
+    pub(super) fn write(&self, mut reply: Reply, out: &mut Vec<u8>) {
+        reply.leader.clone_from(&self.leader);
+        reply.write(&self.date, &reply.body, out);
+    }
 }
 
 /// A connection's last token lookup and `Host` check. Its requests usually repeat these headers.
@@ -51,6 +58,18 @@ impl HeaderCache {
 pub(super) struct CallerCache {
     token: TokenCache,
     host: HostCache,
+}
+
+impl CallerCache {
+    /// The sender of a request.
+    #[inline]
+    pub(super) fn identify(
+        &mut self,
+        context: &ServerContext,
+        caller: &Caller<'_>,
+    ) -> &ClientIdentity {
+        context.auth.identify(caller.token(), &mut self.token)
+    }
 }
 
 /// Parses the first request in `input`, which must not be empty.
@@ -67,12 +86,15 @@ pub(super) fn parse<'a>(
         HttpParse::Sale(request) if request.route.is_availability() => {
             return Parsed::Availability(request);
         }
+        HttpParse::Sale(request) if matches!(request.route, Route::Batch) => {
+            return Parsed::Batch(request);
+        }
         HttpParse::Sale(request) => request,
         HttpParse::Incomplete => return Parsed::Incomplete,
         HttpParse::Other => return Parsed::Other,
     };
     let (route, caller) = (request.route, &request.caller);
-    let identity = context.auth.identify(caller.token(), &mut cache.token);
+    let identity = cache.identify(context, caller);
     let admitted = context.authorize(identity, route, &request.method, caller);
     let parse = || sale::parse(context, identity, route, request.query, request.body);
     let command = admitted.and_then(|()| catch(parse).flatten());
@@ -113,7 +135,7 @@ pub(super) fn write_availability(
 ) -> Option<()> {
     let route = request.route;
     let caller = &request.caller;
-    let identity = context.auth.identify(caller.token(), &mut cache.token);
+    let identity = cache.identify(context, caller);
     context
         .authorize(identity, route, &Method::GET, caller)
         .ok()?;

@@ -1,4 +1,4 @@
-//! Parses sale requests and availability reads in the form that typical HTTP clients send.
+//! Parses sale requests, batches and availability reads in the form that typical clients send.
 //!
 //! Invariant: hyper would interpret every request accepted here in the same way. Anything unusual
 //! is left to hyper.
@@ -11,7 +11,7 @@ use qiang_api::Route;
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, SEC_FETCH_SITE};
 use crate::frontend::request_ids::{REQUEST_ID, TRACEPARENT};
-use crate::frontend::sale::{is_for_fast_path, needs_hyper};
+use crate::frontend::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
 
 /// How the request line of a sale request starts.
 const POST_START: &[u8] = b"POST /v1/";
@@ -19,10 +19,6 @@ const GET_START: &[u8] = b"GET /v1/";
 
 /// Maximum number of headers on the fast path. Clients and gateways normally send fewer.
 const HEADERS_MAX: usize = 32;
-
-/// Maximum request size on the fast path, enough for 32 items with the longest ids. Larger requests
-/// go to hyper.
-const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// What the start of a connection's input contains.
 #[derive(Debug)]
@@ -225,6 +221,7 @@ mod tests {
                 Route::Order("o:1"),
                 Some("promotion_id=A"),
             ),
+            ("POST /v1/batch", Route::Batch, None),
             ("GET /v1/promotions/A_1", Route::Promotion("A_1"), None),
         ] {
             let whole = format!("{line} HTTP/1.1\r\nhost: test\r\n\r\n");
@@ -260,6 +257,8 @@ mod tests {
             "GET /livez HTTP/1.1\r\n",
             "PUT /v1/grabs",
             "POST /v1/grabs/batch HTTP/1.1\r\nhost: test\r\n\r\n",
+            "POST /v1/batch?a=1 HTTP/1.1\r\nhost: test\r\n\r\n",
+            "GET /v1/batch HTTP/1.1\r\nhost: test\r\n\r\n",
             "GET /v1/grabs HTTP/1.1\r\nhost: test\r\n\r\n",
             "GET /v1/orders/o-1 HTTP/1.0\r\nhost: test\r\n\r\n",
             "GET /v1/orders/o-1#a HTTP/1.1\r\nhost: test\r\n\r\n",

@@ -5,17 +5,19 @@
 //! All sale requests that have arrived are submitted together, including the pipelined requests of
 //! one connection. Responses are sent in request order. Any other request waits until the earlier
 //! ones have completed. For such a request, an HTTP connection is handed over to hyper. A Redis
-//! command runs on the fast-path thread itself. So does a read of
-//! [availability](crate::frontend::availability), if the replica can answer it at once.
+//! command runs on the fast-path thread itself. So does a small [batch](crate::frontend::batches),
+//! and a read of [availability](crate::frontend::availability) that the replica can answer at once.
 //! - `event_loop` processes the ready connections.
 //! - `connection` reads and writes one connection, of either protocol.
 //! - `http` (with `http_request`) and `redis` parse requests. `parsed` is their common result.
+//! - `batch` runs `POST /v1/batch`.
 //! - `inbox` carries messages from other threads.
 //!
 //! Invariant: this module does not define request semantics, authorization or response content.
 //! [`crate::frontend`] and [`crate::redis`] do. [`Pipeline`](crate::service::Pipeline) keeps the
 //! requests of one connection in order.
 
+mod batch;
 mod connection;
 mod event_loop;
 mod http;

@@ -19,6 +19,8 @@ pub(super) enum Parsed<'a> {
     },
     /// A complete request for availability. It needs no command.
     Availability(SaleRequest<'a>),
+    /// A complete `POST /v1/batch`. Its handler sends its commands.
+    Batch(SaleRequest<'a>),
     /// An incomplete request.
     Incomplete,
     /// Any other request.

@@ -7,6 +7,7 @@ mod api_request;
 pub(crate) mod audit_json;
 pub(crate) mod authorization;
 pub(crate) mod availability;
+pub(crate) mod batches;
 pub(crate) mod body;
 pub(crate) mod connection;
 mod context;

@@ -24,6 +24,13 @@ use super::grabs::redact;
 use crate::auth::ClientIdentity;
 use crate::service::audit_cancel;
 
+/// Maximum request size on the fast path. It is enough for a grab of 32 items with the longest ids,
+/// or for a batch of about 100 grabs. Larger requests go to hyper, so that they delay no others.
+pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Estimated size of one result, used as the initial buffer capacity.
+pub(crate) const RESULT_BYTES: usize = 256;
+
 /// Whether an HTTP request is a sale request.
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
     let reads = matches!(*method, Method::GET | Method::HEAD);
@@ -37,9 +44,14 @@ pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&
     }
 }
 
-/// Whether the fast path serves such requests: sale requests, and reads of availability.
+/// Whether the fast path serves such requests: sale requests, mixed batches and reads of
+/// availability.
 pub(crate) fn is_for_fast_path(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
-    is_sale_request(route, method, query) || route.is_availability() && method == Method::GET
+    match route {
+        Route::Batch => method == Method::POST && query.is_none(),
+        Route::Availability | Route::AvailabilityList => method == Method::GET,
+        _ => is_sale_request(route, method, query),
+    }
 }
 
 /// Whether a header makes a request unsuitable for the fast path, because it changes how the body

@@ -35,7 +35,7 @@ use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::idle::{ConnectionEnd, TrackedBody};
 use crate::frontend::connection::linger::linger;
 use crate::frontend::connection::stream::ClientStream;
-use crate::frontend::sale::{is_for_fast_path, needs_hyper};
+use crate::frontend::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
 use crate::frontend::{Phase, ServerContext, wait_past_phase};
 
 /// Maximum size of the request headers, and of the read buffer.
@@ -252,6 +252,7 @@ fn suits_fast_path(route: Route<'_>, request: &Request<Incoming>) -> bool {
     let (method, mut headers) = (request.method(), request.headers().iter());
     is_for_fast_path(route, method, request.uri().query())
         && request.version() == Version::HTTP_11
+        && request.body().size_hint().lower() < REQUEST_BYTES_MAX as u64
         && (method == Method::POST || method == Method::GET && request.body().is_end_stream())
         && !headers.any(|(name, value)| needs_hyper(name.as_str(), value.as_bytes()))
 }

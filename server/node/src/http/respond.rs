@@ -12,7 +12,6 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 use qiang_api::reply::response::ApiResult;
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
-use qiang_api::request::batch_body::parse_requests;
 use qiang_api::request::grab_body::{parse_batch, parse_grab};
 use qiang_api::{Problem, Route};
 use tracing::Instrument;
@@ -26,7 +25,7 @@ use crate::frontend::connection::idle::OpenConnection;
 use crate::frontend::panics::catch_async;
 use crate::frontend::request_ids::RequestIds;
 use crate::frontend::sale::order_in_path;
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::frontend::{ApiRequest, ServerContext, batches};
 
 /// Produces the response to a request. `tracker` and `token_cache` belong to its connection.
 pub(super) async fn respond(
@@ -182,10 +181,7 @@ fn orders(context: &ServerContext, route: Route<'_>, body: &[u8], log: &AccessLo
                 .flat_map(|it| it.valid);
             grabs.map(|grab| grab.order_id)
         }),
-        Route::Batch => log.batch_orders(|| {
-            let elements = parse_requests(body, service).into_iter().flatten();
-            elements.filter_map(|element| Some(element.request.ok()?.order_id().clone()))
-        }),
+        Route::Batch => batches::mixed_orders(context, body, log),
         _ => LoggedOrders::one(order_in_path(route)),
     }
 }

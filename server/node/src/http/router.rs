@@ -5,17 +5,18 @@
 
 use hyper::Method;
 use qiang_api::reply::response::ApiResult;
+use qiang_api::request::query::Query;
 use qiang_api::request::route::IMPORT;
 use qiang_api::{Problem, Route};
 
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
-    audit, availability, batches, changes, cluster, config, console, downloads, events,
-    feed_snapshot, flows, health, openapi, orders, pins, sale, timeline, token,
+    audit, availability, changes, cluster, config, console, downloads, events, feed_snapshot,
+    flows, health, openapi, orders, pins, sale, timeline, token,
 };
 use crate::frontend::availability::preflight;
 use crate::frontend::sale::is_sale_request;
-use crate::frontend::{ApiRequest, ServerContext};
+use crate::frontend::{ApiRequest, ServerContext, batches};
 
 /// Calls the handler of a request whose method has been checked.
 pub(super) async fn dispatch(
@@ -38,7 +39,10 @@ pub(super) async fn dispatch(
             Ok(sale::serve(context, route, request).await)
         }
         Route::GrabsBatch => batches::grabs(context, request).await,
-        Route::Batch => batches::mixed(context, request).await,
+        Route::Batch => {
+            Query::parse(query)?.finish()?;
+            batches::mixed(context, request.identity, body).await
+        }
         Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,
         Route::PromotionsCsv => downloads::promotions(context, query).await,

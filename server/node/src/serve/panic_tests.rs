@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use qiang_engine::protocol::NEWEST;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -24,10 +24,13 @@ fn post(path: &str, headers: &str, body: &str) -> String {
     )
 }
 
+fn grab_body(order: &str) -> Value {
+    json!({"order_id": order, "pin": "ann", "ip": "192.0.2.1", "channel": "app",
+        "items": [{"promotion_id": "A", "quantity": 1}]})
+}
+
 fn grab(order: &str, headers: &str) -> String {
-    let grab = json!({"order_id": order, "pin": "ann", "ip": "192.0.2.1", "channel": "app",
-        "items": [{"promotion_id": "A", "quantity": 1}]});
-    post("/v1/grabs", headers, &grab.to_string())
+    post("/v1/grabs", headers, &grab_body(order).to_string())
 }
 
 /// Pipelines the requests on one connection. Returns the responses, from their status on.
@@ -81,6 +84,22 @@ async fn a_panic_on_the_fast_path_fails_only_its_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_on_hyper_fails_only_its_request() {
     fails_only_the_panicking_request(FOR_HYPER).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_batch_fails_only_that_batch() {
+    let batch = |order| {
+        let body = json!({"requests": [{"grab": grab_body(order)}]});
+        post("/v1/batch", "", &body.to_string())
+    };
+    with_node(NEWEST, async |node| {
+        create_promotion(node.http).await;
+        let responses = send(node.http, &["panic-in-reply", "after"].map(batch)).await;
+        let statuses: Vec<&str> = responses.iter().map(|text| &text[..3]).collect();
+        assert_eq!(statuses, ["500", "200"], "{responses:#?}");
+        assert!(responses[0].contains("x-request-id: "), "{responses:#?}");
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,12 +1,15 @@
-//! The fast path parses sale requests in their common form. hyper parses all other requests.
+//! The fast path parses sale requests and small batches in their common form. hyper parses all
+//! other requests.
 //!
 //! Invariant: both paths give the same response, including the order of its headers. hyper executes
 //! one request at a time, so this also shows that pipelined requests take effect in order.
 
+use std::collections::BTreeSet;
 use std::net::TcpStream;
 use std::time::Duration;
 
 use qiang_tests::{Node, Random, RawConnection, RawRead, Response, TestCa, wait_until};
+use serde_json::{Value, json};
 
 /// Long enough for any response that should be immediate.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
@@ -25,6 +28,18 @@ const HYPER: &str = "WAY2";
 
 /// The fast path leaves a request with this header to hyper, which ignores the header.
 const TO_HYPER: &str = "connection: keep-alive, te\r\n";
+
+/// The further headers that the client libraries send: Go, Java, Python and TypeScript.
+const LIBRARY_HEADERS: [&str; 4] = [
+    "User-Agent: qiang-go\r\nContent-Type: application/json\r\nX-Request-Id: r-1\r\nAccept-Encoding: gzip\r\n",
+    "Content-Type: application/json\r\nUser-Agent: qiang-java\r\nX-Request-Id: r-2\r\n\
+     traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n",
+    "user-agent: qiang-python\r\ncontent-type: application/json\r\nx-request-id: r-3\r\nAccept: */*\r\n\
+     Accept-Encoding: gzip, deflate\r\n",
+    "connection: keep-alive\r\ncontent-type: application/json\r\nuser-agent: qiang-typescript\r\n\
+     x-request-id: r-4\r\naccept: */*\r\naccept-language: *\r\nsec-fetch-mode: cors\r\n\
+     accept-encoding: gzip, deflate\r\n",
+];
 
 /// A node, and the CA of its certificate if it uses TLS.
 struct Server(Node, Option<TestCa>);
@@ -165,8 +180,34 @@ fn other_request(random: &mut Random, order: u64) -> String {
     }
 }
 
+/// A random batch. Its elements may be invalid, and several may be about one order.
+fn batch(random: &mut Random, first_order: u64) -> String {
+    let element = |random: &mut Random| {
+        let order = first_order + random.below(4);
+        let id = format!(r#""order_id":"{TAG}-o-{order}""#);
+        match random.below(9) {
+            0 | 1 => format!(r#"{{"confirm":{{{id}}}}}"#),
+            2 => format!(r#"{{"cancel":{{{id},"reason":"user"}}}}"#),
+            3 => format!(r#"{{"grab":{{{id}}}}}"#),
+            _ => format!(r#"{{"grab":{}}}"#, grab(random, order)),
+        }
+    };
+    let elements: Vec<String> = (0..random.below(5)).map(|_| element(random)).collect();
+    let body = format!(r#"{{"requests":[{}]}}"#, elements.join(","));
+    match random.below(12) {
+        0 => post_to("/v1/batch", "", &corrupt(random, body)),
+        1 => post_to("/v1/batch?dry=true", "", &body),
+        2 => post_to("/v1/batch", "origin: http://other\r\n", &body),
+        3 => post_to("/v1/batch", "", &format!("{body}{}", " ".repeat(20_000))),
+        _ => post_to("/v1/batch", random.pick::<&str>(&LIBRARY_HEADERS), &body),
+    }
+}
+
 /// A random request. There are few orders, so that requests depend on the ones before them.
 fn request(random: &mut Random, first_order: u64) -> String {
+    if random.below(8) == 0 {
+        return batch(random, first_order);
+    }
     let order = first_order + random.below(4);
     if random.below(2) == 0 {
         return other_request(random, order);
@@ -337,6 +378,7 @@ fn compare_paths(server: &Server) {
         r#""state":"confirmed""#,
         r#""state":"returned""#,
         r#""price_state""#,
+        r#""results":[{"status":200"#,
     ] {
         let count = successes.matches(shown).count();
         assert!(count > 10, "only {count} responses have {shown}");
@@ -374,6 +416,86 @@ fn a_connection_returns_to_the_fast_path_after_another_route() {
             assert_eq!(statuses(&grabs(2)), [200; 2]);
         }
     }
+}
+
+/// As above, a refused grab shows that the fast path serves the connection.
+#[test]
+fn the_batches_of_the_libraries_keep_a_connection_on_the_fast_path() {
+    let node = Node::start();
+    node.promotion("A").quantity(999).create();
+    node.cli(&["config", "set", "grab_concurrency=1"]).ok();
+    let mut orders = 0..;
+    let mut next_grab = || {
+        let order = format!("o-{}", orders.next().expect("it is endless"));
+        node.grab(&order, "p").of("A", 1).body()
+    };
+    let mut raw = RawConnection::connect(node.address());
+    for headers in LIBRARY_HEADERS {
+        // A batch with more grabs than the limit is admitted while nothing else is in flight.
+        let batch = json!({"requests": [{"grab": next_grab()}, {"grab": next_grab()}]});
+        raw.send(post_to("/v1/batch", headers, &batch.to_string()));
+        let response = raw.read(RESPONSE_WITHIN).response();
+        assert_eq!(response.text.matches("granted").count(), 2, "{response:?}");
+        raw.send(
+            [(); 2]
+                .map(|()| post("", &next_grab().to_string()))
+                .concat(),
+        );
+        let statuses = [(); 2].map(|()| raw.read(RESPONSE_WITHIN).response().status);
+        assert_eq!(statuses, [200, 429], "{headers}");
+    }
+}
+
+#[test]
+fn both_paths_authorize_count_and_log_a_batch_alike() {
+    let [admin, checkout, monitor] = ["a", "c", "m"].map(|letter| letter.repeat(32));
+    let observe = |path_header: &str| {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let tokens = folder.path().join("tokens");
+        let lines = format!("ops admin {admin}\nshop checkout {checkout}\nwatch monitor {monitor}");
+        std::fs::write(&tokens, lines).expect("the file is written");
+        let log = folder.path().join("access.log");
+        let node = Node::builder()
+            .env("QIANG_HTTP__TOKENS", &format!("@{}", tokens.display()))
+            .env("QIANG_LOG__ACCESS", &log.display().to_string())
+            .env("QIANG_LOG__ACCESS_BATCH_ORDERS_MAX", "9")
+            .start();
+        let operator = node.with_token(&admin);
+        operator.promotion("A").quantity(1).create();
+        let grab = |order| json!({"grab": node.grab(order, "p").of("A", 1).body()});
+        let refund = json!({"cancel": {"order_id": "a", "reason": "stock", "refund": true}});
+        let body = json!({"requests": [grab("a"), grab("b"), {"grab": {}}, refund]}).to_string();
+        let responses = [&checkout, &monitor, "unknown"].map(|token| {
+            let headers =
+                format!("{path_header}authorization: Bearer {token}\r\nx-request-id: r\r\n");
+            let mut raw = RawConnection::connect(node.address());
+            raw.send(post_to("/v1/batch", &headers, &body));
+            let response = comparable(raw.read(RESPONSE_WITHIN).response(), TAG);
+            (response.status, response.headers, response.text)
+        });
+        assert_eq!(responses.each_ref().map(|it| it.0), [200, 403, 401]);
+        let page = operator.get("/metrics").text;
+        let is_count = |line: &&str| {
+            line.starts_with("qiang_grabs_total")
+                || line.starts_with(r#"qiang_requests_total{route="batch""#)
+        };
+        let counts: BTreeSet<String> = page.lines().filter(is_count).map(str::to_owned).collect();
+        let logged = wait_until(RESPONSE_WITHIN, "the batches are logged", || {
+            let text = std::fs::read_to_string(&log).unwrap_or_default();
+            let lines = text.lines().flat_map(serde_json::from_str::<Value>);
+            let lines: Vec<Value> = lines.filter(|line| line["route"] == "batch").collect();
+            (lines.len() == 3).then_some(lines).ok_or(text)
+        });
+        assert_eq!(logged[0]["order_ids"], json!(["a", "b", "a"]));
+        let without_times = |mut line: Value| {
+            line["at"].take();
+            line["duration_ms"].take();
+            line
+        };
+        let logged: Vec<Value> = logged.into_iter().map(without_times).collect();
+        (responses, counts, logged)
+    };
+    assert_eq!(observe(""), observe(TO_HYPER));
 }
 
 /// Closing a socket with unread input would reset the connection, and discard the responses that

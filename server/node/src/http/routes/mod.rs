@@ -3,7 +3,6 @@
 pub(crate) mod audit;
 pub(crate) mod availability;
 mod availability_events;
-pub(crate) mod batches;
 pub(crate) mod changes;
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -9,9 +9,6 @@ use qiang_engine::{Answer, Command};
 use crate::auth::Permission;
 use crate::frontend::{ApiRequest, ServerContext, sale};
 
-/// Estimated size of one result, used as the initial buffer capacity.
-pub(super) const RESULT_BYTES: usize = 256;
-
 pub(crate) async fn serve(
     context: &ServerContext,
     route: Route<'_>,
@@ -28,7 +25,7 @@ pub(crate) async fn serve(
         Err(problem) => Err(problem),
     };
     let to_admin = request.identity.may(Permission::Administer);
-    let mut body = Vec::with_capacity(RESULT_BYTES);
+    let mut body = Vec::with_capacity(sale::RESULT_BYTES);
     let reply = sale::reply(context, outcome, route == Route::Grabs, to_admin, &mut body);
     let body = body.into();
     Reply { body, ..reply }

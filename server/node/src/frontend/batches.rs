@@ -1,4 +1,4 @@
-//! `POST /v1/grabs/batch` and `POST /v1/batch`.
+//! `POST /v1/grabs/batch` and `POST /v1/batch`. hyper and the fast path both call [`mixed`].
 //!
 //! Invariant: every grab passes admission control before it is executed, and is counted once in the
 //! metrics, by outcome. Confirms and cancels are not counted as grabs.
@@ -11,12 +11,12 @@ use qiang_api::request::query::Query;
 use qiang_api::request::sale_request::BatchRequest;
 use qiang_engine::{Answer, Command, Refusal, UnixMs};
 
-use super::sale::RESULT_BYTES;
-use crate::auth::Permission;
-use crate::frontend::authorization::authorize_element;
-use crate::frontend::grabs::redact;
-use crate::frontend::sale::{success_status, write_answer};
-use crate::frontend::{ApiRequest, ServerContext};
+use super::access_log::{AccessLog, LoggedOrders};
+use super::authorization::authorize_element;
+use super::grabs::redact;
+use super::sale::{RESULT_BYTES, success_status, write_answer};
+use super::{ApiRequest, ServerContext};
+use crate::auth::{ClientIdentity, Permission};
 
 /// The start of a successful result in a batch response. The remaining fields are the same as in
 /// the response to a single request.
@@ -36,17 +36,20 @@ pub(crate) async fn grabs(context: &ServerContext, request: ApiRequest<'_>) -> A
     })?;
     let results = context.service.execute_grabs(batch.valid).await;
     let results = merge(count, batch.invalid, results.map(|result| Ok(result?)));
-    Ok(reply(context, request, results, |_| true))
+    Ok(reply(context, request.identity, results, |_| true))
 }
 
 /// Handles a batch of up to 8,192 grabs, confirms and cancels.
-pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
-    Query::parse(request.query)?.finish()?;
-    let mut elements = parse_requests(request.body, &context.service)?;
+pub(crate) async fn mixed(
+    context: &ServerContext,
+    identity: &ClientIdentity,
+    body: &[u8],
+) -> ApiResult {
+    let mut elements = parse_requests(body, &context.service)?;
     let is_grab: Vec<bool> = elements.iter().map(|element| element.is_grab).collect();
     let has_fair_sales = context.has_fair_sales();
     let check = |valid: &BatchRequest| {
-        authorize_element(request.identity, valid)?;
+        authorize_element(identity, valid)?;
         let withdraws = matches!(valid, BatchRequest::Cancel(cancel) if cancel.missing.is_some());
         if withdraws || !has_fair_sales {
             context.check_protocol(&valid.to_command())?;
@@ -61,10 +64,18 @@ pub(crate) async fn mixed(context: &ServerContext, request: ApiRequest<'_>) -> A
         }
     }
     let batch = ParsedBatch::of(elements.into_iter().map(|element| element.request));
-    let by = request.identity.name();
+    let by = identity.name();
     let results = context.service.execute_batch(&batch.valid, by).await;
     let results = merge(batch.count(), batch.invalid, results.into_iter());
-    Ok(reply(context, request, results, |at| is_grab[at]))
+    Ok(reply(context, identity, results, |at| is_grab[at]))
+}
+
+/// The orders of a mixed batch's valid elements, for the access log.
+pub(crate) fn mixed_orders(context: &ServerContext, body: &[u8], log: &AccessLog) -> LoggedOrders {
+    log.batch_orders(|| {
+        let elements = parse_requests(body, &context.service).into_iter().flatten();
+        elements.filter_map(|element| Some(element.request.ok()?.order_id().clone()))
+    })
 }
 
 /// Merges the errors of the invalid elements and the results of the executed elements. Returns all
@@ -87,11 +98,11 @@ fn merge(
 /// Builds the response to a batch, and counts the results of its grabs in the metrics.
 fn reply(
     context: &ServerContext,
-    request: ApiRequest<'_>,
+    identity: &ClientIdentity,
     results: impl ExactSizeIterator<Item = Result<Answer, Problem>>,
     is_grab: impl Fn(usize) -> bool,
 ) -> Reply {
-    let to_admin = request.identity.may(Permission::Administer);
+    let to_admin = identity.may(Permission::Administer);
     let now = context.service.now();
     let mut out = Vec::with_capacity(16 + RESULT_BYTES * results.len());
     out.extend_from_slice(b"{\"results\":[");

@@ -1,0 +1,79 @@
+//! `POST /v1/batch` on the fast path. The thread polls the same handler that hyper calls, so the
+//! connection stays on its thread.
+//!
+//! Invariant: as with hyper, a batch is the only running request of its connection. So its order,
+//! admission and deadline are the same on both paths.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use hyper::Method;
+use qiang_api::reply::response::Reply;
+use qiang_api::{Problem, Route};
+
+use super::http::CallerCache;
+use super::http_request::SaleRequest;
+use crate::frontend::access_log::AccessEntry;
+use crate::frontend::panics::catch_async;
+use crate::frontend::request_ids::RequestIds;
+use crate::frontend::{ServerContext, batches};
+
+/// A batch that has no response yet.
+pub(super) struct RunningBatch<'a>(Pin<Box<dyn Future<Output = Reply> + 'a>>);
+
+impl<'a> RunningBatch<'a> {
+    /// Authorizes a batch. It starts with the first [poll](RunningBatch::poll).
+    pub(super) fn new(
+        context: &'a ServerContext,
+        cache: &mut CallerCache,
+        request: &SaleRequest<'_>,
+        started_at: Instant,
+    ) -> Self {
+        let caller = &request.caller;
+        let identity = cache.identify(context, caller).clone();
+        let authorized = context.authorize(&identity, Route::Batch, &Method::POST, caller);
+        let body = authorized.map(|()| request.body.to_vec());
+        let mut ids = RequestIds::new(request.request_id, request.traceparent);
+        RunningBatch(Box::pin(async move {
+            let outcome = match &body {
+                Ok(body) => catch_async(batches::mixed(context, &identity, body))
+                    .await
+                    .flatten(),
+                Err(problem) => Err(problem.clone()),
+            };
+            let mut reply = outcome.unwrap_or_else(Problem::into_reply);
+            let route = Route::Batch.name();
+            if reply.status == 500 {
+                ids.log_internal_error(route);
+            }
+            ids.echo(&mut reply);
+            let took = started_at.elapsed();
+            (context.metrics).on_request(route, reply.status, reply.code, took);
+            if let Some(log) = &context.access_log {
+                let entry = AccessEntry {
+                    method: Some("POST"),
+                    route,
+                    may_wait: false,
+                    status: reply.status,
+                    code: reply.code,
+                    took,
+                    token_name: identity.name(),
+                    ids: &ids,
+                };
+                let body = body.as_deref().unwrap_or_default();
+                log.record(&entry, || batches::mixed_orders(context, body, log));
+            }
+            reply
+        }))
+    }
+
+    /// Returns the response if the batch has completed. Otherwise, `waker` is called when the batch
+    /// can continue.
+    pub(super) fn poll(&mut self, waker: &Waker) -> Option<Reply> {
+        match self.0.as_mut().poll(&mut Context::from_waker(waker)) {
+            Poll::Ready(reply) => Some(reply),
+            Poll::Pending => None,
+        }
+    }
+}
