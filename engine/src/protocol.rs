@@ -105,3 +105,6 @@ pub const SKU_LOOKUPS: u16 = 16;
 
 /// A primary data centre, and the log entries that switch between one and both data centres.
 pub const PRIMARY_DC: u16 = 16;
+
+/// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
+pub const FORWARDED_BATCHES: u16 = 16;

@@ -359,6 +359,16 @@ fn generations_and_verdicts_keep_their_encoding() {
 }
 
 #[test]
+fn a_forwarded_batch_keeps_its_encoding() {
+    use crate::commands::messages::{Forwarded, ListKind};
+    use qiang_engine::{Command, protocol};
+
+    let shard = ListKind::Batch.encode(protocol::FORWARDED_BATCHES);
+    let commands = Vec::<Command>::new();
+    golden_value("forwarded_batch", &Forwarded { shard, commands });
+}
+
+#[test]
 fn sku_lookups_keep_their_encoding() {
     use crate::node::messages::ShardRequest;
     use crate::{SkuLookup, SkuSelection};

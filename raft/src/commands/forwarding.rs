@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use qiang_engine::command::Code;
-use qiang_engine::{Command, Refusal, ShardId, codec, protocol};
+use qiang_engine::{Command, Refusal, codec, protocol};
 use tokio::time::{Instant, timeout_at};
 
-use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
 use crate::commands::retry::AttemptResult;
 use crate::commands::router::{Router, Target};
 use crate::mailbox::command_list::{CommandResult, only_result, own_shard};
@@ -32,20 +32,16 @@ impl Router {
     pub(super) async fn forward(
         &self,
         target: Target,
-        shard: ShardId,
+        kind: ListKind,
         commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
         let mut result = if commands.len() <= CONTIGUOUS_COMMANDS_MAX {
-            self.forward_chunk(target, shard, commands, deadline).await
+            self.forward_chunk(target, kind, commands, deadline).await
         } else {
-            let chunks = commands
-                .chunks(CONTIGUOUS_COMMANDS_MAX)
-                .map(|chunk| (shard, chunk));
-            self.forward_chunks(target, chunks.collect(), deadline)
-                .await
+            self.forward_chunks(target, kind, commands, deadline).await
         };
-        if let (ANY_SHARD, AttemptResult::Completed(outcomes)) = (shard, &mut result)
+        if let (None, AttemptResult::Completed(outcomes)) = (kind.shard_index(), &mut result)
             && self.groups.shards.protocol_version() < protocol::READS_ON_ANY_SHARD
         {
             self.repeat_missed_reads(target, commands, outcomes, deadline)
@@ -70,7 +66,8 @@ impl Router {
             command.is_read() && rejection.code == Code::PromotionNotFound
         });
         let repeated = missed.map(|(read, outcome)| async move {
-            let sent = self.forward_chunk(target, own_shard(read), from_ref(read), deadline);
+            let kind = ListKind::Shard(own_shard(read));
+            let sent = self.forward_chunk(target, kind, from_ref(read), deadline);
             *outcome = match sent.await {
                 AttemptResult::Completed(outcomes) => only_result(outcomes),
                 _ => Err(Refusal::Unavailable),
@@ -82,20 +79,23 @@ impl Router {
     async fn forward_chunks(
         &self,
         target: Target,
-        chunks: Vec<(ShardId, &[Command])>,
+        kind: ListKind,
+        commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
-        let chunks = chunks.into_iter().map(|(shard, chunk)| async move {
-            let result = self.forward_chunk(target, shard, chunk, deadline).await;
-            (chunk.len(), result)
-        });
+        let chunks = commands
+            .chunks(CONTIGUOUS_COMMANDS_MAX)
+            .map(|chunk| async move {
+                let result = self.forward_chunk(target, kind, chunk, deadline).await;
+                (chunk.len(), result)
+            });
         AttemptResult::merge(join_all(chunks).await)
     }
 
     async fn forward_chunk(
         &self,
         target: Target,
-        shard: ShardId,
+        kind: ListKind,
         commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
@@ -110,7 +110,7 @@ impl Router {
         if active < protocol::NEWEST && commands.iter().any(is_too_new) {
             return AttemptResult::NotLeader { leader: None };
         }
-        let payload = encode_request(shard.0 | flag, commands, active);
+        let payload = encode_request(kind.encode(active) | flag, commands, active);
         let call = self.groups.peers.call(
             node,
             TrafficClass::Forward,
@@ -126,7 +126,7 @@ impl Router {
             Ok(ForwardResponse::NotLeader { leader }) => AttemptResult::NotLeader { leader },
             Err(rpc::RpcError::Call(CallError::NotSent(_))) => AttemptResult::NotSent,
             Err(error) => {
-                tracing::debug!(node, shard = shard.0, %error, "the outcome of forwarded commands is unknown");
+                tracing::debug!(node, ?kind, %error, "the outcome of forwarded commands is unknown");
                 AttemptResult::Unknown
             }
         }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Refusal, ShardId, ShardIndex};
+use qiang_engine::{Command, Refusal, ShardId};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::early_response::EarlyResponder;
-use crate::commands::messages::{ANY_SHARD, ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
 use crate::group::groups::Groups;
@@ -47,11 +47,6 @@ pub(super) enum Target {
     Leader(u64),
     /// A node that can reach the leader when this one cannot.
     Relay(u64),
-}
-
-/// The index of a shard, or `None` for [`ANY_SHARD`].
-fn index_of(shard: ShardId) -> Option<ShardIndex> {
-    (shard != ANY_SHARD).then(|| shard.shard_index())
 }
 
 /// Merges the early results of a list with the sequencer's results. Positions without an early
@@ -107,12 +102,13 @@ impl Router {
         if shard.0 >= SHARDS {
             return RetryState::new(commands).finish();
         }
+        let kind = ListKind::Shard(shard);
         if let [command] = commands
-            && let Some(result) = self.answer_command(shard, command, &[])
+            && let Some(result) = self.answer_command(kind, command, &[])
         {
             return smallvec![result];
         }
-        self.route(shard, list, deadline).await
+        self.route(kind, list, deadline).await
     }
 
     /// Executes independent requests on the leader, in order. Unlike the commands of
@@ -124,8 +120,8 @@ impl Router {
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
         let mut commands = PerCommand::from_vec(commands);
-        let refused = self.refuse_early(ANY_SHARD, &mut commands);
-        let decided = self.execute_in_order(commands.into_vec(), deadline).await;
+        let refused = self.refuse_early(ListKind::Batch, &mut commands);
+        let decided = self.route_all(ListKind::Batch, commands, deadline).await;
         merge(refused, decided)
     }
 
@@ -135,15 +131,12 @@ impl Router {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        if commands.is_empty() {
-            return PerCommand::new();
-        }
-        let list = CommandList::new(commands);
-        self.route(ANY_SHARD, &list, deadline).await
+        self.route_all(ListKind::Transaction, commands.into(), deadline)
+            .await
     }
 
-    /// Like [`Router::execute_in_order`], but without a waiting task. `on_complete` receives all
-    /// outcomes, on the thread that produces the last one.
+    /// Sends a [batch](ListKind::Batch) to the leader, without a waiting task. `on_complete`
+    /// receives all outcomes, on the thread that produces the last one.
     ///
     /// If the sequencer never replies, `on_complete` is never called. So the caller must also
     /// enforce the deadline.
@@ -155,8 +148,10 @@ impl Router {
     ) {
         if self.leader(0) != Some(self.groups.node_id) {
             let router = self.clone();
-            let request_task =
-                async move { on_complete(router.execute_in_order(commands, deadline).await) };
+            let request_task = async move {
+                let outcomes = router.route_all(ListKind::Batch, commands.into(), deadline);
+                on_complete(outcomes.await);
+            };
             return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
         }
         // The router owns the mailbox, so a queued list must not keep the router alive.
@@ -170,7 +165,8 @@ impl Router {
             let request_task = async move {
                 let here = Some(Target::Leader(router.groups.node_id));
                 let result = (here, AttemptResult::Completed(outcomes));
-                on_complete(router.retry(ANY_SHARD, &commands, result, deadline).await);
+                let outcomes = router.retry(ListKind::Batch, &commands, result, deadline);
+                on_complete(outcomes.await);
             };
             node_runtime.enter(|| spawn(request_task));
         };
@@ -182,24 +178,38 @@ impl Router {
         mailbox.wake();
     }
 
+    /// Like [`Router::route`], for any number of commands.
+    async fn route_all(
+        &self,
+        kind: ListKind,
+        commands: PerCommand<Command>,
+        deadline: Instant,
+    ) -> PerCommand<CommandResult> {
+        if commands.is_empty() {
+            return PerCommand::new();
+        }
+        self.route(kind, &CommandList::new(commands), deadline)
+            .await
+    }
+
     /// Sends the list to the leader, and retries the commands that get no final result.
     async fn route(
         &self,
-        shard: ShardId,
+        kind: ListKind,
         list: &Arc<CommandList>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
         let (target, commands) = (self.target(0), list.commands());
-        match self.attempt(target, shard, list, deadline).await {
+        match self.attempt(target, kind, list, deadline).await {
             AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
-            result => Box::pin(self.retry(shard, commands, (target, result), deadline)).await,
+            result => Box::pin(self.retry(kind, commands, (target, result), deadline)).await,
         }
     }
 
     /// Retries the commands that the first attempt left unresolved, until the deadline.
     async fn retry(
         &self,
-        shard: ShardId,
+        kind: ListKind,
         commands: &[Command],
         (mut target, mut result): (Option<Target>, AttemptResult),
         deadline: Instant,
@@ -211,7 +221,7 @@ impl Router {
         loop {
             let unreached = target.filter(|_| matches!(result, AttemptResult::NotSent));
             let hint = retry.record_attempt(unresolved, result);
-            if shard == ANY_SHARD {
+            if !matches!(kind, ListKind::Shard(_)) {
                 retry.fail_overtaken();
             }
             unresolved = retry.unresolved();
@@ -232,7 +242,7 @@ impl Router {
             }
             let again = unresolved.iter().map(|at| commands[*at].clone());
             let again = CommandList::new(again.collect::<PerCommand<_>>());
-            result = self.attempt(target, shard, &again, deadline).await;
+            result = self.attempt(target, kind, &again, deadline).await;
         }
     }
 
@@ -240,18 +250,18 @@ impl Router {
     async fn attempt(
         &self,
         target: Option<Target>,
-        shard: ShardId,
+        kind: ListKind,
         list: &Arc<CommandList>,
         deadline: Instant,
     ) -> AttemptResult {
         match target {
             Some(Target::Leader(leader)) if leader == self.groups.node_id => {
                 let mailbox = &self.groups.shards.mailbox;
-                AttemptResult::Completed(mailbox.execute(index_of(shard), list, deadline).await)
+                AttemptResult::Completed(mailbox.execute(kind.shard_index(), list, deadline).await)
             }
             Some(target) => {
                 let commands = list.commands();
-                self.forward(target, shard, commands, deadline).await
+                self.forward(target, kind, commands, deadline).await
             }
             None => AttemptResult::NotLeader { leader: None },
         }
@@ -264,17 +274,21 @@ impl Router {
         command: &Command,
         unsubmitted: &[Command],
     ) -> Option<CommandResult> {
-        self.answer_command(ANY_SHARD, command, unsubmitted)
+        self.answer_command(ListKind::Batch, command, unsubmitted)
     }
 
     fn answer_command(
         &self,
-        shard: ShardId,
+        kind: ListKind,
         command: &Command,
         unsubmitted: &[Command],
     ) -> Option<CommandResult> {
-        self.early
-            .answer(&self.groups.shards, index_of(shard), command, unsubmitted)
+        self.early.answer(
+            &self.groups.shards,
+            kind.shard_index(),
+            command,
+            unsubmitted,
+        )
     }
 
     /// Answers a forwarded list without the sequencer, if it has only reads.
@@ -283,14 +297,14 @@ impl Router {
     /// Therefore either all reads are answered from one state of the read view, or none is.
     fn answer_reads(
         &self,
-        shard: ShardId,
+        kind: ListKind,
         commands: &[Command],
     ) -> Option<PerCommand<CommandResult>> {
         let revealed_index = || self.groups.shards.revealed_index.load(Ordering::Acquire);
         let before = revealed_index();
         let read = |command: &Command| {
             let is_read = command.is_read();
-            is_read.then(|| self.answer_command(shard, command, &[]))?
+            is_read.then(|| self.answer_command(kind, command, &[]))?
         };
         let all: Option<PerCommand<_>> = commands.iter().map(read).collect();
         all.filter(|_| revealed_index() == before)
@@ -301,7 +315,7 @@ impl Router {
     /// list.
     fn refuse_early(
         &self,
-        shard: ShardId,
+        kind: ListKind,
         commands: &mut PerCommand<Command>,
     ) -> Vec<Option<CommandResult>> {
         let mut early = Vec::new();
@@ -310,11 +324,12 @@ impl Router {
         for (at, command) in commands.iter().enumerate() {
             match command {
                 Command::Grab(_) => {}
-                // A confirm cannot change the result of a grab that is certain to be refused.
+                // These cannot change the result of a grab that is certain to be refused.
                 Command::Confirm { .. } => continue,
+                command if command.is_read() => continue,
                 _ => break,
             }
-            if let Some(result) = self.answer_command(shard, command, &unrefused) {
+            if let Some(result) = self.answer_command(kind, command, &unrefused) {
                 early.resize(at, None);
                 early.push(Some(result));
                 refused += 1;
@@ -339,14 +354,13 @@ impl Router {
             mut commands,
         } = forwarded;
         let should_relay = shard & RELAY_FLAG != 0;
-        let shard = ShardId(shard & !RELAY_FLAG);
         let answer = |to: Responder, answer| {
             to.respond(&rpc::encode_response::<ForwardResponse>(&Ok(answer)));
         };
-        let is_known = shard.0 < SHARDS || shard == ANY_SHARD;
-        if !is_known || commands.is_empty() && !should_relay {
+        let kind = ListKind::decode(shard & !RELAY_FLAG);
+        let Some(kind) = kind.filter(|_| should_relay || !commands.is_empty()) else {
             return answer(to, ForwardResponse::NotLeader { leader: None });
-        }
+        };
         let group = &self.groups.shards;
         if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
             let leader = group.leader();
@@ -357,7 +371,7 @@ impl Router {
                 if let Some(leader) = leader.filter(|_| !commands.is_empty()) {
                     let router = self.clone();
                     let relayed = async move {
-                        answer(to, router.relay_to_leader(leader, shard, &commands).await);
+                        answer(to, router.relay_to_leader(leader, kind, &commands).await);
                     };
                     drop(spawn(relayed));
                     return;
@@ -369,13 +383,13 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        if let Some(results) = self.answer_reads(shard, &commands) {
+        if let Some(results) = self.answer_reads(kind, &commands) {
             return answer(to, ForwardResponse::Decided(results));
         }
-        // A list with other commands may be a transaction that depends on one point in time.
+        // Grabs do not depend on one point in time, but the other commands of a transaction may.
         let is_grab = |command: &Command| matches!(command, Command::Grab(_));
-        let refused = if commands.iter().all(is_grab) {
-            self.refuse_early(shard, &mut commands)
+        let refused = if kind == ListKind::Batch || commands.iter().all(is_grab) {
+            self.refuse_early(kind, &mut commands)
         } else {
             Vec::new()
         };
@@ -385,7 +399,7 @@ impl Router {
         }
         let on_complete = move |_: &[Command], outcomes| respond(outcomes);
         let list = CommandList::with_callback(commands, on_complete);
-        group.mailbox.submit(index_of(shard), &list);
+        group.mailbox.submit(kind.shard_index(), &list);
     }
 
     /// The node to send commands to. Normally this is the leader. While the leader is unreachable,
@@ -413,12 +427,12 @@ impl Router {
     async fn relay_to_leader(
         &self,
         leader: u64,
-        shard: ShardId,
+        kind: ListKind,
         commands: &[Command],
     ) -> ForwardResponse {
         let deadline = Instant::now() + RELAY_TIMEOUT;
         let target = Target::Leader(leader);
-        match self.forward(target, shard, commands, deadline).await {
+        match self.forward(target, kind, commands, deadline).await {
             AttemptResult::Completed(outcomes) => ForwardResponse::Decided(outcomes),
             AttemptResult::NotLeader { .. } | AttemptResult::NotSent => {
                 ForwardResponse::NotLeader { leader: None }

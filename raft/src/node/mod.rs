@@ -147,7 +147,7 @@ impl Node {
         self.inner.router.execute_batch(commands, deadline).await
     }
 
-    /// Like [`Node::execute_in_order`], but without a waiting task. `on_complete` receives all
+    /// Like [`Node::execute_batch`], but without a waiting task. `on_complete` receives all
     /// results, on the thread that produces the last one.
     ///
     /// If the sequencer never responds, the callback is never called. So the caller must enforce

@@ -1,10 +1,10 @@
-//! `POST /v1/batch` on one node: order, carts, errors, limits, admission control and counters.
+//! `POST /v1/batch`: order, carts, errors, limits, admission control, counters and early refusals.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use qiang_tests::{Client, Node, audit, id_on_another_shard, wait_until};
+use qiang_tests::{Client, Cluster, Node, audit, id_on_another_shard, wait_until};
 use serde_json::{Value, json};
 
 /// Long enough for a busy machine.
@@ -284,22 +284,46 @@ fn decisions(node: &Node) -> u64 {
     lines.map(|line| count(line).expect("a count")).sum()
 }
 
-#[test]
-fn few_sold_out_grabs_of_a_batch_reach_the_shard_actors() {
-    let node = Node::start();
-    node.promotion("A").quantity(1).create();
-    assert_results(&node, &[(grab("winner", &["A"]), "granted")]);
+/// Sends batches of confirms and sold-out grabs to `entry`, and counts the decisions of `nodes`.
+fn assert_few_grabs_are_decided(entry: &Node, nodes: &[&Node]) {
+    let all_decisions = || nodes.iter().copied().map(decisions).sum::<u64>();
+    entry.promotion("A").quantity(1).create();
+    entry.grab("winner", "ann").of("A", 1).granted();
     // The first size is served on the fast path, and the second by hyper.
     for size in [20, 400] {
-        let mut cases = vec![(confirm("winner"), "confirmed")];
-        cases.extend((0..size).map(|at| (grab(&format!("o-{at}"), &["A"]), "sold_out")));
+        let sold_out = |at| (grab(&format!("o-{at}"), &["A"]), "sold_out");
+        let mut cases: Vec<_> = (0..size).map(sold_out).collect();
+        for at in [10, 0] {
+            cases.insert(at, (confirm("winner"), "confirmed"));
+        }
+        let (requests, expected): (Vec<Value>, Vec<&str>) = cases.into_iter().unzip();
         // Without a lease, the leader refuses nothing early. A busy machine can cause that.
-        wait_until(WITHIN, "at most 5 % and the confirm are decided", || {
-            let before = decisions(&node);
-            assert_results(&node, &cases);
-            let decided = decisions(&node) - before;
-            let is_few = (1..=1 + size / 20).contains(&decided);
+        wait_until(WITHIN, "at most 5 % and the confirms are decided", || {
+            let before = all_decisions();
+            let results = send(entry, &requests);
+            if let Some(failed) = results.iter().find(|it| it["status"].as_u64() >= Some(503)) {
+                entry.assert_disturbed(failed);
+                return Err(failed.to_string());
+            }
+            assert_eq!(results.iter().map(summary).collect::<Vec<_>>(), expected);
+            let decided = all_decisions() - before;
+            let is_few = (2..=2 + size / 20).contains(&decided);
             is_few.then_some(()).ok_or(format!("{decided} of {size}"))
         });
     }
+}
+
+#[test]
+fn few_sold_out_grabs_of_a_batch_reach_the_shard_actors() {
+    let node = Node::start();
+    assert_few_grabs_are_decided(&node, &[&node]);
+}
+
+#[test]
+fn few_sold_out_grabs_of_a_forwarded_batch_reach_the_shard_actors() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.settle();
+    let follower = cluster.node(3 - cluster.leader_of(0));
+    assert_few_grabs_are_decided(follower, &[cluster.node(1), cluster.node(2)]);
 }
