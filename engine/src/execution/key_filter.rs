@@ -234,13 +234,17 @@ impl KeyFilter {
 
     /// Inserts a key. Only one thread at a time may insert into this filter.
     pub fn insert(&self, key: Key) {
-        let Some(block) = self.block_without(key) else {
-            return;
-        };
+        let block = self.newest_block(key);
+        let mut new_bits = 0;
         for bit in key.bits() {
             let word = &block.0[bit / 64];
+            let mask = 1 << (bit % 64);
             let bits = word.load(Ordering::Relaxed);
-            word.store(bits | 1 << (bit % 64), Ordering::Release);
+            word.store(bits | mask, Ordering::Release);
+            new_bits |= mask & !bits;
+        }
+        if new_bits == 0 {
+            return;
         }
         let keys = self.keys.load(Ordering::Relaxed) + 1;
         self.keys.store(keys, Ordering::Relaxed);
@@ -317,8 +321,13 @@ impl KeyFilter {
     /// The block for `key` in the newest level, or `None` if that block already contains the key.
     /// Older levels are not checked, because each would cost a cache miss.
     fn block_without(&self, key: Key) -> Option<&FilterBlock> {
+        Some(self.newest_block(key)).filter(|block| !block.has(key))
+    }
+
+    #[inline]
+    fn newest_block(&self, key: Key) -> &FilterBlock {
         let (chunk, position) = self.level(self.newest()).locate(key);
-        Some(&chunk.get_or_init(empty_chunk)[position]).filter(|block| !block.has(key))
+        &chunk.get_or_init(empty_chunk)[position]
     }
 
     /// For prefetching: one word of the block that an insertion of `key` will read.

@@ -136,7 +136,7 @@ impl<'a> Prefetcher<'a> {
                 .push(shard.pins.search(&shard.hasher, number, pin));
             self.searches
                 .push(shard.ips.search(&shard.hasher, number, ip));
-            self.promotions.push((shard, number));
+            self.promotion(shard, number);
             for ShardFilters { buyers, .. } in shard.filters_to_fill() {
                 self.filter_key(buyers, buyers.pin(id, pin));
                 self.filter_key(buyers, buyers.ip(id, ip));
@@ -144,6 +144,14 @@ impl<'a> Prefetcher<'a> {
         }
         for ShardFilters { orders, .. } in shard.filters_to_fill() {
             self.filter_key(orders, orders.order(order_id));
+        }
+    }
+
+    /// Adds a promotion, unless it is already there. In a sale, many grabs name the same one.
+    fn promotion(&mut self, shard: &'a Shard, number: u32) {
+        let is_same = |known: &(&Shard, u32)| known.1 == number && std::ptr::eq(known.0, shard);
+        if !self.promotions.iter().any(is_same) {
+            self.promotions.push((shard, number));
         }
     }
 

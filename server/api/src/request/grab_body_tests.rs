@@ -359,6 +359,21 @@ proptest! {
 }
 
 #[test]
+fn both_parsers_agree_on_every_octet_of_an_ipv4_address() {
+    let numbers = (0..=1_100).flat_map(|number| [format!("{number}"), format!("0{number}")]);
+    for octet in numbers.chain(["", "-1", "1 ", "1.1", "a"].map(str::to_owned)) {
+        for ip in [format!("{octet}.20.3.255"), format!("0.100.9.{octet}")] {
+            let text = with("/ip", json!(ip)).to_string();
+            assert_eq!(
+                plain::read_grab(text.as_bytes()),
+                read_as_json(&text),
+                "{ip}"
+            );
+        }
+    }
+}
+
+#[test]
 fn both_parsers_agree_on_options() {
     for (options, is_valid) in [
         (r#""wait":true"#, true),

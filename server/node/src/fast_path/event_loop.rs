@@ -130,9 +130,15 @@ impl<'a> EventLoop<'a> {
     }
 
     fn deliver(&mut self, results: SubmissionResults) {
+        // The results of one connection follow each other, so it is looked up only once.
+        let mut token = INBOX;
+        let mut recipient = None;
         for (reply_to, result) in results {
-            let token = Token(reply_to.connection);
-            if let Some(connection) = self.connections.get_mut(&token) {
+            if token.0 != reply_to.connection {
+                token = Token(reply_to.connection);
+                recipient = self.connections.get_mut(&token);
+            }
+            if let Some(connection) = &mut recipient {
                 connection.pipeline.on_result(reply_to.sequence, result);
                 if !std::mem::replace(&mut connection.is_ready, true) {
                     self.ready.push(token);

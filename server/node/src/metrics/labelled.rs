@@ -3,13 +3,37 @@
 //!
 //! Invariant: a metric never moves to another slot, so no count is lost or misattributed.
 
-use std::hash::Hash;
+use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
+use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::family::Family;
 
 /// Capacity of the list. Further metrics use the family's own, slower lookup.
 const LISTED_MAX: usize = 48;
+
+/// A label's value. Equal constants usually have the same address, so that is compared first.
+#[derive(Debug, Clone, Copy, Eq)]
+pub(super) struct Label(pub(super) &'static str);
+
+impl PartialEq for Label {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.0, other.0) || self.0 == other.0
+    }
+}
+
+impl Hash for Label {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
+impl EncodeLabelValue for Label {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
+        EncodeLabelValue::encode(&self.0, encoder)
+    }
+}
 
 /// Metrics of type `M` by labels `L`.
 pub(super) struct Labelled<L, M> {

@@ -25,7 +25,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 use self::count::Count;
-use self::labelled::Labelled;
+use self::labelled::{Label, Labelled};
 use self::node::NodeCollector;
 use self::process::ProcessCollector;
 use crate::service::Service;
@@ -49,19 +49,19 @@ pub(crate) struct Metrics {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
-    route: &'static str,
+    route: Label,
     status: u16,
-    code: &'static str,
+    code: Label,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RouteLabel {
-    route: &'static str,
+    route: Label,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResultLabel {
-    result: &'static str,
+    result: Label,
 }
 
 impl Metrics {
@@ -89,6 +89,7 @@ impl Metrics {
             "unavailable",
             "outcome_unknown",
         ] {
+            let result = Label(result);
             grabs.with(&ResultLabel { result }, |_| {});
         }
         registry.register(
@@ -140,10 +141,11 @@ impl Metrics {
         code: &'static str,
         took: Duration,
     ) {
+        let route = Label(route);
         let labels = RequestLabels {
             route,
             status,
-            code,
+            code: Label(code),
         };
         self.requests.with(&labels, Count::add_one);
         self.durations
@@ -152,6 +154,7 @@ impl Metrics {
 
     /// Counts a completed grab, single or from a batch.
     pub(crate) fn on_grab(&self, result: &'static str) {
+        let result = Label(result);
         self.grabs.with(&ResultLabel { result }, Count::add_one);
     }
 

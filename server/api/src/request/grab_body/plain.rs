@@ -4,6 +4,8 @@
 //!
 //! Invariant: the full parser accepts every input that this parser accepts, with the same result.
 
+use std::net::IpAddr;
+
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::{OrderId, Pin, PromotionId};
@@ -110,7 +112,7 @@ impl<'a> Scanner<'a> {
             } else if reader.field("\"pin\"") {
                 set_once(&mut pin, reader.id(Pin::at_start_of))
             } else if reader.field("\"ip\"") {
-                set_once(&mut ip, reader.word()?.parse().ok())
+                set_once(&mut ip, reader.ip())
             } else if reader.field("\"channel\"") {
                 set_once(&mut channel, reader.word()?.parse().ok().map(ChannelName))
             } else if reader.field("\"items\"") {
@@ -132,6 +134,35 @@ impl<'a> Scanner<'a> {
             wait: wait.unwrap_or_default(),
             keys: keys.unwrap_or_default(),
         })
+    }
+
+    fn ip(&mut self) -> Option<IpAddr> {
+        let start = self.rest;
+        self.ipv4().map(IpAddr::from).or_else(|| {
+            self.rest = start;
+            self.word()?.parse().ok()
+        })
+    }
+
+    /// Parses a string that is an IPv4 address. As in the standard library, an octet has no leading
+    /// zero.
+    fn ipv4(&mut self) -> Option<[u8; 4]> {
+        self.take("\"")?;
+        let mut rest = self.rest.as_bytes();
+        let mut octets = [0; 4];
+        for (octet, end) in octets.iter_mut().zip(*b"...\"") {
+            let (digits, length) = match *rest {
+                [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', ..] => ([a, b, c], 3),
+                [b @ b'1'..=b'9', c @ b'0'..=b'9', ..] => ([b'0', b, c], 2),
+                [c @ b'0'..=b'9', ..] => ([b'0', b'0', c], 1),
+                _ => return None,
+            };
+            let [hundreds, tens, ones] = digits.map(|digit| u16::from(digit - b'0'));
+            *octet = u8::try_from(100 * hundreds + 10 * tens + ones).ok()?;
+            rest = rest[length..].strip_prefix(&[end])?;
+        }
+        self.rest = self.rest.get(self.rest.len() - rest.len()..)?;
+        Some(octets)
     }
 
     #[cold]
@@ -225,7 +256,7 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// Reads a string up to the next quotation mark. It is used for IP addresses, channels and key
+    /// Reads a string up to the next quotation mark. It is used for IPv6 addresses, channels and key
     /// names. It does not check for escapes or forbidden characters, because the caller rejects
     /// them when it parses the value.
     #[inline]
