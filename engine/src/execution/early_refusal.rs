@@ -8,13 +8,14 @@
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::ShardIndex;
 use crate::key_filter::KnownKeys;
-use crate::shard::{DecisionContext, PublishedPromotion, ip_bytes, network_of};
+use crate::shard::{Allowance, DecisionContext, PublishedPromotion, ip_bytes, network_of};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EarlyRefusal {
     /// The response to the client.
     pub rejection: Rejection,
-    /// Whether it counts as an attempt in the promotion's current rate window.
+    /// Whether it counts as an attempt in the promotion's current rate window, and in the
+    /// windows of its callers.
     pub counts_as_attempt: bool,
     /// The refusal may be sent ahead of up to this many undecided grabs of other orders, without
     /// changing any result. This holds only if none of those grabs has `wait`.
@@ -46,39 +47,47 @@ pub fn refuse(
     // The shard actor checks the channel before the promotion.
     grab.check_channel().ok()?;
     let item = grab.items.first()?;
-    let refused = |code, counts_as_attempt| {
-        let promotion_id = Some(item.promotion_id.clone());
-        let mut rejection = Rejection::new(code, promotion_id);
+    let uncounted = |code| {
+        let mut rejection = Rejection::new(code, Some(item.promotion_id.clone()));
         if matches!(code, Code::RateLimited { .. }) {
             let remaining = published.counters().remaining;
             rejection.note_sell_out(grab, terms, remaining, context.protocol_version);
         }
-        let overtakes_max = if counts_as_attempt {
-            overtakes_max(published, grab, context)
-        } else {
-            u64::MAX
-        };
         Some(EarlyRefusal {
             rejection,
-            counts_as_attempt,
-            overtakes_max,
+            counts_as_attempt: false,
+            overtakes_max: u64::MAX,
         })
     };
     if let Err(code) = published.check_on_sale(grab, context.now) {
-        return refused(code, false);
+        return uncounted(code);
     }
-    // Only the shard actor knows the waiting entries and the attempts of each caller.
-    if grab.waits() && terms.waiting_list.is_some() || terms.caller_rate.is_some() {
+    // Only the shard actor knows the waiting entries.
+    if grab.waits() && terms.waiting_list.is_some() {
         return None;
     }
+    let caller_attempts = match published.caller_allowance(grab, context.now) {
+        None => None,
+        Some(Allowance::Attempts(left)) => Some(left),
+        Some(Allowance::WaitMs(retry_after_ms)) => {
+            return uncounted(Code::RateLimited { retry_after_ms });
+        }
+    };
     if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {
-        return refused(Code::RateLimited { retry_after_ms }, false);
+        return uncounted(Code::RateLimited { retry_after_ms });
     }
     let remaining = published.counters().remaining;
     // Only the shard actor starts a new rate window.
     if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, context) {
         return None;
     }
+    let counted = |code| {
+        Some(EarlyRefusal {
+            rejection: Rejection::new(code, Some(item.promotion_id.clone())),
+            counts_as_attempt: true,
+            overtakes_max: overtakes_max(published, grab, caller_attempts, context),
+        })
+    };
     let buyers = known_keys.buyers(shard_index);
     let limits = &terms.limits;
     let over = |limit: Option<u32>| limit.is_some_and(|limit| item.quantity > limit);
@@ -90,7 +99,7 @@ pub fn refuse(
         }
     }
     if over(limits.per_order) {
-        return refused(Code::OrderLimit, true);
+        return counted(Code::OrderLimit);
     }
     let per_pin = lower_of(limits.per_pin, grab.caller_limits.per_pin);
     let is_pin_limited = per_pin.is_some() || limits.unpaid_per_pin.is_some();
@@ -98,7 +107,7 @@ pub fn refuse(
         return None;
     }
     if over(per_pin) {
-        return refused(Code::PinLimit, true);
+        return counted(Code::PinLimit);
     }
     let per_ip = lower_of(limits.per_ip, grab.caller_limits.per_ip);
     if per_ip.is_some() {
@@ -113,21 +122,29 @@ pub fn refuse(
         }
     }
     if over(per_ip) {
-        return refused(Code::IpLimit, true);
+        return counted(Code::IpLimit);
     }
-    refused(Code::SoldOut { remaining }, true)
+    counted(Code::SoldOut { remaining })
 }
 
-/// [`EarlyRefusal::overtakes_max`] of a refusal that has passed the rate limit.
-fn overtakes_max(published: &PublishedPromotion, grab: &Grab, context: &DecisionContext) -> u64 {
+/// [`EarlyRefusal::overtakes_max`] of a refusal that has passed the rate limits. Its callers have
+/// `caller_attempts` attempts left, if they are limited.
+fn overtakes_max(
+    published: &PublishedPromotion,
+    grab: &Grab,
+    caller_attempts: Option<u64>,
+    context: &DecisionContext,
+) -> u64 {
     let terms = published.terms();
     // An earlier grab may take the remaining units.
     if published.counters().remaining > 0 {
         return 0;
     }
-    // Earlier grabs use up the rate window's attempts. One attempt must remain for this grab.
+    // Earlier grabs use up the rate window's attempts. They may all be from the same caller, too.
+    // One attempt must remain for this grab.
     let left = published
         .attempts()
         .left(terms, grab.caller_limits.attempts, context);
+    let left = left.into_iter().chain(caller_attempts).min();
     left.map_or(u64::MAX, |left| left.saturating_sub(1))
 }

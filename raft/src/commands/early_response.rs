@@ -131,7 +131,7 @@ impl EarlyResponder {
                         return None;
                     }
                     if refused.counts_as_attempt {
-                        published.attempts().count_early();
+                        published.count_early_attempt(grab, context.now);
                     }
                     Some((refused.rejection, !published.terms().pools.is_empty()))
                 })??;

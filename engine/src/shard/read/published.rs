@@ -26,11 +26,13 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::keys::{KeyHash, RequestKey};
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
 use crate::protocol;
+use crate::shard::rules::caller_rate::{CallerAttempts, Callers};
 use crate::shard::state::attempts::Attempts;
+use crate::shard::state::caller_windows::Allowance;
 use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Kept;
 
-/// A promotion that any thread may read: its last committed state, and its live attempt counter.
+/// A promotion that any thread may read: its last committed state, and its live attempt counters.
 #[derive(Debug)]
 pub struct PublishedPromotion {
     /// The promotion. Its counters are stale, so use `counters` instead.
@@ -38,9 +40,12 @@ pub struct PublishedPromotion {
     counters: AtomicCell<Counters>,
     /// The number of entries on its waiting list.
     waiting: AtomicU32,
+    /// Its number on the shard.
+    number: u32,
     /// Distinguishes promotions that reused the same number on the shard.
     generation: u32,
     shared: Arc<SharedCounters>,
+    caller_attempts: CallerAttempts,
 }
 
 /// The atomic counters that a shard shares with readers. All published versions of a promotion use
@@ -254,6 +259,24 @@ impl PublishedPromotion {
     pub fn attempts(&self) -> &Attempts {
         &self.shared.attempts
     }
+
+    /// What the rate limit per caller still allows the grab's pin and IP address. `None` if they
+    /// have no limit.
+    pub(crate) fn caller_allowance(&self, grab: &Grab, now: UnixMs) -> Option<Allowance> {
+        self.callers(grab)?.allowance(now)
+    }
+
+    /// Counts the attempt of a grab that was refused early.
+    pub fn count_early_attempt(&self, grab: &Grab, now: UnixMs) {
+        self.attempts().count_early();
+        if let Some(callers) = self.callers(grab) {
+            callers.count(now);
+        }
+    }
+
+    fn callers(&self, grab: &Grab) -> Option<Callers<'_>> {
+        (self.caller_attempts).callers(self.number, self.generation, self.terms(), grab)
+    }
 }
 
 impl Shard {
@@ -409,8 +432,10 @@ impl Shard {
                     counters: AtomicCell::new(promotion.counters),
                     waiting: AtomicU32::new(waiting),
                     promotion: promotion.clone(),
+                    number,
                     generation,
                     shared: shared.clone(),
+                    caller_attempts: self.caller_attempts.clone(),
                 });
                 (new.clone(), UpdateKind::Put(newest.replace(new)))
             }

@@ -3,69 +3,108 @@
 //! Invariant: an attempt counts towards the caller's limit if and only if it counts towards the
 //! promotion's shared limit. A grab that either limit refuses counts towards neither.
 
+use std::iter::zip;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::command::Grab;
 use crate::ids::UnixMs;
-use crate::promotion::CallerRate;
-use crate::shard::state::caller_windows::{CallerWindows, LimitedCaller};
-use crate::shard::{Shard, ip_bytes};
+use crate::promotion::Terms;
+use crate::shard::state::caller_windows::{Allowance, CallerWindows, LimitedCaller};
+use crate::shard::state::usage::KeyHasher;
+use crate::shard::{Shard, ip_bytes, network_of};
 
-/// A shard's rate limit windows. Pins and IP addresses have separate tables, so a flood of pins
-/// from one address cannot evict that address's window. Clones of the shard share the tables.
-///
-/// Only the shard's actor takes the lock. The lock allows counting attempts through `&Shard`.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CallerAttempts(Arc<Mutex<[CallerWindows; 2]>>);
+/// A shard's rate limit windows. Its clones and its published promotions share them. The shard's
+/// actor uses them, and so do the threads that refuse grabs early.
+#[derive(Debug, Clone)]
+pub(crate) struct CallerAttempts(Arc<CallerTables>);
+
+#[derive(Debug)]
+struct CallerTables {
+    hasher: KeyHasher,
+    /// Pins and IP addresses have separate tables, so a flood of pins from one address cannot evict
+    /// that address's window.
+    windows: Mutex<[CallerWindows; 2]>,
+}
+
+/// The pin and the IP address of one grab, as callers of one promotion.
+pub(crate) struct Callers<'a> {
+    tables: &'a CallerTables,
+    /// Each is `None` if it has no rate limit.
+    limited: [Option<LimitedCaller>; 2],
+}
 
 impl CallerAttempts {
-    fn lock(&self) -> MutexGuard<'_, [CallerWindows; 2]> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(hasher: KeyHasher) -> Self {
+        let windows = Mutex::default();
+        CallerAttempts(Arc::new(CallerTables { hasher, windows }))
+    }
+
+    /// The callers of a grab in the promotion with this number, generation and terms. `None` if the
+    /// promotion has no rate limit per caller.
+    #[inline(never)]
+    pub(crate) fn callers(
+        &self,
+        number: u32,
+        generation: u32,
+        terms: &Terms,
+        grab: &Grab,
+    ) -> Option<Callers<'_>> {
+        let rate = terms.caller_rate.as_ref()?;
+        let scope = (number, generation, rate.window_ms);
+        let caller = |attempts_max: Option<u32>, name: &[u8]| {
+            attempts_max.map(|attempts_max| LimitedCaller {
+                hash: self.0.hasher.hash_value((scope, name)),
+                window_ms: rate.window_ms,
+                attempts_max,
+            })
+        };
+        let network = network_of(grab.ip, terms.limits.ipv6_prefix);
+        let (ip, length) = ip_bytes(network.map_or(grab.ip, IpAddr::V6));
+        Some(Callers {
+            tables: &self.0,
+            limited: [
+                caller(rate.per_pin, grab.pin.as_bytes()),
+                caller(rate.per_ip, &ip[..length]),
+            ],
+        })
     }
 }
 
-impl Shard {
-    /// If the grab's pin or IP address has reached its rate limit, returns the milliseconds until
-    /// neither is limited.
-    #[inline(never)]
-    pub(crate) fn caller_used_up(
-        &self,
-        number: u32,
-        rate: &CallerRate,
-        grab: &Grab,
-        now: UnixMs,
-    ) -> Option<u64> {
-        let tables = self.caller_attempts.lock();
-        let callers = tables.iter().zip(self.callers(number, rate, grab));
-        let left_ms = callers.filter_map(|(windows, caller)| windows.used_up(caller?, now));
-        left_ms.max()
+impl Callers<'_> {
+    /// The stricter of the pin's and the IP address's allowance. `None` if neither has a limit.
+    pub(crate) fn allowance(&self, now: UnixMs) -> Option<Allowance> {
+        let tables = self.lock();
+        let of = |(windows, caller): (&CallerWindows, Option<LimitedCaller>)| {
+            Some(windows.allowance(caller?, now))
+        };
+        let both = zip(tables.iter(), self.limited).filter_map(of);
+        both.reduce(Allowance::stricter)
     }
 
-    /// Counts an attempt of the grab's pin and IP address.
-    #[inline(never)]
-    pub(crate) fn count_caller(&self, number: u32, rate: &CallerRate, grab: &Grab, now: UnixMs) {
-        let mut tables = self.caller_attempts.lock();
-        for (windows, caller) in tables.iter_mut().zip(self.callers(number, rate, grab)) {
+    /// Counts an attempt of the pin and of the IP address.
+    pub(crate) fn count(&self, now: UnixMs) {
+        let mut tables = self.lock();
+        for (windows, caller) in zip(tables.iter_mut(), self.limited) {
             if let Some(caller) = caller {
                 windows.count(caller, now);
             }
         }
     }
 
-    /// The grab's pin and IP address as callers. Each is `None` if it has no rate limit.
-    fn callers(&self, number: u32, rate: &CallerRate, grab: &Grab) -> [Option<LimitedCaller>; 2] {
-        let scope = (number, self.promotions.generation(number), rate.window_ms);
-        let caller = |attempts_max: Option<u32>, name: &[u8]| {
-            attempts_max.map(|attempts_max| LimitedCaller {
-                hash: self.hasher.hash_value((scope, name)),
-                window_ms: rate.window_ms,
-                attempts_max,
-            })
-        };
-        let (ip, length) = ip_bytes(self.counted_ip(number, grab.ip));
-        [
-            caller(rate.per_pin, grab.pin.as_bytes()),
-            caller(rate.per_ip, &ip[..length]),
-        ]
+    fn lock(&self) -> MutexGuard<'_, [CallerWindows; 2]> {
+        (self.tables.windows.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shard {
+    /// The callers of a grab, if the promotion with this number and these terms has a rate limit per
+    /// caller.
+    #[inline]
+    pub(crate) fn callers(&self, number: u32, terms: &Terms, grab: &Grab) -> Option<Callers<'_>> {
+        terms.caller_rate.as_ref()?;
+        let generation = self.promotions.generation(number);
+        self.caller_attempts
+            .callers(number, generation, terms, grab)
     }
 }

@@ -221,8 +221,8 @@ impl Shard {
         if let Some(number) = self.promotion_number(promotion_id) {
             let terms = &self.promotions[number as usize].terms;
             self.attempts_of(number).count(terms, context);
-            if let Some(rate) = &terms.caller_rate {
-                self.count_caller(number, rate, grab, context.now);
+            if let Some(callers) = self.callers(number, terms, grab) {
+                callers.count(context.now);
             }
         }
     }
@@ -269,8 +269,8 @@ impl Shard {
             self.check_on_sale(&item.promotion_id, &grab.channel, grab.waits(), context.now)?;
         let terms = &self.promotions[number as usize].terms;
         let attempts = self.attempts_of(number);
-        let used_up = (terms.caller_rate.as_ref())
-            .and_then(|rate| self.caller_used_up(number, rate, grab, context.now))
+        let used_up = (self.callers(number, terms, grab))
+            .and_then(|callers| callers.allowance(context.now)?.wait_ms())
             .or_else(|| attempts.used_up(terms, grab.caller_limits.attempts, context));
         if let Some(retry_after_ms) = used_up {
             return reject(

@@ -133,7 +133,7 @@ impl Attempts {
     }
 
     /// Counts the attempt of a grab that was refused early. The window must still be open.
-    pub fn count_early(&self) {
+    pub(crate) fn count_early(&self) {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 

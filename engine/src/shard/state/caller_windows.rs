@@ -10,6 +10,7 @@
 //!   attempts are not counted.
 
 use crate::ids::UnixMs;
+use crate::limits::CLOCK_PAUSE_MS_MAX;
 
 /// The buckets of one table. With full buckets, a table takes 3 MiB for 131,072 callers.
 const BUCKETS: usize = 1 << 14;
@@ -26,6 +27,34 @@ pub(crate) struct LimitedCaller {
     pub(crate) attempts_max: u32,
 }
 
+/// What a caller's window still allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Allowance {
+    /// This many more attempts, and at least one.
+    Attempts(u64),
+    /// No attempt for this many milliseconds.
+    WaitMs(u64),
+}
+
+impl Allowance {
+    /// The allowance of a grab that needs both.
+    pub(crate) fn stricter(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Attempts(a), Self::Attempts(b)) => Self::Attempts(a.min(b)),
+            (Self::WaitMs(a), Self::WaitMs(b)) => Self::WaitMs(a.max(b)),
+            (Self::WaitMs(ms), _) | (_, Self::WaitMs(ms)) => Self::WaitMs(ms),
+        }
+    }
+
+    /// If the limit is reached, the milliseconds until the window ends.
+    pub(crate) fn wait_ms(self) -> Option<u64> {
+        match self {
+            Self::Attempts(_) => None,
+            Self::WaitMs(ms) => Some(ms),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 struct Window {
     caller: u64,
@@ -39,9 +68,15 @@ struct Window {
 const USED_UP: u32 = 1 << 31;
 
 impl Window {
-    /// The time until the window ends. `None` if it has ended, or the clock has gone back.
+    /// The time until the window ends. `None` if it has ended, or the clock was set back a lot.
+    ///
+    /// `now` may be slightly before the start, because another thread may have read the clock later
+    /// and started the window earlier. That must not reset the caller's attempts.
     fn left_ms(&self, now: UnixMs) -> Option<u64> {
-        let elapsed_ms = now.0.checked_sub(self.started_at.0)?;
+        if now.plus_ms(CLOCK_PAUSE_MS_MAX) < self.started_at {
+            return None;
+        }
+        let elapsed_ms = now.0.saturating_sub(self.started_at.0);
         let left_ms = u64::from(self.length_ms).checked_sub(elapsed_ms)?;
         (left_ms > 0).then_some(left_ms)
     }
@@ -52,14 +87,16 @@ impl Window {
 pub(crate) struct CallerWindows(Vec<Option<Box<[Window; BUCKET_WINDOWS]>>>);
 
 impl CallerWindows {
-    /// If the caller has reached its limit, the milliseconds until its window ends.
-    pub(crate) fn used_up(&self, caller: LimitedCaller, now: UnixMs) -> Option<u64> {
+    pub(crate) fn allowance(&self, caller: LimitedCaller, now: UnixMs) -> Allowance {
         let bucket = self.0.get(bucket_of(caller)).and_then(Option::as_deref);
         let mut windows = bucket.into_iter().flatten();
         let window = windows.find(|window| window.caller == caller.hash);
         let open = window.and_then(|window| Some((window.attempts, window.left_ms(now)?)));
         let (attempts, left_ms) = open.unwrap_or((0, caller.window_ms));
-        (attempts & !USED_UP >= caller.attempts_max).then_some(left_ms)
+        match caller.attempts_max.saturating_sub(attempts & !USED_UP) {
+            0 => Allowance::WaitMs(left_ms),
+            left => Allowance::Attempts(left.into()),
+        }
     }
 
     /// Counts one attempt, and starts a window if the caller has none.
@@ -107,7 +144,7 @@ fn replaceable(bucket: &[Window; BUCKET_WINDOWS], now: UnixMs) -> Option<usize> 
 mod tests {
     use super::*;
 
-    const NOW: UnixMs = UnixMs(1_000);
+    const NOW: UnixMs = UnixMs(1_000_000);
 
     /// All these callers share one bucket.
     fn caller(number: u64, attempts_max: u32) -> LimitedCaller {
@@ -125,9 +162,9 @@ mod tests {
         windows.count(known, NOW);
         windows.count(known, NOW);
         (1..1_000).for_each(|number| windows.count(caller(number, 3), NOW));
-        assert_eq!(windows.used_up(known, NOW), None);
+        assert_eq!(windows.allowance(known, NOW).wait_ms(), None);
         windows.count(known, NOW);
-        assert_eq!(windows.used_up(known, NOW), Some(100));
+        assert_eq!(windows.allowance(known, NOW).wait_ms(), Some(100));
     }
 
     #[test]
@@ -136,22 +173,29 @@ mod tests {
         let known = caller(0, 1);
         windows.count(known, NOW);
         for flooder in (1..100).map(|number| caller(number, 5)) {
-            assert_eq!(windows.used_up(flooder, NOW), None);
+            assert_eq!(windows.allowance(flooder, NOW).wait_ms(), None);
             (0..5).for_each(|_| windows.count(flooder, NOW));
         }
-        assert_eq!(windows.used_up(known, NOW.plus_ms(99)), Some(1));
+        assert_eq!(windows.allowance(known, NOW.plus_ms(99)).wait_ms(), Some(1));
         assert_eq!(windows.0.iter().flatten().count(), 1);
         // The windows of the flood end, and their space is used again.
         let (later, newcomer) = (NOW.plus_ms(100), caller(100, 1));
-        assert_eq!(windows.used_up(known, later), None);
+        assert_eq!(windows.allowance(known, later).wait_ms(), None);
         windows.count(newcomer, later);
-        assert_eq!(windows.used_up(newcomer, later), Some(100));
+        assert_eq!(windows.allowance(newcomer, later).wait_ms(), Some(100));
     }
 
     #[test]
-    fn a_window_ends_when_the_clock_goes_back() {
+    fn a_window_ends_only_when_the_clock_goes_back_a_lot() {
         let mut windows = CallerWindows::default();
-        windows.count(caller(0, 1), NOW);
-        assert_eq!(windows.used_up(caller(0, 1), UnixMs(NOW.0 - 1)), None);
+        let before = |ms| UnixMs(NOW.0 - ms);
+        windows.count(caller(0, 2), NOW);
+        windows.count(caller(0, 2), before(1));
+        let allowance = |now| windows.allowance(caller(0, 2), now);
+        assert_eq!(allowance(before(1)), Allowance::WaitMs(100));
+        assert_eq!(
+            allowance(before(CLOCK_PAUSE_MS_MAX + 1)),
+            Allowance::Attempts(2)
+        );
     }
 }

@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use qiang_engine::command::Code;
-use qiang_engine::early_refusal;
+use qiang_engine::early_refusal::{self, EarlyRefusal};
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::promotion::{CallerRate, Limits, Rate, Terms};
 use qiang_engine::shard::DecisionContext;
@@ -50,7 +50,11 @@ fn shard_with(per_pin: Option<u32>, per_ip: Option<u32>, attempts: u64) -> Drive
 /// The time to wait if the grab is rate limited.
 fn attempt(driven: &mut DrivenShard, now: u64, [name, pin, ip]: [&str; 3]) -> Option<u64> {
     let grab = Command::Grab(grab("o-1", pin, ip, &[(name, 1)]));
-    match driven.at(now, &grab).unwrap_err().code {
+    wait_ms(driven.at(now, &grab).unwrap_err().code)
+}
+
+fn wait_ms(code: Code) -> Option<u64> {
+    match code {
         Code::RateLimited { retry_after_ms } => Some(retry_after_ms),
         Code::SoldOut { .. } => None,
         other => panic!("{other:?}"),
@@ -77,17 +81,43 @@ fn more_new_pins_than_fit_neither_reset_a_pin_nor_lock_out_another() {
     assert_eq!(["alice"; 3].map(attempt), [None, None, Some(WINDOW_MS)]);
 }
 
-#[test]
-fn a_sold_out_grab_is_not_refused_early_because_its_caller_must_be_counted() {
-    let mut driven = shard_with(Some(1), None, 9);
-    attempt(&mut driven, START, ["A", "alice", "203.0.113.9"]);
-    let grab = grab("o-1", "bob", "203.0.113.9", &[("A", 1)]);
-    let (known_keys, context) = (KnownKeys::new(1, 1), DecisionContext::at(UnixMs(START)));
+/// Refuses a grab early, and counts it as the leader does.
+fn refuse_early(
+    driven: &mut DrivenShard,
+    now: u64,
+    [name, pin, ip]: [&str; 3],
+) -> Option<EarlyRefusal> {
+    let grab = grab("o-1", pin, ip, &[(name, 1)]);
     let updates = driven.shard.publish_all();
-    let (published, _) = updates[0].promotion();
-    assert_eq!(published.id().as_str(), "A");
-    let refused = early_refusal::refuse(published, &grab, (&known_keys, ShardIndex(0)), &context);
-    assert_eq!(refused, None);
+    let mut published = updates.iter().map(|update| update.promotion().0);
+    let published = published.find(|one| one.id().as_str() == name).unwrap();
+    let context = DecisionContext::at(UnixMs(now));
+    let refused = early_refusal::refuse(
+        published,
+        &grab,
+        (&KnownKeys::new(1, 1), ShardIndex(0)),
+        &context,
+    )?;
+    if refused.counts_as_attempt {
+        published.count_early_attempt(&grab, context.now);
+    }
+    Some(refused)
+}
+
+#[test]
+fn an_early_refusal_overtakes_no_grab_that_could_need_its_callers_attempt() {
+    let mut driven = shard_with(Some(2), Some(4), 99);
+    // Only the shard actor starts the promotion's window.
+    attempt(&mut driven, START, ["A", "alice", "203.0.113.9"]);
+    let refusals = ["bob", "bob", "bob", "carol", "dave"].map(|pin| {
+        let refused = refuse_early(&mut driven, START, ["A", pin, "203.0.113.9"]).unwrap();
+        (wait_ms(refused.rejection.code), refused.overtakes_max)
+    });
+    let limited = (Some(WINDOW_MS), u64::MAX);
+    assert_eq!(
+        refusals,
+        [(None, 1), (None, 0), limited, (None, 0), limited]
+    );
 }
 
 proptest! {
@@ -96,13 +126,13 @@ proptest! {
         per_pin in proptest::option::of(1..4_u32),
         per_ip in proptest::option::of(1..6_u32),
         shared in 1..12_u32,
-        steps in vec((0..2_usize, 0..3_usize, 0..3_usize, 0..3_u64), 0..120),
+        steps in vec((0..2_usize, 0..3_usize, 0..3_usize, 0..3_u64, any::<bool>()), 0..120),
     ) {
         let mut driven = shard_with(per_pin, per_ip, shared.into());
         // The end and the attempts of each window.
         let mut windows: BTreeMap<(&str, &str), (u64, u32)> = BTreeMap::new();
         let mut now = START;
-        for (name, pin, ip, pause) in steps {
+        for (name, pin, ip, pause, tries_early) in steps {
             now += 5 * pause;
             windows.retain(|_, (end, _)| now < *end);
             let (name, pin) = (["A", "B"][name], ["alice", "bob", "carol"][pin]);
@@ -113,7 +143,12 @@ proptest! {
             };
             let own = left_ms(pin, per_pin).max(left_ms(network, per_ip));
             let expected = own.or(left_ms("all", Some(shared)));
-            prop_assert_eq!(attempt(&mut driven, now, [name, pin, ip]), expected);
+            let early = tries_early.then(|| refuse_early(&mut driven, now, [name, pin, ip]));
+            let waits = match early.flatten() {
+                Some(refused) => wait_ms(refused.rejection.code),
+                None => attempt(&mut driven, now, [name, pin, ip]),
+            };
+            prop_assert_eq!(waits, expected);
             for caller in [pin, network, "all"].into_iter().filter(|_| expected.is_none()) {
                 windows.entry((name, caller)).or_insert((now + WINDOW_MS, 0)).1 += 1;
             }

@@ -327,3 +327,28 @@ fn few_sold_out_grabs_of_a_forwarded_batch_reach_the_shard_actors() {
     let follower = cluster.node(3 - cluster.leader_of(0));
     assert_few_grabs_are_decided(follower, &[cluster.node(1), cluster.node(2)]);
 }
+
+#[test]
+fn a_rate_limit_per_caller_counts_the_grabs_that_are_refused_early() {
+    let node = Node::start();
+    let rate = json!({"window_ms": 3_600_000, "attempts": 1_000_000, "per_pin": 20});
+    node.promotion("A").quantity(1).with("rate", rate).create();
+    node.grab("winner", "ann").of("A", 1).granted();
+    let mut bots = 0..;
+    wait_until(WITHIN, "at most 5 % are decided", || {
+        let pin = format!("bot-{}", bots.next().expect("it is endless"));
+        let case = |at| {
+            let grab = node.grab(&format!("{pin}-{at}"), &pin).of("A", 1).body();
+            (
+                json!({"grab": grab}),
+                if at < 20 { "sold_out" } else { "rate_limited" },
+            )
+        };
+        let before = decisions(&node);
+        assert_results(&node, &(0..60).map(case).collect::<Vec<_>>());
+        let decided = decisions(&node) - before;
+        (decided <= 3)
+            .then_some(())
+            .ok_or(format!("{decided} of 60"))
+    });
+}
