@@ -15,7 +15,7 @@ use crate::drive::ProgressObserver;
 use crate::error::LoadTestError;
 use crate::ids::RunId;
 use crate::record::{Measurements, TimeSeries};
-use crate::workload::{RUSHED_PROMOTION, RequestKind, Workload, WorkloadKind};
+use crate::workload::{OPENING_PROMOTION, RequestKind, Workload, WorkloadKind};
 
 /// The default length of the warm-up, in which buyers are refused with `not_started`, and of the
 /// measurement.
@@ -35,7 +35,7 @@ impl<P: ProgressObserver> ProgressObserver for SaleOpener<'_, P> {
         // The API truncates to milliseconds, so add one.
         let ahead = from.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
         let change = json!({"starts_at": (Timestamp::now() + ahead).to_string()});
-        let path = format!("/v1/promotions/{}", self.run.promotion(RUSHED_PROMOTION));
+        let path = format!("/v1/promotions/{}", self.run.promotion(OPENING_PROMOTION));
         let changed = self.runtime.block_on(self.node.patch(&path, &change));
         self.result = changed.map(drop);
         if Instant::now() > from {

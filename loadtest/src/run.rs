@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use crate::audit::{self, Findings};
-use crate::client::{AdminClient, CommandCodec, Endpoint, HttpCodec};
+use crate::client::{AdminClient, CommandCodec, Endpoint, HttpCodec, LibraryCodec};
 use crate::drive::{DriveResult, LoadPlan, ProgressObserver, drive};
 use crate::error::LoadTestError;
 use crate::ids::RunId;
@@ -99,6 +99,15 @@ pub fn run(
     monitored: Option<MonitoredServers<'_>>,
     progress: &mut impl ProgressObserver,
 ) -> Result<RunResult, LoadTestError> {
+    let mut plan = plan.clone();
+    if plan.workload.name.imitates_libraries()
+        && let Some(leader) = runtime.block_on(sale::leader(nodes))
+    {
+        // The first target gets the grabs.
+        plan.targets
+            .sort_by_key(|at| at.target != *leader.address());
+    }
+    let plan = &plan;
     run_with(runtime, nodes, plan, monitored, |run| {
         if plan.workload.name != WorkloadKind::Opening {
             return drive_api(run, plan, progress);
@@ -124,6 +133,13 @@ fn drive_api(
     let workload = || Arc::clone(&plan.workload);
     if plan.targets[0].target.is_redis() {
         return drive(plan, &|_| CommandCodec::new(run, workload()), progress);
+    }
+    if plan.workload.name.imitates_libraries() {
+        let codec = |endpoint: &Endpoint| {
+            let authorization = endpoint.credentials.authorization();
+            LibraryCodec::new(run, workload(), endpoint.target.as_str(), authorization)
+        };
+        return drive(plan, &codec, progress);
     }
     let codec = |endpoint: &Endpoint| {
         let http = HttpCodec::new(run, workload(), endpoint.target.as_str());

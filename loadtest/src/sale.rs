@@ -91,6 +91,18 @@ pub async fn first_ready(nodes: &[AdminClient]) -> Result<&AdminClient, LoadTest
     Err(last)
 }
 
+/// The target that is the leader. `None` if no target reports that it leads.
+pub async fn leader(nodes: &[AdminClient]) -> Option<&AdminClient> {
+    for node in nodes {
+        let cluster = node.get_json("/v1/cluster").await.unwrap_or_default();
+        let own_id = &cluster["told_by"];
+        if own_id.is_u64() && *own_id == cluster["shards"][0]["leader"] {
+            return Some(node);
+        }
+    }
+    None
+}
+
 /// Creates the run's promotions.
 ///
 /// # Errors

@@ -21,13 +21,15 @@ use crate::drive::RunLimit;
 use crate::error::LoadTestError;
 
 /// The values of `--only` that select all rows with this prefix.
-const ROW_GROUPS: [&str; 3] = ["sale", "sql", "instructions"];
+const ROW_GROUPS: [&str; 5] = ["cluster", "cpu", "sale", "sql", "instructions"];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  qiang-load compare                       all rows: about an hour and a half
-  qiang-load compare --quick               shorter runs: about fifteen minutes
+  qiang-load compare                       all rows: about two hours
+  qiang-load compare --quick               shorter runs: about twenty minutes
   qiang-load compare --only grabs-64 --only batch --rounds 3
+  qiang-load compare --only cluster        the rows with four nodes
+  qiang-load compare --only cpu --skip Redis
   qiang-load compare --only sale           the rows with TLS, confirms and reads
   qiang-load compare --only sale --only opening --preload 2000000
   qiang-load compare --qiang new/qiang --baseline old/qiang --qiang-only
@@ -48,16 +50,22 @@ pub(super) struct CompareArgs {
     /// Skip Redis, Valkey, PostgreSQL and the bare server
     #[arg(long)]
     qiang_only: bool,
-    /// Measure only this row; may be repeated. `sale`, `sql` and `instructions` select all rows
-    /// whose names start with them
+    /// Measure only this row; may be repeated. `cluster`, `cpu`, `sale`, `sql` and `instructions`
+    /// select all rows whose names start with them
     #[arg(long, value_name = "ROW", value_parser = row_names())]
     only: Vec<String>,
+    /// Skip the systems whose label in the results contains this text; may be repeated
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    skip: Vec<String>,
     /// Take fewer and shorter measurements
     #[arg(long)]
     quick: bool,
     /// Measurements per contender. Default: 5, or 2 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
+    /// Duration of each measurement after its warm-up, in seconds. Default: 5, or 2 with --quick
+    #[arg(long, value_name = "SECONDS", conflicts_with = "count", value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    duration_s: Option<u64>,
     /// End each measurement after this many orders (reads, in `sale-read`), without a warm-up
     #[arg(long, value_name = "ORDERS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     count: Option<u64>,
@@ -103,6 +111,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         effort: effort(args),
         baseline: args.baseline.clone(),
         is_qiang_only: args.qiang_only,
+        skipped: args.skip.clone(),
         preload: args.preload,
         profile_dir: args.profile_dir.clone(),
     };
@@ -153,7 +162,14 @@ fn effort(args: &CompareArgs) -> Effort {
             limit: RunLimit::Orders(orders),
             orders,
         },
-        None => Effort { rounds, ..effort },
+        None => {
+            let duration = args.duration_s.map(Duration::from_secs);
+            Effort {
+                rounds,
+                limit: duration.map_or(effort.limit, RunLimit::Duration),
+                ..effort
+            }
+        }
     }
 }
 

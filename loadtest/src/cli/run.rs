@@ -40,6 +40,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(10);
   qiang-load run hot --connections 64 --pipeline 16      16 requests in flight per connection
   qiang-load run spread --rate 20000 --html report.html  open loop at a fixed request rate
   qiang-load run cart --target 127.0.0.1:7400 --target 127.0.0.1:7401 --count 100000
+  qiang-load run rush --target 127.0.0.1:7400 --target 127.0.0.1:7401 --rate 20000
   qiang-load run stampede --count 1000000 -o json
   qiang-load run opening --preload 2000000               the start of a sale on a full node
   qiang-load run checkout --pipeline 16 --target https://node-1:7400 --ca authority.pem --token @admin.tokens
@@ -72,7 +73,8 @@ pub(super) struct RunArgs {
         value_name = "TOKEN"
     )]
     token: Option<String>,
-    /// Total number of connections over all targets. Default: 64; 8 for `batch`; 1000 for `opening`
+    /// Total number of connections over all targets. Default: 64; 8 for `batch` and `library`; 1000
+    /// for `opening`. `rush` and `library` open this many to each target
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=60_000))]
     connections: Option<u32>,
     /// Maximum number of requests in flight on one connection
@@ -105,7 +107,7 @@ pub(super) struct RunArgs {
     /// Units of each promotion; the default depends on the workload
     #[arg(long, value_name = "UNITS", value_parser = clap::value_parser!(u32).range(1..=QUANTITY_MAX))]
     quantity: Option<u32>,
-    /// Grabs per request in the `batch` workload
+    /// Grabs per request in the workloads `batch` and `library`
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=BATCH_MAX))]
     batch: u32,
     /// Items per order in the `cart` workload. Default: 2 to 5
@@ -208,7 +210,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     let connections = args.connections.unwrap_or(args.workload.connections());
     let targets = if args.redis.is_empty() {
         &args.targets
-    } else if args.workload == WorkloadKind::Batch {
+    } else if args.workload.sends_batches() {
         return Err(LoadTestError::Usage(
             "the Redis protocol has no batches: omit --redis, or run `spread` with --pipeline"
                 .to_owned(),

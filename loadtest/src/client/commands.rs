@@ -71,7 +71,7 @@ impl Codec for CommandCodec {
                 push_promotion(promotion, out);
             }
             LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
-            LoadStep::Batch { .. } => unreachable!("the command line refuses `batch` with --redis"),
+            LoadStep::Batch { .. } => unreachable!("the command line refuses batches with --redis"),
         }
     }
 

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use hyper::header::HeaderValue;
 
-use super::batch::read_batch;
-use super::body::BodyReader;
-use super::head::{HeadParser, ResponseHead};
+use super::decoder::HttpDecoder;
 use super::{BadResponse, Codec, ResponseStatus};
 use crate::ids::{RunId, push_ip, push_number, push_pin};
 use crate::workload::{LoadStep, OrderItem, Workload};
@@ -21,8 +19,7 @@ pub struct HttpCodec {
     workload: Arc<Workload>,
     /// The header lines sent with every request.
     headers: Vec<u8>,
-    heads: HeadParser,
-    bodies: BodyReader,
+    decoder: HttpDecoder,
 }
 
 impl HttpCodec {
@@ -32,8 +29,7 @@ impl HttpCodec {
             run,
             workload,
             headers: format!(" HTTP/1.1\r\nhost: {host}\r\n").into_bytes(),
-            heads: HeadParser::default(),
-            bodies: BodyReader::new(run),
+            decoder: HttpDecoder::new(run),
         }
     }
 
@@ -50,7 +46,7 @@ impl HttpCodec {
     /// Disables the order id check, for a server that sends a constant response.
     #[must_use]
     pub fn without_order_id_check(mut self) -> Self {
-        self.bodies.checks_ids = false;
+        self.decoder.bodies.checks_ids = false;
         self
     }
 
@@ -176,33 +172,8 @@ impl Codec for HttpCodec {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let Some(ResponseHead {
-            status,
-            body_at,
-            end,
-        }) = self.heads.parse(input)?
-        else {
-            return Ok(None);
-        };
-        let Some(body) = input.get(body_at..end) else {
-            return Ok(None);
-        };
-        match step {
-            LoadStep::Batch { count, .. } if status == 200 => {
-                let expected = |index: usize, out: &mut Vec<u8>| {
-                    let order = step.order(index).expect("a batch has orders");
-                    self.run.push_order(order, out);
-                };
-                read_batch(body, *count, expected, &self.bodies.fields, responses)?;
-            }
-            _ if status == 200 => responses.push(self.bodies.read(step, body)?),
-            // If a whole batch was refused, every grab in it gets the same result.
-            _ => {
-                let refusal = ResponseStatus::new(status, self.bodies.fields.code(body));
-                responses.extend(std::iter::repeat_n(refusal, step.responses()));
-            }
-        }
-        Ok(Some(end))
+        let is_batch = matches!(step, LoadStep::Batch { .. });
+        self.decoder.decode(step, is_batch, input, responses)
     }
 }
 

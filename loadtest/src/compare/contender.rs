@@ -92,6 +92,7 @@ impl Contender {
         };
         let (mut nodes, mut scripts_at, mut demo_pids) = (Vec::new(), None, None);
         let mut postgres = None;
+        let mut replicas = Vec::new();
         let targets = match self {
             Contender::OneNodeInCallgrind => {
                 let command = callgrind::command(qiang, servers.dir());
@@ -126,6 +127,7 @@ impl Contender {
             Contender::Redis(settings) => {
                 let ports = redis::start(&mut servers, settings, &secrets)?;
                 scripts_at = Some(ports.setup);
+                replicas.extend(ports.replicas.into_iter().flat_map(redis_at));
                 redis_at(ports.load)
             }
             Contender::Postgres(design) => {
@@ -141,6 +143,7 @@ impl Contender {
             secrets,
             nodes,
             targets,
+            replicas,
             scripts_at,
             postgres,
         })

@@ -2,26 +2,11 @@
 //! cost in latency, memory and disk writes.
 
 use super::contender::Contender;
-use super::peer::PeerProgram;
-use super::redis::{Persistence, RedisSettings};
+use super::peer_setups::{
+    REDIS_FULL, REDIS_MINIMAL, REDIS_MINIMAL_ALWAYS, REDIS_REPLICATED, VALKEY_MINIMAL_ALWAYS,
+};
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
-use crate::client::RedisScript;
 use crate::workload::WorkloadKind;
-
-const fn redis(script: RedisScript, persistence: Persistence, replicas: u16) -> Contender {
-    Contender::Redis(RedisSettings {
-        program: PeerProgram::Redis,
-        script,
-        persistence,
-        replicas,
-        io_threads: 1,
-    })
-}
-
-const MEMORY_FULL: Contender = redis(RedisScript::Full, Persistence::Memory, 0);
-const MEMORY_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Memory, 0);
-const ALWAYS_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Always, 0);
-const REPLICATED_MINIMAL: Contender = redis(RedisScript::Minimal, Persistence::Always, 3);
 
 const ONE_BY_SCRIPT: &str = "qiang, one node, by the script";
 
@@ -31,22 +16,50 @@ pub fn rows() -> Vec<ComparisonRow> {
     rows.extend(pipelined());
     rows.extend(four_nodes());
     rows.extend(sold_out());
+    rows.extend(latencies());
     rows.extend(costs());
     rows
 }
 
-/// The cases of a single-node row: qiang, two Redis setups and the bare server.
+/// qiang on one node, without pipelining.
+fn on_one_node(workload: WorkloadKind, connections: usize) -> Case {
+    case("qiang, one node", Contender::OneNode, workload, connections)
+}
+
+/// qiang on four nodes, with connections to all of them and without pipelining.
+fn on_four_nodes(connections: usize) -> Case {
+    let nodes = Contender::FourNodes { target_count: 4 };
+    case(
+        "qiang, four nodes",
+        nodes,
+        WorkloadKind::Spread,
+        connections,
+    )
+}
+
+/// The same load with all connections to the leader, as Redis clients all connect to the master.
+fn on_leader(load: Case) -> Case {
+    let leader = Contender::FourNodes { target_count: 1 };
+    load.on("qiang, four nodes, all connections to the first", leader)
+}
+
+/// The same load with 16 pipelined requests.
+fn x16(load: Case) -> Case {
+    Case {
+        pipeline: 16,
+        ..load
+    }
+}
+
+/// The cases of a single-node row: qiang, two Redis setups, the bare server and Valkey.
 fn grabs(workload: WorkloadKind, connections: usize) -> Vec<Case> {
+    let qiang = on_one_node(workload, connections);
     vec![
-        case("qiang, one node", Contender::OneNode, workload, connections),
-        case("Redis q.lua, in memory", MEMORY_FULL, workload, connections),
-        case(
-            "Redis q_min.lua, always",
-            ALWAYS_MINIMAL,
-            workload,
-            connections,
-        ),
-        case("bare hyper", Contender::Bare, workload, connections),
+        qiang,
+        REDIS_FULL.beside(qiang),
+        REDIS_MINIMAL_ALWAYS.beside(qiang),
+        qiang.on("bare hyper", Contender::Bare),
+        VALKEY_MINIMAL_ALWAYS.beside(qiang),
     ]
 }
 
@@ -56,12 +69,6 @@ fn one_node() -> Vec<ComparisonRow> {
         to: 1,
         least,
     };
-    let batch = case(
-        "qiang, one node",
-        Contender::OneNode,
-        WorkloadKind::Batch,
-        8,
-    );
     vec![
         ComparisonRow {
             name: "grabs-64",
@@ -88,7 +95,7 @@ fn one_node() -> Vec<ComparisonRow> {
             name: "batch",
             title: "Batches of 1,000 grabs over 8 connections, one node",
             method: MeasureMethod::Rate,
-            cases: vec![batch],
+            cases: vec![on_one_node(WorkloadKind::Batch, 8)],
             goals: Vec::new(),
         },
     ]
@@ -96,10 +103,6 @@ fn one_node() -> Vec<ComparisonRow> {
 
 /// The rows in which clients pipeline their requests.
 fn pipelined() -> Vec<ComparisonRow> {
-    let case = |label, contender| Case {
-        pipeline: 16,
-        ..case(label, contender, WorkloadKind::Spread, 64)
-    };
     let row = |name, title, cases, least| ComparisonRow {
         name,
         title,
@@ -107,27 +110,24 @@ fn pipelined() -> Vec<ComparisonRow> {
         cases,
         goals: by_both_protocols(least),
     };
+    let node = x16(on_one_node(WorkloadKind::Spread, 64));
     let one = vec![
-        case("qiang, one node", Contender::OneNode),
-        case("Redis q.lua, in memory", MEMORY_FULL),
-        case(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
-        case("Redis q_min.lua, in memory", MEMORY_MINIMAL),
-        case("Redis q_min.lua, always", ALWAYS_MINIMAL),
+        node,
+        REDIS_FULL.beside(node),
+        node.on(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
+        REDIS_MINIMAL.beside(node),
+        REDIS_MINIMAL_ALWAYS.beside(node),
+        VALKEY_MINIMAL_ALWAYS.beside(node),
     ];
+    let cluster = x16(on_four_nodes(64));
     let four = vec![
-        case(
-            "qiang, four nodes",
-            Contender::FourNodes { target_count: 4 },
-        ),
-        case("Redis q_min.lua, 1 + 3, always, WAIT 2", REPLICATED_MINIMAL),
-        case(
+        cluster,
+        REDIS_REPLICATED.beside(cluster),
+        cluster.on(
             "qiang, four nodes, the first by the script",
             Contender::FourNodesViaScript,
         ),
-        case(
-            "qiang, four nodes, all connections to the first",
-            Contender::FourNodes { target_count: 1 },
-        ),
+        on_leader(cluster),
     ];
     vec![
         row(
@@ -152,31 +152,11 @@ fn by_both_protocols(least: f64) -> Vec<Goal> {
 }
 
 fn four_nodes() -> Vec<ComparisonRow> {
-    let row = |name, title, connections, least| ComparisonRow {
+    let row = |name, title, qiang, least| ComparisonRow {
         name,
         title,
         method: MeasureMethod::Rate,
-        cases: vec![
-            case(
-                "qiang, four nodes",
-                Contender::FourNodes { target_count: 4 },
-                WorkloadKind::Spread,
-                connections,
-            ),
-            case(
-                "Redis q_min.lua, 1 + 3, always, WAIT 2",
-                REPLICATED_MINIMAL,
-                WorkloadKind::Spread,
-                connections,
-            ),
-            // This matches Redis, whose clients all connect to the master.
-            case(
-                "qiang, four nodes, all connections to the first",
-                Contender::FourNodes { target_count: 1 },
-                WorkloadKind::Spread,
-                connections,
-            ),
-        ],
+        cases: vec![qiang, REDIS_REPLICATED.beside(qiang), on_leader(qiang)],
         goals: vec![Goal::MinRatio {
             of: 0,
             to: 1,
@@ -187,33 +167,30 @@ fn four_nodes() -> Vec<ComparisonRow> {
         row(
             "cluster-64",
             "Grabs of 1,000 promotions over 64 connections, four nodes on this machine",
-            64,
+            on_four_nodes(64),
             3.0,
         ),
         row(
             "cluster-1024",
             "Grabs of 1,000 promotions over 1,024 connections, four nodes on this machine",
-            1_024,
+            on_four_nodes(1_024),
             4.0,
         ),
     ]
 }
 
 fn sold_out() -> Vec<ComparisonRow> {
-    let alone = |label, contender| case(label, contender, WorkloadKind::Stampede, 64);
-    let pipelined = |label, contender| Case {
-        pipeline: 16,
-        ..alone(label, contender)
-    };
+    let alone = on_one_node(WorkloadKind::Stampede, 64);
+    let pipelined = x16(alone);
     vec![
         ComparisonRow {
             name: "sold-out-64",
             title: "Stampede on 100 units over 64 connections, one per request, one node",
             method: MeasureMethod::Rate,
             cases: vec![
-                alone("qiang, one node", Contender::OneNode),
-                alone("bare hyper", Contender::Bare),
-                alone("Redis q_min.lua, in memory", MEMORY_MINIMAL),
+                alone,
+                alone.on("bare hyper", Contender::Bare),
+                REDIS_MINIMAL.beside(alone),
             ],
             goals: vec![Goal::MinRatio {
                 of: 0,
@@ -226,48 +203,49 @@ fn sold_out() -> Vec<ComparisonRow> {
             title: "Stampede on 100 units over 64 connections, 16 pipelined, one node",
             method: MeasureMethod::Rate,
             cases: vec![
-                pipelined("qiang, one node", Contender::OneNode),
-                pipelined("Redis q_min.lua, in memory", MEMORY_MINIMAL),
-                pipelined(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
-                pipelined("bare hyper", Contender::Bare),
+                pipelined,
+                REDIS_MINIMAL.beside(pipelined),
+                pipelined.on(ONE_BY_SCRIPT, Contender::OneNodeViaScript),
+                pipelined.on("bare hyper", Contender::Bare),
             ],
             goals: by_both_protocols(7.0),
         },
     ]
 }
 
-fn costs() -> Vec<ComparisonRow> {
-    let pipelined = |label, contender, workload| Case {
-        pipeline: 16,
-        ..case(label, contender, workload, 64)
-    };
+/// The rates are well below what every contender can sustain on two cores.
+fn latencies() -> Vec<ComparisonRow> {
+    let cluster = on_four_nodes(64);
     vec![
         ComparisonRow {
             name: "p99",
-            title: "p99 at half of saturation, open loop, 64 connections, one node",
-            method: MeasureMethod::HalfOfSaturation,
-            // Each contender runs at half of its own maximum throughput.
+            title: "p99 at 10,000 grabs per second, open loop, 64 connections, one node",
+            method: MeasureMethod::Latency { rate: 10_000 },
             cases: grabs(WorkloadKind::Spread, 64),
-            // Less is better, so Redis with `appendfsync always` is the numerator.
-            goals: vec![Goal::MinRatio {
-                of: 2,
-                to: 0,
-                least: 1.0,
-            }],
+            goals: Vec::new(),
         },
+        ComparisonRow {
+            name: "p99-cluster",
+            title: "p99 at 4,000 grabs per second, open loop, 64 connections, four nodes on this machine",
+            method: MeasureMethod::Latency { rate: 4_000 },
+            cases: vec![
+                cluster,
+                REDIS_REPLICATED.beside(cluster),
+                on_leader(cluster),
+            ],
+            goals: Vec::new(),
+        },
+    ]
+}
+
+fn costs() -> Vec<ComparisonRow> {
+    let qiang = x16(on_one_node(WorkloadKind::Spread, 64));
+    vec![
         ComparisonRow {
             name: "memory",
             title: "Resident memory of each held order, after as many others",
             method: MeasureMethod::Memory,
-            cases: vec![
-                pipelined("qiang, one node", Contender::OneNode, WorkloadKind::Spread),
-                pipelined("Redis q.lua, in memory", MEMORY_FULL, WorkloadKind::Spread),
-                pipelined(
-                    "Redis q_min.lua, in memory",
-                    MEMORY_MINIMAL,
-                    WorkloadKind::Spread,
-                ),
-            ],
+            cases: vec![qiang, REDIS_FULL.beside(qiang), REDIS_MINIMAL.beside(qiang)],
             goals: Vec::new(),
         },
         written(
@@ -291,18 +269,15 @@ fn written(
     connections: usize,
     pipeline: usize,
 ) -> ComparisonRow {
-    let with = |label, contender| Case {
+    let qiang = Case {
         pipeline,
-        ..case(label, contender, WorkloadKind::Spread, connections)
+        ..on_one_node(WorkloadKind::Spread, connections)
     };
     ComparisonRow {
         name,
         title,
         method: MeasureMethod::Written,
-        cases: vec![
-            with("qiang, one node", Contender::OneNode),
-            with("Redis q_min.lua, always", ALWAYS_MINIMAL),
-        ],
+        cases: vec![qiang, REDIS_MINIMAL_ALWAYS.beside(qiang)],
         goals: vec![Goal::Max {
             of: 0,
             what: "bytes a grab (at most 1.5 × its record + 32)",

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::contender::{BenchEnv, Contender};
+use super::cores::Cores;
 use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::{RunningContender, Sample};
@@ -32,11 +33,15 @@ pub(super) fn take(
     case: &Case,
     paused: &mut Option<RunningContender>,
 ) -> Result<Figures, LoadTestError> {
+    let (server_cores, generator_cores) = match row.method {
+        MeasureMethod::CpuTime => (Cores::First, Cores::Others),
+        _ => (Cores::All, Cores::All),
+    };
     let running = match paused.take() {
         Some(running) => running.resume(env)?,
-        None => start(env, comparison, case)?,
+        None => start(env, comparison, case, server_cores)?,
     };
-    let figures = measure(env, comparison, row, case, &running)?;
+    let figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
     if comparison.preload.is_some() && row.method.is_timed() {
         *paused = running.pause();
     }
@@ -47,10 +52,11 @@ fn start(
     env: &BenchEnv,
     comparison: &ComparisonPlan,
     case: &Case,
+    cores: Cores,
 ) -> Result<RunningContender, LoadTestError> {
     let baseline = comparison.baseline.as_ref().filter(|_| case.is_baseline);
     let qiang = baseline.unwrap_or(&env.qiang);
-    let running = case.contender.start(env, qiang, case.protection)?;
+    let running = cores.run(|| case.contender.start(env, qiang, case.protection))?;
     if let Some(orders) = comparison.preload {
         running.preload(env, &plan(env, case, comparison.effort), orders)?;
     }
@@ -71,14 +77,15 @@ fn measure(
     }
     match row.method {
         MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),
-        MeasureMethod::HalfOfSaturation => {
-            let saturated = Figures::of(&running.sample(env, &plan)?);
-            let pace = Pace::Open {
-                rate: saturated.rate / 2.0,
-            };
-            let half = running.sample(env, &LoadPlan { pace, ..plan })?;
-            let mut figures = Figures::of(&half);
+        MeasureMethod::Latency { rate } => {
+            plan.pace = Pace::Open { rate: rate.into() };
+            let mut figures = Figures::of(&running.sample(env, &plan)?);
             figures.value = figures.p99_ms;
+            Ok(figures)
+        }
+        MeasureMethod::CpuTime => {
+            let mut figures = Figures::of(&running.sample(env, &plan)?);
+            figures.value = figures.server_cpu_us;
             Ok(figures)
         }
         MeasureMethod::Memory => {

@@ -7,12 +7,15 @@
 mod bare;
 mod callgrind;
 mod contender;
+mod cores;
+mod cpu_rows;
 mod disk;
 mod figures;
 mod grab_rows;
 mod measurement;
 pub(crate) mod node;
 mod peer;
+mod peer_setups;
 mod postgres;
 mod print;
 pub(crate) mod process;
@@ -20,6 +23,7 @@ mod redis;
 mod redis_data;
 mod rows;
 mod running;
+mod rush_rows;
 mod sale_rows;
 mod security;
 mod shop_rows;
@@ -82,10 +86,20 @@ pub struct ComparisonPlan {
     pub baseline: Option<PathBuf>,
     /// Whether to skip the peers and the bare server.
     pub is_qiang_only: bool,
+    /// Cases whose label contains one of these texts are skipped.
+    pub skipped: Vec<String>,
     /// The number of orders that each server gets before its first measurement.
     pub preload: Option<u64>,
     /// Where to keep callgrind's profiles.
     pub profile_dir: Option<PathBuf>,
+}
+
+impl ComparisonPlan {
+    /// Whether the user has not excluded the case.
+    fn includes(&self, case: &Case) -> bool {
+        let is_skipped = self.skipped.iter().any(|text| case.label.contains(text));
+        !is_skipped && (case.contender.is_qiang() || !self.is_qiang_only)
+    }
 }
 
 /// Receives progress events from a comparison.
@@ -116,9 +130,9 @@ pub fn compare(
         observer.on_note(callgrind::HOW_TO_INSTALL);
         plan.rows.retain(|row| !counts(row));
     }
-    let is_measured = |case: &Case| match case.contender.peer() {
-        Some(program) => installed.contains(&program),
-        None => case.contender.is_qiang() || !plan.is_qiang_only,
+    let is_measured = |case: &Case| {
+        let peer = case.contender.peer();
+        plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
     };
     let cases = plan.rows.iter().flat_map(|row| &row.cases);
     observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
@@ -158,7 +172,7 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
     let mut installed = Vec::new();
     for program in PeerProgram::ALL {
         let mut cases = plan.rows.iter().flat_map(|row| &row.cases);
-        if plan.is_qiang_only || !cases.any(|case| case.contender.peer() == Some(program)) {
+        if !cases.any(|case| plan.includes(case) && case.contender.peer() == Some(program)) {
             continue;
         }
         let version = program.version();
@@ -172,7 +186,7 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
 mod tests {
     use super::*;
     use crate::client::RedisScript;
-    use crate::workload::WorkloadKind::{Checkout, Confirm, Hot, Read, Spread, Stampede};
+    use crate::workload::WorkloadKind::{Checkout, Confirm, Hot, Read, Rush, Spread, Stampede};
     use security::Protection;
 
     #[test]
@@ -190,6 +204,7 @@ mod tests {
                     Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
                         is_sale && peer.replicas == 0
                     }
+                    Contender::Redis(_) => (only_grabs || case.workload == Rush) && is_plain,
                     _ => only_grabs && is_plain,
                 };
                 assert!(is_supported, "{} {}", row.name, case.label);

@@ -83,7 +83,7 @@ impl ComparedRow {
         let goals = row
             .goals
             .iter()
-            .filter_map(|goal| evaluate_goal(*goal, find, fastest));
+            .filter_map(|goal| evaluate_goal(*goal, find));
         Self {
             row: row.name,
             title: row.title,
@@ -109,20 +109,21 @@ fn ratios(of: &ComparedCase, to: &ComparedCase) -> MinMedianMax {
 fn evaluate_goal<'a>(
     goal: Goal,
     find: impl Fn(usize) -> Option<&'a ComparedCase>,
-    fastest_peer: Option<&'a ComparedCase>,
 ) -> Option<GoalResult> {
-    let min_ratio = |of: &ComparedCase, to: &ComparedCase, least: f64| {
+    let ratio = |of: usize, to: usize, target: f64, meets: fn(&f64, &f64) -> bool| {
+        let of = find(of)?;
+        let to = find(to)?;
         let reached = ratios(of, to);
-        GoalResult {
+        Some(GoalResult {
             goal: format!("{} / {}", of.label, to.label),
-            target: least,
+            target,
             reached,
-            is_reached: reached.median >= least,
-        }
+            is_reached: meets(&reached.median, &target),
+        })
     };
     match goal {
-        Goal::MinRatio { of, to, least } => Some(min_ratio(find(of)?, find(to)?, least)),
-        Goal::MinRatioToPeers { least } => Some(min_ratio(find(0)?, fastest_peer?, least)),
+        Goal::MinRatio { of, to, least } => ratio(of, to, least, f64::ge),
+        Goal::MaxRatio { of, to, most } => ratio(of, to, most, f64::le),
         Goal::Max {
             of,
             what,

@@ -64,9 +64,7 @@ fn other_contenders_are_reported_without_redis() {
 fn qiang_is_compared_with_the_fastest_peer() {
     let samples = [300.0, 900.0, 100.0, 200.0, 150.0].map(|value| vec![figures(value)]);
     let compared = ComparedRow::new(&row("sale-grabs"), samples.to_vec());
-    let goal = &compared.goals[0];
-    assert_eq!(goal.goal, "qiang, plain grabs / Valkey q3.lua, in memory");
-    assert_eq!((goal.reached.median, goal.is_reached), (1.5, false));
+    assert!(compared.goals.is_empty());
     let text = tables(&[compared]);
     let line = "plain grabs: 300. Fastest peer, Valkey q3.lua, in memory: 200. Ratio: 1.50";
     assert!(text.contains(line), "{text}");
@@ -92,9 +90,12 @@ fn a_loss_against_the_baseline_is_a_missed_goal() {
 
 #[test]
 fn a_missed_goal_is_reported() {
-    // qiang's p99 is longer than that of Redis with `appendfsync always`.
-    let samples = vec![vec![figures(3.3)], vec![], vec![figures(3.0)], vec![]];
-    let compared = ComparedRow::new(&row("p99"), samples);
+    let beside_valkey = |cpu_us| {
+        let samples = vec![vec![figures(cpu_us)], vec![figures(10.0)]];
+        ComparedRow::new(&row("cpu-rush"), samples)
+    };
+    assert!(beside_valkey(11.0).goals[0].is_reached);
+    let compared = beside_valkey(13.0);
     assert!(!compared.goals[0].is_reached);
     assert!(tables(&[compared]).contains("missed"));
 }

@@ -1,7 +1,7 @@
 //! Starts Redis or Valkey as a contender.
 //!
 //! They are configured for speed, but only as a production shop would configure them: RDB snapshots
-//! are off, and the three-command script gets the settings in [`TUNING`].
+//! are off, and every server gets the settings in [`TUNING`].
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -39,19 +39,22 @@ pub struct RedisSettings {
     pub script: RedisScript,
     /// The persistence mode.
     pub persistence: Persistence,
-    /// The number of replicas besides the master. If there are any, a grab waits for two of them.
+    /// The number of replicas besides the master. If there are any, a grab waits for two of them,
+    /// except in a rush.
     pub replicas: u16,
     /// The setting `io-threads`, which includes the main thread.
     pub io_threads: u16,
 }
 
-/// The addresses of a master.
-#[derive(Debug, Clone, Copy)]
+/// The addresses of a master and its replicas.
+#[derive(Debug, Clone)]
 pub struct RedisPorts {
     /// The plaintext port, for the setup and the audit.
     pub setup: SocketAddr,
     /// The port for the load. It differs from `setup` only with TLS.
     pub load: SocketAddr,
+    /// The replicas' ports.
+    pub replicas: Vec<SocketAddr>,
 }
 
 /// Starts the servers and waits until the replicas are online. Only the master gets the secrets.
@@ -75,11 +78,9 @@ pub fn start(
             .args(["--port", &(first + number).to_string()])
             .args(["--appendonly", appendonly, "--appendfsync", "always"])
             .args(["--io-threads", &settings.io_threads.to_string()])
+            .args(TUNING)
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
-        if settings.script == RedisScript::ThreeCommands {
-            command.args(TUNING);
-        }
         if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first.to_string()]);
         } else {
@@ -96,6 +97,7 @@ pub fn start(
     })?;
     Ok(RedisPorts {
         setup: address(first),
+        replicas: (first + 1..tls_port).map(address).collect(),
         load: address(if secrets.tls.is_some() {
             tls_port
         } else {

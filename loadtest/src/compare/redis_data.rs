@@ -66,6 +66,12 @@ impl SetupConnection {
         }
     }
 
+    /// Waits until this many replicas have all earlier writes of this connection.
+    pub fn wait_for_replicas(&mut self, replicas: u16) -> io::Result<()> {
+        self.call(&[b"WAIT", replicas.to_string().as_bytes(), b"0"])
+            .map(drop)
+    }
+
     /// Reads every stored order and the stock, and compares them with the client's record.
     pub fn audit(
         &mut self,

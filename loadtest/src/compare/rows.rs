@@ -13,9 +13,14 @@ use crate::workload::WorkloadKind;
 pub enum MeasureMethod {
     /// Responses per second in a closed loop.
     Rate,
-    /// The p99 latency in milliseconds at half load. A closed-loop run first finds the maximum
-    /// throughput. An open-loop run then sends requests at half that rate.
-    HalfOfSaturation,
+    /// The p99 latency in milliseconds, in an open loop at the same rate for every contender.
+    Latency {
+        /// Requests per second.
+        rate: u32,
+    },
+    /// The server's CPU time per response in microseconds, in a closed loop. The server is pinned
+    /// to one core, and the generator to the others.
+    CpuTime,
     /// Resident memory per order, in bytes. A warm-up first sends as many orders as the measurement
     /// does.
     Memory,
@@ -30,14 +35,18 @@ pub enum MeasureMethod {
 impl MeasureMethod {
     /// Whether the result is a rate or a time. Other results depend on the server's earlier loads.
     pub(super) fn is_timed(self) -> bool {
-        matches!(self, Self::Rate | Self::HalfOfSaturation | Self::SellOut)
+        matches!(
+            self,
+            Self::Rate | Self::Latency { .. } | Self::CpuTime | Self::SellOut
+        )
     }
 
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {
             MeasureMethod::Rate => "answers/s",
-            MeasureMethod::HalfOfSaturation => "p99 ms",
+            MeasureMethod::Latency { .. } => "p99 ms",
+            MeasureMethod::CpuTime => "CPU µs/request",
             MeasureMethod::Memory => "bytes/order",
             MeasureMethod::Written => "bytes/grab",
             MeasureMethod::SellOut => "ms to sell out",
@@ -66,6 +75,15 @@ pub struct Case {
 }
 
 impl Case {
+    /// The same load on another contender.
+    pub(super) fn on(self, label: &'static str, contender: Contender) -> Self {
+        Self {
+            label,
+            contender,
+            ..self
+        }
+    }
+
     /// The label, with a suffix for the baseline binary. It is unique within a row.
     pub fn name(&self) -> String {
         let suffix = if self.is_baseline { " (baseline)" } else { "" };
@@ -85,10 +103,14 @@ pub enum Goal {
         /// The minimum ratio.
         least: f64,
     },
-    /// A minimum ratio between the main figures of the first case and the fastest peer.
-    MinRatioToPeers {
-        /// The minimum ratio.
-        least: f64,
+    /// A maximum ratio between the main figures of two cases.
+    MaxRatio {
+        /// The case in the numerator.
+        of: usize,
+        /// The case in the denominator.
+        to: usize,
+        /// The maximum ratio.
+        most: f64,
     },
     /// A maximum for any figure.
     Max {
@@ -166,6 +188,8 @@ pub fn rows() -> Vec<ComparisonRow> {
     let mut rows = super::sale_rows::rows();
     rows.extend(super::shop_rows::rows());
     rows.extend(super::grab_rows::rows());
+    rows.extend(super::rush_rows::rows());
+    rows.extend(super::cpu_rows::rows());
     rows
 }
 
@@ -196,9 +220,8 @@ mod tests {
         for row in rows() {
             for goal in &row.goals {
                 let cases = match *goal {
-                    Goal::MinRatio { of, to, .. } => [of, to],
+                    Goal::MinRatio { of, to, .. } | Goal::MaxRatio { of, to, .. } => [of, to],
                     Goal::Max { of, .. } => [of, of],
-                    Goal::MinRatioToPeers { .. } => [0, 0],
                 };
                 assert!(
                     cases.iter().all(|case| *case < row.cases.len()),
@@ -222,9 +245,9 @@ mod tests {
             .find(|row| row.name == "sale-tls")
             .unwrap();
         row.add_baseline();
-        assert_eq!(row.cases[5].name(), "qiang, grabs with TLS (baseline)");
-        assert_eq!(row.schedule(0), [0, 5, 1, 6, 2, 3, 4]);
-        assert_eq!(row.schedule(1), [5, 0, 6, 1, 2, 3, 4]);
+        assert_eq!(row.cases[6].name(), "qiang, grabs with TLS (baseline)");
+        assert_eq!(row.schedule(0), [0, 6, 1, 7, 2, 3, 4, 5]);
+        assert_eq!(row.schedule(1), [6, 0, 7, 1, 2, 3, 4, 5]);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::preload::{self, preload_qiang};
 use crate::progress::RunProgress;
 use crate::run::{MeasuredLoad, MonitoredServers, ServerUsage, measure, run, run_with};
 use crate::sale;
+use crate::workload::WorkloadKind;
 
 /// A running contender.
 pub struct RunningContender {
@@ -34,6 +35,8 @@ pub struct RunningContender {
     pub(super) nodes: Vec<AdminClient>,
     /// The addresses that get the load.
     pub(super) targets: Vec<TargetAddress>,
+    /// The replicas of a Redis master. They get only the reads of a rush.
+    pub(super) replicas: Vec<TargetAddress>,
     /// The plaintext Redis address at which scripts are loaded, if the load calls scripts.
     pub(super) scripts_at: Option<SocketAddr>,
     /// The database, if the contender is one.
@@ -135,8 +138,11 @@ impl RunningContender {
         let credentials = self
             .secrets
             .credentials(self.secrets.client_token.as_deref())?;
-        let targets = self
-            .targets
+        let mut targets = self.targets.clone();
+        if plan.workload.name.imitates_libraries() {
+            targets.extend_from_slice(&self.replicas);
+        }
+        let targets = targets
             .iter()
             .map(|target| Endpoint::new(target, &credentials));
         Ok(LoadPlan {
@@ -215,8 +221,15 @@ impl RunningContender {
         plan: &LoadPlan,
     ) -> Result<MeasuredLoad, LoadTestError> {
         let (run, script, workload) = (RunId::now(), settings.script, &plan.workload);
-        let scripts = self.with_setup(|setup| setup.prepare(script, run, workload))?;
-        let replicas = (settings.replicas > 0).then_some(WAIT_REPLICAS);
+        let scripts = self.with_setup(|setup| {
+            let scripts = setup.prepare(script, run, workload)?;
+            setup.wait_for_replicas(settings.replicas)?;
+            Ok(scripts)
+        })?;
+        // `WAIT` is sent before the grab's result is known. In a rush it would slow down refusals,
+        // which need no replica.
+        let waits = settings.replicas > 0 && workload.name != WorkloadKind::Rush;
+        let replicas = waits.then_some(WAIT_REPLICAS);
         let codec = |_: &Endpoint| {
             ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
         };

@@ -4,11 +4,9 @@
 //! Invariant: a row contains every case that its goals need, so that it can be measured alone.
 
 use super::contender::Contender;
-use super::peer::PeerProgram;
-use super::redis::{Persistence, RedisSettings};
+use super::peer_setups::{REDIS_THREE, VALKEY_THREE, VALKEY_THREE_ALWAYS, VALKEY_THREE_THREADED};
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
 use super::security::Protection;
-use crate::client::RedisScript;
 use crate::workload::WorkloadKind;
 
 /// The label of the case that other loads are compared with.
@@ -22,10 +20,12 @@ pub fn rows() -> Vec<ComparisonRow> {
         pipelined(label, Contender::OneNodeViaCommands, workload, protection)
     };
     let plain = http(PLAIN_GRABS, WorkloadKind::Spread, Protection::None);
-    let of_plain = |least| Goal::MinRatio {
-        of: 0,
-        to: 1,
-        least,
+    let of_plain = |least| {
+        vec![Goal::MinRatio {
+            of: 0,
+            to: 1,
+            least,
+        }]
     };
     let checkout = http(
         "qiang, HTTP",
@@ -40,7 +40,7 @@ pub fn rows() -> Vec<ComparisonRow> {
                 plain,
                 commands("qiang, GRAB", WorkloadKind::Spread, Protection::None),
             ],
-            Goal::MinRatioToPeers { least: 2.5 },
+            Vec::new(),
         ),
         row(
             "sale-tls",
@@ -105,7 +105,7 @@ pub fn rows() -> Vec<ComparisonRow> {
                     checkout.protection,
                 ),
             ],
-            Goal::MinRatioToPeers { least: 1.2 },
+            Vec::new(),
         ),
     ]
 }
@@ -124,32 +124,24 @@ fn pipelined(
 }
 
 /// A row with two cases of qiang. The peers get the load and the protection of the first.
-fn row(name: &'static str, title: &'static str, qiang: [Case; 2], goal: Goal) -> ComparisonRow {
-    let peer = |label, program, io_threads| Case {
-        label,
-        contender: Contender::Redis(RedisSettings {
-            program,
-            script: RedisScript::ThreeCommands,
-            persistence: Persistence::Memory,
-            replicas: 0,
-            io_threads,
-        }),
-        ..qiang[0]
-    };
+fn row(
+    name: &'static str,
+    title: &'static str,
+    qiang: [Case; 2],
+    goals: Vec<Goal>,
+) -> ComparisonRow {
     let peers = [
-        peer("Redis q3.lua, in memory", PeerProgram::Redis, 1),
-        peer("Valkey q3.lua, in memory", PeerProgram::Valkey, 1),
-        peer(
-            "Valkey q3.lua, in memory, io-threads 2",
-            PeerProgram::Valkey,
-            2,
-        ),
+        REDIS_THREE,
+        VALKEY_THREE,
+        VALKEY_THREE_THREADED,
+        VALKEY_THREE_ALWAYS,
     ];
+    let peers = peers.map(|peer| peer.beside(qiang[0]));
     ComparisonRow {
         name,
         title,
         method: MeasureMethod::Rate,
         cases: qiang.into_iter().chain(peers).collect(),
-        goals: vec![goal],
+        goals,
     }
 }

@@ -32,6 +32,12 @@ pub fn rows() -> Vec<ComparisonRow> {
             WorkloadKind::Spread,
             Protection::None,
         ),
+        instructions(
+            "instructions-rush",
+            "Instructions per request of a rush",
+            WorkloadKind::Rush,
+            Protection::None,
+        ),
     ]
 }
 
@@ -83,7 +89,8 @@ fn instructions(
         title,
         method: MeasureMethod::Instructions,
         cases: vec![Case {
-            pipeline: 16,
+            // The client libraries do not pipeline.
+            pipeline: if workload.imitates_libraries() { 1 } else { 16 },
             protection,
             ..case("qiang, HTTP", Contender::OneNodeInCallgrind, workload, 64)
         }],

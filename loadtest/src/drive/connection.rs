@@ -1,4 +1,7 @@
-//! One connection. It sends requests and reads their responses in order.
+//! One connection of the plan. It sends requests and reads their responses in order.
+//!
+//! It normally has one target. If the workload imitates the client libraries, it has a socket to
+//! every target. Promotion reads then rotate over the sockets, and the first socket gets the grabs.
 //!
 //! Invariant: every request that was sent is reported to the worker exactly once, with its response
 //! or with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
@@ -25,16 +28,46 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
 /// the longest that they wait.
 const DROPPED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The targets of one connection, each with an open socket.
+pub(super) type OpenTargets = Vec<(Endpoint, Transport)>;
+
 /// A request that awaits its response.
 struct InFlightRequest {
     step: LoadStep,
+    /// The index of the socket that it was sent on.
+    socket: usize,
     /// The time from which its latency is measured.
     started: Instant,
     /// When it was sent.
     sent: Instant,
 }
 
-/// Why the exchange on a socket ended.
+/// An open socket and its buffers.
+struct Socket {
+    /// The index of its target.
+    target: usize,
+    transport: Transport,
+    /// Encoded requests that have not been passed to the transport yet.
+    out: Vec<u8>,
+    /// Received bytes.
+    input: Vec<u8>,
+    /// The length of the start of `input` that has been decoded.
+    decoded: usize,
+}
+
+impl Socket {
+    fn new(target: usize, transport: Transport) -> Self {
+        Self {
+            target,
+            transport,
+            out: Vec::new(),
+            input: Vec::new(),
+            decoded: 0,
+        }
+    }
+}
+
+/// Why the exchange on the sockets ended.
 enum ConnectionEnd {
     /// There is nothing more to send.
     Finished,
@@ -48,8 +81,11 @@ enum ConnectionEnd {
 /// One of a worker's connections.
 pub(super) struct LoadConnection<P> {
     worker: Rc<LoadWorker>,
-    target: Endpoint,
-    codec: P,
+    targets: Vec<(Endpoint, P)>,
+    /// The sockets to the reachable targets, in the order of `targets`.
+    sockets: Vec<Socket>,
+    /// The number of promotion reads sent so far.
+    reads: usize,
     generator: StepGenerator,
     /// Notified when a request is due in an open loop.
     wake: Rc<Notify>,
@@ -57,89 +93,99 @@ pub(super) struct LoadConnection<P> {
     is_idle: bool,
     in_flight: VecDeque<InFlightRequest>,
     responses: Vec<ResponseStatus>,
-    /// Encoded requests that have not been passed to the transport yet.
-    out: Vec<u8>,
-    /// Received bytes that have not been decoded yet.
-    input: Vec<u8>,
 }
 
 impl<P: Codec> LoadConnection<P> {
+    /// Takes over the open sockets to the connection's targets.
     pub(super) fn new(
         worker: Rc<LoadWorker>,
-        target: Endpoint,
-        codec: P,
+        opened: OpenTargets,
+        codec: impl Fn(&Endpoint) -> P,
         generator: StepGenerator,
     ) -> Self {
+        let mut targets = Vec::new();
+        let mut sockets = Vec::new();
+        for (target, transport) in opened {
+            sockets.push(Socket::new(targets.len(), transport));
+            let codec = codec(&target);
+            targets.push((target, codec));
+        }
         Self {
             worker,
-            target,
-            codec,
+            targets,
+            sockets,
+            reads: 0,
             generator,
             wake: Rc::new(Notify::new()),
             is_idle: false,
             in_flight: VecDeque::new(),
             responses: Vec::new(),
-            out: Vec::new(),
-            input: Vec::new(),
         }
     }
 
-    /// Sends requests and reads responses until the run is over. Reconnects if the connection is
-    /// lost.
-    pub(super) async fn run(mut self, mut stream: Transport) {
-        loop {
-            let end = self.exchange(&mut stream).await;
-            match end {
+    /// Sends requests and reads responses until the run is over. If a socket is lost, all are
+    /// opened again.
+    pub(super) async fn run(mut self) {
+        while !self.sockets.is_empty() {
+            match self.exchange().await {
                 ConnectionEnd::Finished => return,
                 // Close with a reset. Otherwise thousands of sockets would stay in TIME_WAIT.
-                ConnectionEnd::Dropped => drop(stream.socket().set_zero_linger()),
+                ConnectionEnd::Dropped => {
+                    drop(self.sockets[0].transport.socket().set_zero_linger());
+                }
                 ConnectionEnd::Lost(broken) => self.worker.on_lost(broken),
             }
-            drop(stream);
+            self.sockets.clear();
             self.fail_in_flight();
-            self.codec.on_reconnect();
-            match self.reconnect().await {
-                Some(again) => stream = again,
-                None => return,
-            }
+            self.reconnect().await;
         }
     }
 
-    /// Reconnects. Returns `None` if there is nothing left to send or the target stays unreachable.
-    async fn reconnect(&self) -> Option<Transport> {
+    /// Opens a socket to each reachable target. It opens none if there is nothing left to send, or
+    /// if all targets stay unreachable.
+    async fn reconnect(&mut self) {
         let deadline = Instant::now() + RECONNECT_TIMEOUT;
         while Instant::now() < deadline {
             if self.worker.is_over() || self.generator.is_done(&self.worker.state().orders) {
-                return None;
+                return;
             }
-            if let Ok(stream) = self.target.connect().await {
-                return Some(stream);
+            for (index, (target, codec)) in self.targets.iter_mut().enumerate() {
+                if let Ok(transport) = target.connect().await {
+                    codec.on_reconnect();
+                    self.sockets.push(Socket::new(index, transport));
+                }
+            }
+            if !self.sockets.is_empty() {
+                return;
             }
             sleep(RECONNECT_PAUSE).await;
         }
-        None
     }
 
-    async fn exchange(&mut self, stream: &mut Transport) -> ConnectionEnd {
+    async fn exchange(&mut self) -> ConnectionEnd {
         let timeout = self.worker.timeout();
         let watchdog = sleep(timeout);
         tokio::pin!(watchdog);
         loop {
             let decision = self.fill();
-            if stream.send(&mut self.out).is_err() {
-                return ConnectionEnd::Lost(None);
+            for socket in &mut self.sockets {
+                if socket.transport.send(&mut socket.out).is_err() {
+                    return ConnectionEnd::Lost(None);
+                }
             }
             if let Some(behaviour) = self.disconnects() {
-                disconnect(behaviour, stream).await;
+                disconnect(behaviour, &mut self.sockets[0].transport).await;
                 return ConnectionEnd::Dropped;
             }
             if self.in_flight.is_empty() && decision == PaceDecision::Finished {
                 return ConnectionEnd::Finished;
             }
             let may_start = self.is_idle;
+            let awaited = self.in_flight.front().map(|request| request.socket);
+            let socket = &mut self.sockets[awaited.unwrap_or(0)];
             tokio::select! {
                 biased;
-                received = stream.receive(&mut self.input), if !self.in_flight.is_empty() => {
+                received = socket.transport.receive(&mut socket.input), if awaited.is_some() => {
                     if received.is_err() {
                         return ConnectionEnd::Lost(None);
                     }
@@ -160,8 +206,8 @@ impl<P: Codec> LoadConnection<P> {
         }
     }
 
-    /// Encodes requests into the output buffer, until the pipeline is full or no further request is
-    /// due.
+    /// Encodes requests into the output buffers, until the pipeline is full or no further request
+    /// is due.
     fn fill(&mut self) -> PaceDecision {
         // Read the clock once, because encoding a request takes less than a microsecond.
         let now = Instant::now();
@@ -189,38 +235,48 @@ impl<P: Codec> LoadConnection<P> {
                 return PaceDecision::Finished;
             };
             state.pacer.on_start();
-            self.codec.encode(&step, &mut self.out);
+            let socket = if matches!(step, LoadStep::ReadPromotion { .. }) {
+                self.reads += 1;
+                self.reads % self.sockets.len()
+            } else {
+                0
+            };
+            let Socket { target, out, .. } = &mut self.sockets[socket];
+            self.targets[*target].1.encode(&step, out);
             self.in_flight.push_back(InFlightRequest {
                 step,
+                socket,
                 started,
                 sent: now,
             });
         }
     }
 
-    /// Decodes all complete responses in the input buffer.
+    /// Decodes responses in the order of their requests, until one is incomplete.
     fn read_responses(&mut self) -> Result<(), String> {
         let now = Instant::now();
-        let mut at = 0;
         while let Some(request) = self.in_flight.front() {
             self.responses.clear();
-            let input = &self.input[at..];
+            let socket = &mut self.sockets[request.socket];
+            let input = &socket.input[socket.decoded..];
             if input.is_empty() {
                 break;
             }
-            let read = self.codec.decode(&request.step, input, &mut self.responses);
-            match read {
-                Ok(Some(bytes)) => at += bytes,
+            let codec = &mut self.targets[socket.target].1;
+            match codec.decode(&request.step, input, &mut self.responses) {
+                Ok(Some(bytes)) => socket.decoded += bytes,
                 Ok(None) => break,
                 Err(broken) => return Err(broken.to_string()),
             }
             let request = self.in_flight.pop_front().expect("it is the front");
             self.on_responses(&request, Some(now));
         }
-        if self.in_flight.is_empty() && at < self.input.len() {
-            return Err("received a response without a request".to_owned());
+        for socket in &mut self.sockets {
+            socket.input.drain(..std::mem::take(&mut socket.decoded));
+            if self.in_flight.is_empty() && !socket.input.is_empty() {
+                return Err("received a response without a request".to_owned());
+            }
         }
-        self.input.drain(..at);
         Ok(())
     }
 
@@ -252,8 +308,6 @@ impl<P: Codec> LoadConnection<P> {
             self.responses.extend(none);
             self.on_responses(&request, None);
         }
-        self.out.clear();
-        self.input.clear();
     }
 }
 

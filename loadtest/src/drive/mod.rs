@@ -20,11 +20,11 @@ use tokio::task::LocalSet;
 
 pub use pace::Pace;
 
-use connection::LoadConnection;
+use connection::{LoadConnection, OpenTargets};
 use pace::Pacer;
 use worker::{LoadWorker, WorkerState};
 
-use crate::client::{Codec, Endpoint, Transport};
+use crate::client::{Codec, Endpoint};
 use crate::error::LoadTestError;
 use crate::ledger::{RunLedger, WorkerLedger};
 use crate::record::{MeasuredWindow, MeasurementRecorder, Measurements, SecondStats, TimeSeries};
@@ -43,6 +43,8 @@ pub struct LoadPlan {
     /// The workload.
     pub workload: Arc<Workload>,
     /// The targets, which all speak the same protocol. Connections are assigned round-robin.
+    /// If the workload imitates the client libraries, every connection uses all targets, and the
+    /// first target gets the grabs.
     pub targets: Vec<Endpoint>,
     /// The total number of connections over all targets and workers.
     pub connections: usize,
@@ -60,6 +62,17 @@ pub struct LoadPlan {
     pub timeout: Duration,
     /// Set to end the run early.
     pub stop: Arc<AtomicBool>,
+}
+
+impl LoadPlan {
+    /// The targets of connection number `connection`.
+    fn targets_of(&self, connection: usize) -> &[Endpoint] {
+        if self.workload.name.imitates_libraries() {
+            &self.targets
+        } else {
+            std::slice::from_ref(&self.targets[connection % self.targets.len()])
+        }
+    }
 }
 
 /// When a run ends.
@@ -202,18 +215,21 @@ impl WorkerSetup<'_> {
         local.block_on(&runtime, self.drive(streams, starts_at, codec))
     }
 
-    async fn connect_all(&self) -> Result<Vec<(usize, Endpoint, Transport)>, LoadTestError> {
+    async fn connect_all(&self) -> Result<Vec<(usize, OpenTargets)>, LoadTestError> {
         let mut streams = Vec::new();
         for number in (self.number..self.plan.connections).step_by(self.plan.workers) {
-            let target = &self.plan.targets[number % self.plan.targets.len()];
-            streams.push((number, target.clone(), target.connect().await?));
+            let mut opened = Vec::new();
+            for target in self.plan.targets_of(number) {
+                opened.push((target.clone(), target.connect().await?));
+            }
+            streams.push((number, opened));
         }
         Ok(streams)
     }
 
     async fn drive<P: Codec + 'static>(
         self,
-        streams: Vec<(usize, Endpoint, Transport)>,
+        streams: Vec<(usize, OpenTargets)>,
         starts_at: Instant,
         codec: &impl Fn(&Endpoint) -> P,
     ) -> Result<(WorkerLedger, Measurements), LoadTestError> {
@@ -248,11 +264,10 @@ impl WorkerSetup<'_> {
             plan.stop.clone(),
         ));
         let mut connections = Vec::new();
-        for (number, target, stream) in streams {
+        for (number, opened) in streams {
             let generator = StepGenerator::new(plan.workload.clone(), number as u64);
-            let codec = codec(&target);
-            let connection = LoadConnection::new(worker.clone(), target, codec, generator);
-            connections.push(tokio::task::spawn_local(connection.run(stream)));
+            let connection = LoadConnection::new(worker.clone(), opened, codec, generator);
+            connections.push(tokio::task::spawn_local(connection.run()));
         }
         let clock = matches!(plan.pace, Pace::Open { .. }).then(|| {
             let worker = worker.clone();

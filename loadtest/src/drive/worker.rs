@@ -118,7 +118,7 @@ impl LoadWorker {
         // A request without a response is still counted. It ends when its connection is lost.
         let ended = now.unwrap_or_else(Instant::now);
         let kind = match *step {
-            LoadStep::Grab { order } if self.workload.is_in_rush(order) => {
+            LoadStep::Grab { order } if self.workload.is_in_opening(order) => {
                 if responses[0].is_success() {
                     RequestKind::RushGrant
                 } else {

@@ -17,6 +17,9 @@ const REMEMBERED_MAX: usize = 256;
 /// How often the `retry` workload retries an order whose outcome is unknown, at most.
 const RETRIES_MAX: u8 = 20;
 
+/// How often a buyer in `rush` loads the product page before the grab.
+const PAGE_READS: usize = 3;
+
 /// Allocates one worker's order numbers, up to a limit.
 #[derive(Debug)]
 pub struct OrderSource {
@@ -107,7 +110,7 @@ impl StepGenerator {
             return Some(step);
         }
         match self.workload.name {
-            WorkloadKind::Batch => {
+            WorkloadKind::Batch | WorkloadKind::Library => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
                 let stride = orders.stride;
                 Some(LoadStep::Batch {
@@ -131,10 +134,21 @@ impl StepGenerator {
                 Some(LoadStep::ReadPromotion { promotion })
             }
             WorkloadKind::Checkout => Some(self.begin_checkout(orders.begin()?)),
+            WorkloadKind::Rush => Some(self.begin_rush(orders.begin()?)),
             _ => Some(LoadStep::Grab {
                 order: orders.begin()?,
             }),
         }
+    }
+
+    /// Returns the first read of a buyer in `rush`, and queues the other reads and the grab.
+    fn begin_rush(&mut self, order: u64) -> LoadStep {
+        let promotion = self.workload.items(order)[0].promotion;
+        let read = LoadStep::ReadPromotion { promotion };
+        self.queued
+            .extend(std::iter::repeat_n((read.clone(), 0), PAGE_READS - 1));
+        self.queued.push_back((LoadStep::Grab { order }, 0));
+        read
     }
 
     /// Returns the first of a buyer's four requests in `checkout`, and queues the others. They do
@@ -256,7 +270,7 @@ impl StepGenerator {
             }
             // Each order of another promotion is paid when the connection gets its next one.
             WorkloadKind::Opening
-                if step_result == StepResult::Granted && !self.workload.is_in_rush(order) =>
+                if step_result == StepResult::Granted && !self.workload.is_in_opening(order) =>
             {
                 if let Some(order) = self.held.pop_front() {
                     let promotion = self.workload.items(order)[0].promotion;

@@ -51,7 +51,7 @@ const CARTS: u64 = 0x6361_7274;
 const PLENTY: u32 = 2_000_000_000;
 
 /// In `opening`, the number of the promotion that opens.
-pub const RUSHED_PROMOTION: u32 = 0;
+pub const OPENING_PROMOTION: u32 = 0;
 
 /// In `opening`, this percentage of the orders is for the shop's other promotions.
 const OTHER_ORDERS_PERCENT: u64 = 10;
@@ -85,6 +85,10 @@ pub enum WorkloadKind {
     Checkout,
     /// 1,000 connections rush 1,000 units at their start time, while earlier orders are confirmed
     Opening,
+    /// A sale as the client libraries send it: three availability reads for each grab of 1,000 units
+    Rush,
+    /// Many independent grabs per request, as the client libraries send them
+    Library,
 }
 
 impl WorkloadKind {
@@ -95,8 +99,9 @@ impl WorkloadKind {
             | WorkloadKind::Batch
             | WorkloadKind::Confirm
             | WorkloadKind::Read
-            | WorkloadKind::Checkout => 1_000,
-            WorkloadKind::Hot | WorkloadKind::Stampede => 1,
+            | WorkloadKind::Checkout
+            | WorkloadKind::Library => 1_000,
+            WorkloadKind::Hot | WorkloadKind::Stampede | WorkloadKind::Rush => 1,
             WorkloadKind::Retry
             | WorkloadKind::Mixed
             | WorkloadKind::Cart
@@ -104,14 +109,25 @@ impl WorkloadKind {
         }
     }
 
-    /// The default number of connections. `batch` uses fewer, because 64 batches of 1,000 would
+    /// The default number of connections. Batches use fewer, because 64 batches of 1,000 would
     /// exceed a node's admission limit of 20,000 grabs.
     pub fn connections(self) -> u32 {
         match self {
-            WorkloadKind::Batch => 8,
+            WorkloadKind::Batch | WorkloadKind::Library => 8,
             WorkloadKind::Opening => 1_000,
             _ => 64,
         }
+    }
+
+    /// Whether the workload imitates the client libraries. It then uses their routes and headers,
+    /// spreads its reads over all targets, and sends its grabs to the leader.
+    pub fn imitates_libraries(self) -> bool {
+        matches!(self, WorkloadKind::Rush | WorkloadKind::Library)
+    }
+
+    /// Whether a request holds many grabs, which only HTTP allows.
+    pub fn sends_batches(self) -> bool {
+        matches!(self, WorkloadKind::Batch | WorkloadKind::Library)
     }
 
     /// The default units per promotion. Workloads that should not sell out get plenty.
@@ -122,8 +138,9 @@ impl WorkloadKind {
             | WorkloadKind::Batch
             | WorkloadKind::Confirm
             | WorkloadKind::Read
-            | WorkloadKind::Checkout => PLENTY,
-            WorkloadKind::Opening => 1_000,
+            | WorkloadKind::Checkout
+            | WorkloadKind::Library => PLENTY,
+            WorkloadKind::Opening | WorkloadKind::Rush => 1_000,
             WorkloadKind::Stampede => 100,
             WorkloadKind::Cart => 100_000,
             // Some promotions should sell out within seconds and be restocked by cancels.
@@ -168,7 +185,7 @@ pub struct Workload {
     pub promotions: u32,
     /// The units of each promotion. In `opening`, only the promotion that opens is limited.
     pub quantity: u32,
-    /// Grabs per request in `batch`.
+    /// Grabs per request in `batch` and `library`.
     pub batch: u32,
     /// The minimum and maximum number of items in a cart.
     pub cart_items: (u32, u32),
@@ -205,8 +222,8 @@ impl Workload {
             }
             WorkloadKind::Opening => {
                 let others = u64::from(self.promotions - 1);
-                let promotion = if self.is_in_rush(order) {
-                    RUSHED_PROMOTION
+                let promotion = if self.is_in_opening(order) {
+                    OPENING_PROMOTION
                 } else {
                     1 + SeededRng::new(self.seed, order).below(others) as u32
                 };
@@ -265,7 +282,7 @@ impl Workload {
     }
 
     /// Whether an order is for the promotion that opens in `opening`.
-    pub fn is_in_rush(&self, order: u64) -> bool {
+    pub fn is_in_opening(&self, order: u64) -> bool {
         self.name == WorkloadKind::Opening
             && (self.promotions == 1 || !self.is_among(order, BEHAVIOUR, OTHER_ORDERS_PERCENT))
     }
@@ -292,7 +309,7 @@ impl Workload {
             "payment_timeout_ms": if expires { EXPIRING_PAYMENT_MS } else { PAYMENT_MS },
         });
         match (self.name, promotion) {
-            (WorkloadKind::Opening, RUSHED_PROMOTION) => request["starts_at"] = NOT_YET.into(),
+            (WorkloadKind::Opening, OPENING_PROMOTION) => request["starts_at"] = NOT_YET.into(),
             (WorkloadKind::Opening, _) => request["quantity"] = PLENTY.into(),
             _ => {}
         }

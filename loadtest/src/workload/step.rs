@@ -91,7 +91,7 @@ pub enum LoadStep {
         /// Whether the cancel is sent before the order's grab.
         ahead: bool,
     },
-    /// Reads a promotion.
+    /// Reads a promotion, or its availability if the workload imitates the client libraries.
     ReadPromotion {
         /// The promotion number.
         promotion: u32,

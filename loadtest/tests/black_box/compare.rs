@@ -96,6 +96,23 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
 }
 
 #[test]
+fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
+    let (row, errors) = compare("cpu-rush", &["--count", "4000", "--skip", "Valkey"]);
+    let labels = labels(&row);
+    let has_redis = !errors.contains("Redis is not installed");
+    let expected = ["qiang, one node", "Redis q_min.lua, in memory"];
+    assert_eq!(labels, expected[..=usize::from(has_redis)]);
+    assert!(!errors.contains("Valkey"), "{errors}");
+    for case in row["cases"].as_array().unwrap() {
+        assert_eq!(
+            case["figure"]["median"],
+            case["samples"][0]["server_cpu_us"]
+        );
+        assert_eq!(case["samples"][0]["failed"], 0, "{case}");
+    }
+}
+
+#[test]
 fn a_preloaded_server_is_started_once_for_all_rounds() {
     let home = tempfile::tempdir().expect("a directory");
     let (counter, starts) = (home.path().join("qiang"), home.path().join("starts"));

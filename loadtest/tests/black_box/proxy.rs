@@ -117,6 +117,30 @@ fn unaltered_responses_pass_the_audit() {
 }
 
 #[test]
+fn a_rush_spreads_its_reads_and_sends_its_grabs_to_the_leader() {
+    let node = TestNode::start();
+    let counting_proxy = |node_id: &'static str| {
+        let counts = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
+        let counted = Arc::clone(&counts);
+        let address = tampering_proxy(&node, move |path, body| {
+            for (route, count) in ["/v1/availability?", "/v1/batch"].iter().zip(&*counted) {
+                count.fetch_add(path.starts_with(route).into(), Ordering::Relaxed);
+            }
+            body.replace("\"told_by\":1", &format!("\"told_by\":{node_id}"))
+        });
+        (address, counts)
+    };
+    let (follower, at_follower) = counting_proxy("2");
+    let (leader, at_leader) = counting_proxy("1");
+    let arguments = ["--target", &leader, "--count", "40", "--quantity", "5"];
+    let one_client = ["--connections", "1", "--pipeline", "5"];
+    let run = load_at(&follower, "rush", &[&arguments[..], &one_client].concat()).clean();
+    assert_eq!(run.responses("sold_out"), 35);
+    let read = |counts: &[AtomicUsize; 2]| counts.each_ref().map(|n| n.load(Ordering::Relaxed));
+    assert_eq!([read(&at_follower), read(&at_leader)], [[60, 0], [60, 40]]);
+}
+
+#[test]
 fn a_grant_that_is_not_among_the_flows_is_caught_as_a_loss() {
     let node = TestNode::start();
     let address = tampering_proxy(&node, on_first_grant(|_| String::new()));

@@ -42,6 +42,21 @@ fn a_stampede_is_granted_exactly_what_there_is() {
 }
 
 #[test]
+fn a_rush_reads_three_times_for_each_grab_in_both_protocols() {
+    let node = TestNode::start();
+    for protocol in [&[][..], &["--redis", &node.redis]] {
+        let arguments = [&["--count", "200", "--quantity", "30"][..], protocol].concat();
+        let run = node.load("rush", &arguments).clean();
+        let responses = ["ok", "granted", "sold_out"].map(|code| run.responses(code));
+        assert_eq!(responses, [600, 30, 170]);
+    }
+    let arguments = ["--count", "250", "--batch", "100", "--promotions", "3"];
+    let run = node.load("library", &arguments).clean();
+    assert_eq!(run.number("/orders/granted"), 250);
+    assert_eq!(run.number("/kinds/0/requests"), 3);
+}
+
+#[test]
 fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
     let node = TestNode::start();
     node.load("stampede", &["--count", "7"]).clean();

@@ -1,0 +1,164 @@
+//! Encodes requests as the client libraries do: grabs go to `/v1/batch`, and a promotion is read
+//! through `/v1/availability`.
+//!
+//! Invariant: a request has the headers and fields of the Java client, in the same order. Only the
+//! name in `User-Agent` differs.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use hyper::header::HeaderValue;
+
+use super::decoder::HttpDecoder;
+use super::{BadResponse, Codec, ResponseStatus};
+use crate::ids::{RunId, push_ip, push_number, push_pin};
+use crate::rng::SeededRng;
+use crate::workload::{LoadStep, Workload};
+
+const USER_AGENT: &str = concat!("qiang-load/", env!("CARGO_PKG_VERSION"));
+
+/// The encoder and decoder of one connection that imitates a client library.
+#[derive(Debug)]
+pub struct LibraryCodec {
+    run: RunId,
+    workload: Arc<Workload>,
+    /// The constant text between the value of `Content-Length` and that of `X-Request-Id`.
+    headers: Vec<u8>,
+    request_ids: SeededRng,
+    /// The body of the request that is being encoded.
+    body: Vec<u8>,
+    decoder: HttpDecoder,
+}
+
+impl LibraryCodec {
+    /// Creates a codec for the node at `host`. The workload must send only grabs and promotion
+    /// reads.
+    pub fn new(
+        run: RunId,
+        workload: Arc<Workload>,
+        host: &str,
+        authorization: Option<&HeaderValue>,
+    ) -> Self {
+        let mut headers = format!("\r\nHost: {host}\r\n").into_bytes();
+        if let Some(value) = authorization {
+            headers.extend([b"Authorization: ", value.as_bytes(), b"\r\n"].concat());
+        }
+        headers.extend(b"Content-Type: application/json\r\n");
+        headers.extend(format!("User-Agent: {USER_AGENT}\r\nX-Request-Id: ").bytes());
+        Self {
+            run,
+            workload,
+            headers,
+            request_ids: SeededRng::new(RandomState::new().hash_one(host), 0),
+            body: Vec::new(),
+            decoder: HttpDecoder::new(run),
+        }
+    }
+
+    fn write_batch(&mut self, step: &LoadStep) {
+        let body = &mut self.body;
+        body.extend_from_slice(b"{\"requests\":[");
+        for order in (0..step.responses()).filter_map(|index| step.order(index)) {
+            let item = self.workload.items(order)[0];
+            body.extend_from_slice(b"{\"grab\":{\"order_id\":\"");
+            self.run.push_order(order, body);
+            body.extend_from_slice(b"\",\"items\":[{\"quantity\":");
+            push_number(u64::from(item.quantity), body);
+            body.extend_from_slice(b",\"promotion_id\":\"");
+            self.run.push_promotion(item.promotion, body);
+            body.extend_from_slice(b"\"}],\"pin\":\"");
+            push_pin(order, body);
+            body.extend_from_slice(b"\",\"ip\":\"");
+            push_ip(self.workload.ip(order), body);
+            body.extend_from_slice(b"\",\"channel\":\"app\"}},");
+        }
+        // Remove the last comma.
+        body.pop();
+        body.extend_from_slice(b"]}");
+    }
+
+    /// Appends 32 random hexadecimal digits.
+    fn push_request_id(&mut self, out: &mut Vec<u8>) {
+        for _ in 0..2 {
+            let number = self.request_ids.number();
+            let digit = |at: u32| b"0123456789abcdef"[((number >> (4 * at)) & 15) as usize];
+            out.extend((0..16).map(digit));
+        }
+    }
+}
+
+impl Codec for LibraryCodec {
+    fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
+        self.body.clear();
+        match *step {
+            LoadStep::ReadPromotion { promotion } => {
+                out.extend_from_slice(b"GET /v1/availability?promotion_id=");
+                self.run.push_promotion(promotion, out);
+            }
+            LoadStep::Grab { .. } | LoadStep::Repeat { .. } | LoadStep::Batch { .. } => {
+                out.extend_from_slice(b"POST /v1/batch");
+                self.write_batch(step);
+            }
+            LoadStep::Confirm { .. } | LoadStep::Cancel { .. } | LoadStep::ReadOrder { .. } => {
+                unreachable!("`rush` and `library` send only grabs and promotion reads")
+            }
+        }
+        out.extend_from_slice(b" HTTP/1.1\r\nContent-Length: ");
+        push_number(self.body.len() as u64, out);
+        out.extend_from_slice(&self.headers);
+        self.push_request_id(out);
+        out.extend_from_slice(b"\r\n\r\n");
+        out.extend_from_slice(&self.body);
+    }
+
+    fn decode(
+        &mut self,
+        step: &LoadStep,
+        input: &[u8],
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse> {
+        let is_batch = !matches!(step, LoadStep::ReadPromotion { .. });
+        self.decoder.decode(step, is_batch, input, responses)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workload::WorkloadKind;
+
+    /// The request for `step`, with `RUN` for the run id and `ID` for the request id.
+    fn request(step: &LoadStep, token: Option<&HeaderValue>) -> String {
+        let run = RunId::now();
+        let workload = Arc::new(Workload::new(WorkloadKind::Rush, 1));
+        let mut out = Vec::new();
+        LibraryCodec::new(run, workload, "node:1", token).encode(step, &mut out);
+        let text = String::from_utf8(out).unwrap();
+        let id = &text.split_once("X-Request-Id: ").unwrap().1[..32];
+        assert!(id.bytes().all(|digit| digit.is_ascii_hexdigit()), "{id}");
+        text.replace(id, "ID").replace(run.as_str(), "RUN")
+    }
+
+    #[test]
+    fn a_read_is_that_of_the_java_client() {
+        let token = "Bearer abc".parse().unwrap();
+        let expected = format!(
+            "GET /v1/availability?promotion_id=RUN-p0 HTTP/1.1\r\nContent-Length: 0\r\n\
+             Host: node:1\r\nAuthorization: Bearer abc\r\nContent-Type: application/json\r\n\
+             User-Agent: {USER_AGENT}\r\nX-Request-Id: ID\r\n\r\n"
+        );
+        let read = LoadStep::ReadPromotion { promotion: 0 };
+        assert_eq!(request(&read, Some(&token)), expected);
+    }
+
+    #[test]
+    fn a_grab_is_a_batch_of_one() {
+        let [a, b, c] = Workload::new(WorkloadKind::Rush, 1).ip(7);
+        let expected = format!(
+            r#"{{"requests":[{{"grab":{{"order_id":"RUN-7","items":[{{"quantity":1,"promotion_id":"RUN-p0"}}],"pin":"b7","ip":"10.{a}.{b}.{c}","channel":"app"}}}}]}}"#
+        );
+        let text = request(&LoadStep::Grab { order: 7 }, None);
+        assert!(text.starts_with("POST /v1/batch HTTP/1.1\r\n"), "{text}");
+        assert_eq!(text.split_once("\r\n\r\n").unwrap().1, expected);
+    }
+}

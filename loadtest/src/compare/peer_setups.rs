@@ -1,0 +1,84 @@
+//! The setups of Redis and Valkey that the rows use.
+//!
+//! Invariant: a setup has the same label in every row.
+
+use super::contender::Contender;
+use super::peer::PeerProgram::{self, Redis, Valkey};
+use super::redis::Persistence::{self, Always, Memory};
+use super::redis::RedisSettings;
+use super::rows::Case;
+use crate::client::RedisScript::{self, Full, Minimal, ThreeCommands};
+
+/// A setup and its label.
+#[derive(Debug, Clone, Copy)]
+pub struct PeerSetup {
+    label: &'static str,
+    settings: RedisSettings,
+}
+
+pub const REDIS_FULL: PeerSetup = PeerSetup::new("Redis q.lua, in memory", Redis, Full, Memory);
+pub const REDIS_MINIMAL: PeerSetup =
+    PeerSetup::new("Redis q_min.lua, in memory", Redis, Minimal, Memory);
+pub const REDIS_MINIMAL_ALWAYS: PeerSetup =
+    PeerSetup::new("Redis q_min.lua, always", Redis, Minimal, Always);
+pub const REDIS_REPLICATED: PeerSetup = PeerSetup::new(
+    "Redis q_min.lua, 1 + 3, always, WAIT 2",
+    Redis,
+    Minimal,
+    Always,
+)
+.replicated();
+/// For the rush, in which the client sends no `WAIT`.
+pub const REDIS_READ_REPLICAS: PeerSetup =
+    PeerSetup::new("Redis q_min.lua, 1 + 3, always", Redis, Minimal, Always).replicated();
+pub const REDIS_THREE: PeerSetup =
+    PeerSetup::new("Redis q3.lua, in memory", Redis, ThreeCommands, Memory);
+
+pub const VALKEY_MINIMAL: PeerSetup =
+    PeerSetup::new("Valkey q_min.lua, in memory", Valkey, Minimal, Memory);
+pub const VALKEY_MINIMAL_ALWAYS: PeerSetup =
+    PeerSetup::new("Valkey q_min.lua, always", Valkey, Minimal, Always);
+pub const VALKEY_THREE: PeerSetup =
+    PeerSetup::new("Valkey q3.lua, in memory", Valkey, ThreeCommands, Memory);
+pub const VALKEY_THREE_THREADED: PeerSetup = PeerSetup::new(
+    "Valkey q3.lua, in memory, io-threads 2",
+    Valkey,
+    ThreeCommands,
+    Memory,
+)
+.threaded();
+pub const VALKEY_THREE_ALWAYS: PeerSetup =
+    PeerSetup::new("Valkey q3.lua, always", Valkey, ThreeCommands, Always);
+
+impl PeerSetup {
+    const fn new(
+        label: &'static str,
+        program: PeerProgram,
+        script: RedisScript,
+        persistence: Persistence,
+    ) -> Self {
+        let settings = RedisSettings {
+            program,
+            script,
+            persistence,
+            replicas: 0,
+            io_threads: 1,
+        };
+        Self { label, settings }
+    }
+
+    const fn replicated(mut self) -> Self {
+        self.settings.replicas = 3;
+        self
+    }
+
+    const fn threaded(mut self) -> Self {
+        self.settings.io_threads = 2;
+        self
+    }
+
+    /// The case in which this peer gets the same load as `qiang`.
+    pub fn beside(self, qiang: Case) -> Case {
+        qiang.on(self.label, Contender::Redis(self.settings))
+    }
+}
