@@ -193,7 +193,7 @@ type Limits struct {
 	UnpaidCountsCancels bool `json:"unpaid_counts_cancels,omitempty"`
 
 	// Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If false,
-	// the limits are checked again when an entry is served, and an account can have one entry on each list.
+	// the limits are checked again when an order is served, and an account can have one order on each list.
 	CountWaiting *bool `json:"count_waiting,omitempty"`
 }
 
@@ -204,11 +204,11 @@ type WaitingList struct {
 	// The most waiting orders.
 	Max int64 `json:"max"`
 
-	// Whether free units are kept for the first entry until there are enough for it. Defaults to false, and is
+	// Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
 	// shown only if true.
 	Strict *bool `json:"strict,omitempty"`
 
-	// The payment timeout of a served entry, in place of the promotion's. If it is set, a served entry that stays
+	// The payment timeout of a served order, in place of the promotion's. If it is set, a served order that stays
 	// unpaid does not count towards `unpaid_per_pin`.
 	PaymentTimeoutMs int64 `json:"payment_timeout_ms,omitempty"`
 }
@@ -355,7 +355,7 @@ type Problem struct {
 	RequestID string `json:"request_id"`
 }
 
-// Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
+// Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
 type Draw struct {
 	_ extensible
 
@@ -708,8 +708,8 @@ type Change struct {
 	// The promotions whose stock and limits this one shares.
 	Pools []string `json:"pools"`
 
-	// In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an entry of
-	// a draw.
+	// In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an order
+	// that entered a draw.
 	Ticket string `json:"ticket"`
 
 	// In `order.changed`: 1 if the change moved a waiting order to the front of its list. Otherwise absent.

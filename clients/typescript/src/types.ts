@@ -222,7 +222,7 @@ export interface Limits {
   unpaid_counts_cancels?: boolean | null;
   /**
    * Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If false,
-   * the limits are checked again when an entry is served, and an account can have one entry on each list.
+   * the limits are checked again when an order is served, and an account can have one order on each list.
    */
   count_waiting?: boolean | null;
 }
@@ -244,12 +244,12 @@ export interface WaitingList {
   /** The most waiting orders. */
   max: number;
   /**
-   * Whether free units are kept for the first entry until there are enough for it. Defaults to false, and is
+   * Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
    * shown only if true.
    */
   strict?: boolean | null;
   /**
-   * The payment timeout of a served entry, in place of the promotion's. If it is set, a served entry that stays
+   * The payment timeout of a served order, in place of the promotion's. If it is set, a served order that stays
    * unpaid does not count towards `unpaid_per_pin`.
    */
   payment_timeout_ms?: number | null;
@@ -351,7 +351,7 @@ export interface Problem {
   request_id?: string;
 }
 
-/** Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
+/** Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
 export interface Draw {
   at: string;
   /** The SHA-256 of the seed's bytes, in hexadecimal. */
@@ -608,8 +608,8 @@ export interface Change {
   /** The promotions whose stock and limits this one shares. */
   pools?: string[];
   /**
-   * In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an entry of
-   * a draw.
+   * In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an order
+   * that entered a draw.
    */
   ticket?: string;
   /** In `order.changed`: 1 if the change moved a waiting order to the front of its list. Otherwise absent. */

@@ -17,7 +17,7 @@ const PAGE_ENTRIES_MAX: u64 = 1000;
 #[command(after_help = "Example:\n  qiang audit --promotion A\n  \
     qiang audit --by li.lei --action order.refunded\n  \
     qiang audit --action config,cluster --newest-first --limit 10\n\n\
-    With -o json, each entry is one line. Resuming with --after CURSOR neither skips nor repeats an entry.")]
+    With -o json, each record is one line. Resuming with --after CURSOR neither skips nor repeats a record.")]
 pub(crate) struct AuditArgs {
     /// Only records of this promotion and of its orders
     #[arg(long, value_name = "PROMOTION_ID")]
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Fa
     }
     if is_stale {
         print_stderr(format_args!(
-            "the node could not catch up with the leader, so the newest entries may be missing"
+            "the node could not catch up with the leader, so the newest records may be missing"
         ));
     }
     if out.is_json() {

@@ -33,7 +33,7 @@ class Limits(Model):
     unpaid_counts_cancels: bool | None = None
     _: dataclasses.KW_ONLY
     #: Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If
-    #: false, the limits are checked again when an entry is served, and an account can have one entry on each
+    #: false, the limits are checked again when an order is served, and an account can have one order on each
     #: list.
     count_waiting: bool | None = None
 
@@ -55,10 +55,10 @@ class WaitingList(Model):
     #: The most waiting orders.
     max: int
     _: dataclasses.KW_ONLY
-    #: Whether free units are kept for the first entry until there are enough for it. Defaults to false, and is
+    #: Whether free units are kept for the first order until there are enough for it. Defaults to false, and is
     #: shown only if true.
     strict: bool | None = None
-    #: The payment timeout of a served entry, in place of the promotion's. If it is set, a served entry that
+    #: The payment timeout of a served order, in place of the promotion's. If it is set, a served order that
     #: stays unpaid does not count towards `unpaid_per_pin`.
     payment_timeout_ms: int | None = None
 
@@ -164,7 +164,7 @@ class Problem(ProblemBase):
     request_id: str | None = dataclasses.field(default=None, compare=False)
 
 
-# Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
+# Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
 @dataclasses.dataclass(frozen=True, slots=True)
 class Draw(Model):
     at: datetime
@@ -434,8 +434,8 @@ class Change(ChangeBase):
     imported_quantity: int | None = dataclasses.field(default=None, compare=False)
     #: The promotions whose stock and limits this one shares.
     pools: tuple[str, ...] = dataclasses.field(default=(), compare=False)
-    #: In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an entry
-    #: of a draw.
+    #: In `order.waiting`: 16 hexadecimal digits that increase with the time of arrival. All zeros for an order
+    #: that entered a draw.
     ticket: str | None = dataclasses.field(default=None, compare=False)
     #: In `order.changed`: 1 if the change moved a waiting order to the front of its list. Otherwise absent.
     position: int | None = dataclasses.field(default=None, compare=False)

@@ -86,7 +86,7 @@ pub(super) async fn run(args: &VerifyDrawArgs, session: &mut Session) -> Result<
         &winners.iter().map(row).collect::<Vec<_>>(),
     )?;
     out.text(&format!(
-        "The draw is valid: the seed matches the commitment, and {} of {entries} entries were served in the order of their ranks.",
+        "The draw is valid: the seed matches the commitment, and {} of {entries} orders were served in the order of their ranks.",
         winners.len()
     ))?;
     moved.iter().try_for_each(|order_id| {

@@ -98,7 +98,7 @@ fn write_page(
 fn parse(query: Option<&str>) -> Result<(AuditQuery, u64), Problem> {
     let mut query = Query::parse_with_repeats(query, &["action"])?;
     let cursor = |text: String| {
-        let wrong = |()| Problem::invalid("after", "is not the cursor of an audit entry");
+        let wrong = |()| Problem::invalid("after", "is not the cursor of an audit record");
         text.parse().map_err(wrong)
     };
     let direction = match query.take("order").as_deref() {

@@ -126,7 +126,7 @@ fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Fa
     }
     warnings.push(format!(
         "promotion {id}: its draw has a new seed, because the tables never hold a secret one; \
-         the entries are kept, so publish the new commitment"
+         the waiting orders are kept, so publish the new commitment"
     ));
     let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
     Ok(seed

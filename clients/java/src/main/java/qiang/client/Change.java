@@ -5,7 +5,7 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * An entry of the change feed. Fields that its type lacks are null or empty. Skip types that you do not know.
+ * An event of the change feed. Fields that its type lacks are null or empty. Skip types that you do not know.
  *
  * @param type such as {@code order.granted} or {@code order.returned}
  * @param raw all fields as they were sent

@@ -132,7 +132,7 @@ public final class Details {
 
         /**
          * Whether waiting orders count towards these limits. Defaults to true, and is shown only if false. If
-         * false, the limits are checked again when an entry is served, and an account can have one entry on
+         * false, the limits are checked again when an order is served, and an account can have one order on
          * each list.
          */
         public Boolean countWaiting() {
@@ -241,7 +241,7 @@ public final class Details {
         }
 
         /**
-         * Whether free units are kept for the first entry until there are enough for it. Defaults to false, and
+         * Whether free units are kept for the first order until there are enough for it. Defaults to false, and
          * is shown only if true.
          */
         public Boolean strict() {
@@ -257,7 +257,7 @@ public final class Details {
         }
 
         /**
-         * The payment timeout of a served entry, in place of the promotion's. If it is set, a served entry that
+         * The payment timeout of a served order, in place of the promotion's. If it is set, a served order that
          * stays unpaid does not count towards <code>unpaid_per_pin</code>.
          */
         public Long paymentTimeoutMs() {
@@ -730,7 +730,7 @@ public final class Details {
         }
     }
 
-    /** Entries are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
+    /** Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
     public static final class Draw extends JsonView {
         Draw(JsonObject json) {
             super(json);
@@ -2003,7 +2003,7 @@ public final class Details {
 
         /**
          * In <code>order.waiting</code>: 16 hexadecimal digits that increase with the time of arrival. All
-         * zeros for an entry of a draw.
+         * zeros for an order that entered a draw.
          */
         public String ticket() {
             return json.string("ticket");
