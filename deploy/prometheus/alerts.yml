@@ -1,4 +1,4 @@
-# Alert rules for qiang. docs/operations/monitoring.md says what to do about each alert.
+# Alert rules for qiang. docs/operations/alerts.md says what to do about each alert.
 # critical: buyers are affected, or soon will be. warning: the cluster still sells, but an operator must act.
 # All shards share one log, so rules about the log only need to check shard 0.
 

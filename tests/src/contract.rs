@@ -5,7 +5,8 @@
 //! keyword that this validator does not know, so that no rule is silently skipped.
 
 use crate::Response;
-use serde_json::Value;
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::LazyLock;
 
@@ -38,6 +39,29 @@ pub(crate) fn check_event(data: &Value) {
     if let Err(why) = validate(schema, data) {
         panic!("the event does not match openapi.json: {why}\n  {data}");
     }
+}
+
+/// The `operationId` of every route.
+pub fn operation_ids() -> BTreeSet<&'static str> {
+    let items = DOCUMENT["paths"].as_object().into_iter().flatten();
+    items
+        .filter_map(|(_, item)| item.as_object())
+        .flat_map(Map::values)
+        .filter_map(|operation| operation["operationId"].as_str())
+        .collect()
+}
+
+/// The `operationId` of the route that serves `method` on `path`.
+pub fn operation_id(method: &str, path: &str) -> Option<&'static str> {
+    operation(method, path)?["operationId"].as_str()
+}
+
+/// Validates `body` as the JSON of a `200` response to `method` on `path`.
+pub fn validate_example(method: &str, path: &str, body: &Value) -> Result<(), String> {
+    let operation = operation(method, path).ok_or("no such operation")?;
+    let content = &resolved(&operation["responses"]["200"])["content"];
+    let json = content.get("application/json").ok_or("no 200 with JSON")?;
+    validate(&json["schema"], body)
 }
 
 fn validate_response(method: &str, path: &str, response: &Response) -> Result<(), String> {

@@ -51,6 +51,7 @@ pub use clients::flows::{Flow, FlowKind};
 pub use clients::http::{Client, Response};
 pub use clients::raw::{RawConnection, RawRead};
 pub use clients::redis::{RedisClient, RedisServer};
+pub use contract::{operation_id, operation_ids, validate_example};
 pub use faults::clock::FakeClock;
 pub use faults::disk::SmallDisk;
 pub use faults::network::{Host, Network};

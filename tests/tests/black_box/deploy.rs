@@ -125,7 +125,7 @@ fn every_alert_has_a_test_case_and_a_runbook_entry() {
     let rules = read("deploy/prometheus/alerts.yml");
     for file in [
         "deploy/prometheus/alerts_test.yml",
-        "docs/operations/monitoring.md",
+        "docs/operations/alerts.md",
     ] {
         let text = read(file);
         let [alerts, named] =

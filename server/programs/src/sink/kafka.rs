@@ -30,7 +30,7 @@ const BATCH_FLOWS: usize = 20_000;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  \
     qiang sink kafka changes --feed changes --brokers kafka-1:9092,kafka-2:9092 --state kafka.json\n\n\
-    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/guides/sinks.md says how to build it.")]
+    Needs the program qiang-sink-kafka beside this one, or in PATH: docs/guides/kafka.md says how to build it.")]
 pub struct KafkaOptions {
     /// The topic
     pub topic: String,
@@ -118,7 +118,7 @@ impl Producer {
                 _ => error.to_string(),
             };
             Failure::Usage(format!(
-                "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/guides/sinks.md says how to build it"
+                "the program {PROGRAM}, which speaks Kafka's protocol, cannot be started: {why}; docs/guides/kafka.md says how to build it"
             ))
         })?;
         let to = child.stdin.take().expect("the stream is piped");

@@ -3,6 +3,7 @@
 //! The `sh` blocks of an API page run in order against a new node, and every request must succeed.
 //! A block directly below an `sh` block is the expected output, with the placeholders of
 //! `readme.rs`. In that output, a line that starts with a space continues the previous line.
+//! `route_examples.rs` checks that every route has such an example.
 
 use qiang_tests::{Node, Run, TestCa, binary, matches_printed, run, skip, wait_until};
 use std::fs;
@@ -17,10 +18,10 @@ const WITHIN: Duration = Duration::from_mins(1);
 /// An `sh` block, and the block right below it.
 pub(super) struct Example {
     pub(super) commands: String,
-    printed: Option<Vec<String>>,
+    pub(super) printed: Option<Vec<String>>,
 }
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
@@ -42,6 +43,18 @@ pub(super) fn examples(text: &str) -> Vec<Example> {
         }
     };
     text.split("```sh\n").skip(1).map(example).collect()
+}
+
+/// Reads a page, or with `PAGE#HEADING` only the text between that heading and the next one.
+fn read(page: &str) -> String {
+    let (page, heading) = page.split_once('#').unwrap_or((page, ""));
+    let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
+    if heading.is_empty() {
+        return text;
+    }
+    let start = text.split_once(&format!("# {heading}\n"));
+    let (_, rest) = start.expect("the heading");
+    rest.split("\n##").next().unwrap_or(rest).to_owned()
 }
 
 impl Example {
@@ -73,13 +86,10 @@ impl Sandbox {
         }
     }
 
-    /// Reads a page, or with `PAGE#HEADING` its text from that heading on.
+    /// Reads a page or a section, with the addresses of this sandbox.
     fn read(&self, page: &str) -> String {
-        let (page, heading) = page.split_once('#').unwrap_or((page, ""));
-        let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
-        let start = text.find(&format!("# {heading}")).expect("the heading");
         let addresses = self.addresses.iter();
-        addresses.fold(text[start..].to_owned(), |text, (printed, real)| {
+        addresses.fold(read(page), |text, (printed, real)| {
             text.replace(printed, real)
         })
     }
@@ -163,30 +173,35 @@ fn the_cluster_api_examples_work_as_printed() {
     });
     let address = ("127.0.0.1:7504", fifth.peer_address());
     sandbox.addresses.push(address);
-    sandbox.run_examples("reference/cluster.md");
+    // The other changes of the cluster need several nodes or a disaster. `route_examples.rs`
+    // validates their responses.
+    for page in [
+        "reference/cluster.md",
+        "reference/metrics.md",
+        "reference/archive.md",
+        "reference/sinks.md",
+        "reference/cluster-changes.md#Preview a rebalance",
+        "reference/cluster-changes.md#Finalize an upgrade",
+        "reference/cluster-changes.md#Add a node",
+    ] {
+        sandbox.run_examples(page);
+    }
 }
 
 /// The sections that set a node up are run as root, on what `clean_machine.sh` makes of this one.
 #[test]
 fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
-    let section = |(page, heading): (&str, &str)| {
-        let text = fs::read_to_string(root().join("docs").join(page)).expect("the page");
-        let (_, rest) = text
-            .split_once(&format!("# {heading}\n"))
-            .expect("the section");
-        examples(rest.split("\n##").next().unwrap_or(rest))
-    };
     let sections = [
-        ("operations/install.md", "Other systems"),
-        ("operations/security.md", "Create a certificate"),
-        ("operations/security.md", "Open a node to the network"),
-        ("operations/security.md", "Connect the command line"),
-        ("operations/backup.md", "Single backup"),
-        ("operations/restore.md", "Restore the first node"),
+        "operations/install.md#Other systems",
+        "operations/security.md#Create a certificate",
+        "operations/security.md#Open a node to the network",
+        "operations/security.md#Connect the command line",
+        "operations/backup.md#Single backup",
+        "operations/restore.md#Restore the first node",
     ];
     let commands: String = sections
         .into_iter()
-        .flat_map(section)
+        .flat_map(|section| examples(&read(section)))
         .map(|example| example.commands)
         .collect();
     let home = tempfile::tempdir().expect("a temporary directory");

@@ -11,5 +11,6 @@ mod order_list;
 mod output;
 mod production;
 mod readme;
+mod route_examples;
 mod scripted_server;
 mod signals;

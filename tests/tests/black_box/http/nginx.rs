@@ -1,4 +1,4 @@
-//! The nginx configuration and the node settings of the guide to product pages work as printed.
+//! The nginx configuration and the node settings of the guide to caching product pages work as printed.
 
 use qiang_tests::{Client, Node, Response, free_port, skip_missing, wait_until};
 use serde_json::json;
@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 use tempfile::TempDir;
 
-const GUIDE: &str = include_str!("../../../../docs/guides/product-pages.md");
+const GUIDE: &str = include_str!("../../../../docs/guides/cdn.md");
 const ADMIN: &str = "admin-0123456789abcdef0123456789abcdef";
 const PAGE: &str = "/v1/availability/list?sku_id=tea";
 

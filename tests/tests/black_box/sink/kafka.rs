@@ -11,5 +11,5 @@ fn a_missing_kafka_sink_binary_is_reported() {
     sink.arg("--state").arg(node.scratch("kafka.json"));
     sink.env("QIANG_SERVER", node.http_address());
     sink.env("PATH", node.scratch("no-programs"));
-    run(&mut sink).fails_naming(2, &["qiang-sink-kafka", "docs/guides/sinks.md"]);
+    run(&mut sink).fails_naming(2, &["qiang-sink-kafka", "docs/guides/kafka.md"]);
 }
