@@ -7,7 +7,7 @@
 
 use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::ShardIndex;
-use crate::key_filter::KnownKeys;
+use crate::shard::key_filter::KnownKeys;
 use crate::shard::{Allowance, DecisionContext, PublishedPromotion, ip_bytes, network_of};
 
 #[derive(Debug, Clone, PartialEq, Eq)]

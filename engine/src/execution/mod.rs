@@ -3,6 +3,5 @@
 pub(crate) mod actor;
 pub mod early_refusal;
 pub mod executor;
-pub mod key_filter;
 pub mod replica;
 pub mod sequencer;

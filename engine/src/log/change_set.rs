@@ -11,16 +11,14 @@
 //! trail. They skip the details, which only the change feed needs.
 
 use std::collections::BTreeMap;
-use std::ops::AddAssign;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::audit::{AuditMark, AuditedChange, marks_in};
+use crate::audit::{AuditMark, AuditedChange};
 use crate::codec::{self, DecodeError};
 use crate::details::OrderDetails;
 use crate::ids::{ShardIndex, UnixMs};
-use crate::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, BATCH_TERMS_BYTES};
 use crate::record::FlowRecord;
 
 /// Identifies one change set. Each write session has a random id, so a change set id never repeats.
@@ -104,38 +102,6 @@ impl EncodedRecords {
             buffer.clear();
             buffer.shrink_to(Self::KEPT_BYTES_MAX);
         }
-    }
-}
-
-/// The size of a change set, by the three measures that limit it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ChangeSetSize {
-    pub(crate) records: usize,
-    pub(crate) items: usize,
-    /// Bytes of promotions' terms, which can be large.
-    pub(crate) terms_bytes: usize,
-}
-
-impl ChangeSetSize {
-    pub(crate) fn add_record(&mut self, record: &FlowRecord) {
-        self.records += 1;
-        self.items += record.item_count();
-        self.terms_bytes += record.terms_bytes();
-    }
-
-    /// Whether a change set of this size should take no more commands.
-    pub(crate) fn is_full(self) -> bool {
-        self.records >= BATCH_RECORDS_MAX
-            || self.items >= BATCH_ITEMS_MAX
-            || self.terms_bytes >= BATCH_TERMS_BYTES
-    }
-}
-
-impl AddAssign for ChangeSetSize {
-    fn add_assign(&mut self, other: Self) {
-        self.records += other.records;
-        self.items += other.items;
-        self.terms_bytes += other.terms_bytes;
     }
 }
 
@@ -381,8 +347,20 @@ pub(crate) fn details_of(
     Ok(details)
 }
 
+/// The audit marks of a change set, shard by shard. The change set's header must be intact.
+pub(crate) fn marks_in(change_set: &[u8]) -> Result<Vec<(ShardIndex, AuditMark)>, DecodeError> {
+    let mut marks = Vec::new();
+    for section in audit_sections_in(change_set) {
+        let (shard, mut bytes) = section?;
+        while !bytes.is_empty() {
+            marks.push((shard, codec::take(&mut bytes)?));
+        }
+    }
+    Ok(marks)
+}
+
 /// The encoded audit marks of each shard that has any. The change set's header must be intact.
-pub(crate) fn audit_sections_in(
+fn audit_sections_in(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<(ShardIndex, &[u8]), DecodeError>> {
     let sections = (bytes[0] == VERSION_DETAILS).then(|| all_sections_in(bytes));

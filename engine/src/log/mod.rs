@@ -8,4 +8,5 @@ pub(crate) mod details;
 pub mod erasure;
 pub mod flow;
 pub mod record;
+mod redact;
 pub mod sites;

@@ -26,14 +26,6 @@ impl fmt::Debug for RequestKey {
     }
 }
 
-/// The limit on one kind of key.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeyLimit {
-    pub name: String,
-    /// Units over all live orders with the same value.
-    pub units: u32,
-}
-
 /// The first 128 bits of the salted SHA-256 of a key.
 pub type KeyHash = [u8; 16];
 

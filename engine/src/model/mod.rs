@@ -5,6 +5,5 @@ pub mod command;
 pub mod keys;
 pub mod money;
 pub mod order;
-pub mod pool;
 pub mod promotion;
 pub mod waiting_list;

@@ -6,8 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::command::{Basis, OrderChange};
-use crate::erasure::ErasureStep;
+use crate::command::{Basis, ErasureStep, OrderChange};
 use crate::order::{Items, OrderState, ReturnReason};
 use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::state::usage::PIN_GROUPS;

@@ -14,10 +14,10 @@ use crate::command::{
     PromotionChange, Rejection, sum_items,
 };
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::key_filter::Filters;
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
 use crate::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::protocol;
+use crate::shard::key_filter::Filters;
 use crate::waiting_list::WaitingList;
 
 /// The number of unrelated orders or promotions. It is far above the work that the tests allow.

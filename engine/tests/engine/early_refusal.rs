@@ -10,8 +10,8 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, GrabOptions};
 use qiang_engine::early_refusal::{self, EarlyRefusal};
 use qiang_engine::key_filter::KnownKeys;
-use qiang_engine::keys::{KeyLimit, RequestKey};
-use qiang_engine::promotion::{Limits, Rate, Terms};
+use qiang_engine::keys::RequestKey;
+use qiang_engine::promotion::{KeyLimit, Limits, Rate, Terms};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, Command, PromotionId, Rejection, Shard, ShardIndex, UnixMs};
 

@@ -8,9 +8,9 @@ use qiang_engine::command::{
     CancelScope, Exchange, ExtraTermsChange, Grab, GrabFlags, GrabOptions, OrderFilter,
     OrderSearch, OrderStage, Position, PromotionChange,
 };
-use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::keys::RequestKey;
 use qiang_engine::order::Item;
-use qiang_engine::promotion::{CallerRate, Channel, Channels, Limits, Terms};
+use qiang_engine::promotion::{CallerRate, Channel, Channels, KeyLimit, Limits, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, ChangeSet, Command, UnixMs, protocol};
 

@@ -8,10 +8,10 @@ use qiang_engine::command::{
     CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange,
     PromotionChange, Rejection, sum_items,
 };
-use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{GrantedItem, Items, Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::promotion::{
-    CallerRate, Channel, Channels, Limits, Price, PromotionView, Rate, Terms,
+    CallerRate, Channel, Channels, KeyLimit, Limits, Price, PromotionView, Rate, Terms,
 };
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};

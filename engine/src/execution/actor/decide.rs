@@ -174,7 +174,7 @@ impl DecideJob {
             let owner = actors.iter_mut().find(|actor| actor.index == *shard);
             let owner = owner.expect("a command writes only to shards that it requires");
             owner.accept(record)?;
-            owner.accepted.size.add_record(record);
+            owner.accepted.size += record.size();
         }
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;

@@ -17,8 +17,8 @@ pub(crate) use decide::{Task, decide_queued};
 pub(crate) use for_each::for_each;
 use run_queue::RunQueue;
 
-use crate::change_set::{ChangeSetSize, EncodedRecords};
-use crate::command::CommandResult;
+use crate::change_set::EncodedRecords;
+use crate::command::{ChangeSetSize, CommandResult};
 use crate::details::OrderDetails;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::CHECKPOINT_RECORDS;

@@ -14,16 +14,16 @@ pub use snapshot::{Head, LoadError};
 
 use crate::actor::{Actors, ShardActor, for_each};
 use crate::audit::AuditTrail;
-use crate::change_set::{ChangeSet, ChangeSetId, decode_records, sections_in};
+use crate::change_set::{ChangeSet, ChangeSetId, decode_records, marks_in, sections_in};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
-use crate::key_filter::Filters;
 use crate::limits::{
     ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN, SHARDS,
 };
 use crate::order::Order;
 use crate::routing::shard_of;
+use crate::shard::key_filter::Filters;
 use crate::shard::{ApplyError, KeptChange, RemovedLimit, Shard, ShardSet, ViewUpdate};
 use crate::sites::{SiteMode, SiteSwitch};
 
@@ -213,7 +213,7 @@ impl Replica {
             if self.advance(index, change_set_id, previous) == Applied::Skipped {
                 continue;
             }
-            self.audit.append(bytes).map_err(undecodable)?;
+            self.audit.append(marks_in(bytes).map_err(undecodable)?);
             for section in sections_in(bytes) {
                 let (shard, section) = section.map_err(undecodable)?;
                 let actor = self.actor_for(shard);

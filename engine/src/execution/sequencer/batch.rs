@@ -3,8 +3,8 @@
 
 use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
 use crate::actor::{ShardActor, for_each};
-use crate::change_set::{ChangeSet, ChangeSetId, ChangeSetSize};
-use crate::command::Refusal;
+use crate::change_set::{ChangeSet, ChangeSetId};
+use crate::command::{ChangeSetSize, Refusal};
 use crate::details::OrderDetails;
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
@@ -139,7 +139,7 @@ impl<R> Sequencer<R> {
         for (shard, record) in records {
             let actor = &mut self.replica.actors[shard.index()];
             actor.accept(record).map_err(Fatal::undecided)?;
-            self.batch.size.add_record(record);
+            self.batch.size += record.size();
         }
         self.describe(records);
         Ok(())

@@ -15,13 +15,12 @@ use std::sync::atomic::AtomicU8;
 use super::find_shards::{FindShardsJob, RoutedCommand};
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
 use crate::actor::decide_queued;
-use crate::change_set::ChangeSetSize;
-use crate::command::{Answer, Command, CommandChunk, CommandResults, Refusal};
+use crate::command::{Answer, ChangeSetSize, Command, CommandChunk, CommandResults, Refusal};
 use crate::executor::extra_threads_for;
 use crate::ids::ShardIndex;
-use crate::key_filter::Key;
 use crate::limits::{CART_ITEM_ITEMS_MAX, COMMANDS_PER_THREAD_MIN, SHARDS};
 use crate::shard::ShardMask;
+use crate::shard::key_filter::Key;
 
 /// The commands that were submitted and are not decided yet.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Keeps the [Bloom filters](crate::key_filter) in proportion to the number of orders.
+//! Keeps the [Bloom filters](crate::shard::key_filter) in proportion to the number of orders.
 //!
 //! A Bloom filter cannot be resized, and its keys cannot be removed. When a filter has too many
 //! levels, or most keys belong to purged orders, new filters are built step by step and then
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::Sequencer;
 use crate::change_set::ChangeSetId;
-use crate::key_filter::{CHUNK_KEYS, Filters};
 use crate::shard::Shard;
+use crate::shard::key_filter::{CHUNK_KEYS, Filters};
 
 /// The filters are rebuilt when one has more levels than this. Each level adds a cache miss, and up
 /// to 0.3 % to the false positive rate. The key count can grow about tenfold between rebuilds.

@@ -12,7 +12,7 @@ use crate::actor::{Actors, Task};
 use crate::command::CommandChunk;
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
-use crate::key_filter::{Key, KeyFilter};
+use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 
 /// How many commands a thread takes at a time: enough for their cache misses to overlap.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
-use crate::change_set::{ChangeSet, ChangeSetId};
+use crate::change_set::{ChangeSet, ChangeSetId, marks_in};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
@@ -38,8 +38,8 @@ impl<R> Sequencer<R> {
             let (change_set_id, previous) =
                 change_set_ids.map_err(|source| Fatal::Decode { index, source })?;
             if change_set_id == oldest.change_set_id {
-                let appended = self.replica.audit.append(bytes);
-                appended.map_err(|source| Fatal::Decode { index, source })?;
+                let marks = marks_in(bytes).map_err(|source| Fatal::Decode { index, source })?;
+                self.replica.audit.append(marks);
                 self.commit_oldest(previous);
             } else if previous == self.replica.last_change_set {
                 // Another node's change set took effect, so the pending change sets never will.

@@ -32,12 +32,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::change_set::{ChangeSetId, ChangeSetSize};
-use crate::command::{CommandResults, Refusal};
+use crate::change_set::ChangeSetId;
+use crate::command::{ChangeSetSize, CommandResults, Refusal};
 use crate::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
-use crate::key_filter::KnownKeys;
 use crate::replica::{Fatal, RemovedLimits, Replica, Updates};
+use crate::shard::key_filter::KnownKeys;
 use crate::shard::{DecisionContext, Discarded, ViewUpdate};
 
 /// An action that the caller must perform. Actions must be performed in queue order. `R` is the

@@ -10,12 +10,12 @@ use crate::command::{
 };
 use crate::executor::SingleThread;
 use crate::ids::{PromotionId, UnixMs};
-use crate::key_filter::KnownKeys;
 use crate::limits::LISTS_SCAN_BUDGET;
 use crate::order::{Items, ReturnReason};
 use crate::promotion::{Channel, Terms};
 use crate::replica::Replica;
 use crate::routing::{SHARDS, shard_of};
+use crate::shard::key_filter::KnownKeys;
 use crate::shard::{DecisionContext, PROMOTION_READS};
 use crate::waiting_list::{Draw, WaitingList};
 

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::order::{AuditedEntry, AuditedOrder, OrderEffect};
-use crate::command::{Answer, AuditedCommand, OrderStage};
-use crate::erasure::ErasureStep;
+use crate::command::{Answer, AuditedCommand, ErasureStep, OrderStage};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::promotion::{CloseReason, Promotion, Terms};
 use crate::record::{FlowRecord, PromotionChanged};

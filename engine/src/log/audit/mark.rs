@@ -6,9 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::AuditedChange;
-use crate::change_set::audit_sections_in;
-use crate::codec::{self, DecodeError};
-use crate::ids::{ShardIndex, UnixMs};
+use crate::ids::UnixMs;
 
 /// The records that one audited command wrote on one shard.
 ///
@@ -21,16 +19,4 @@ pub(crate) struct AuditMark {
     pub(crate) by: Option<String>,
     /// The change. Only the mark on the shard of the command's first record has it.
     pub(crate) change: Option<AuditedChange>,
-}
-
-/// The marks of an encoded change set, shard by shard. The change set's header must be intact.
-pub(crate) fn marks_in(change_set: &[u8]) -> Result<Vec<(ShardIndex, AuditMark)>, DecodeError> {
-    let mut marks = Vec::new();
-    for section in audit_sections_in(change_set) {
-        let (shard, mut bytes) = section?;
-        while !bytes.is_empty() {
-            marks.push((shard, codec::take(&mut bytes)?));
-        }
-    }
-    Ok(marks)
 }

@@ -19,11 +19,10 @@ pub use change::{
     AuditedChange, AuditedPromotion, CallOffProgress, PromotionAction, PromotionValues,
 };
 pub use list::{AuditEntry, Direction, EntryList, EntryResult, merge};
-pub(crate) use mark::{AuditMark, marks_in};
+pub(crate) use mark::AuditMark;
 pub use order::{AuditedEntry, AuditedItem, AuditedOrder};
 
-use crate::codec::DecodeError;
-use crate::ids::UnixMs;
+use crate::ids::{ShardIndex, UnixMs};
 use crate::sites::{SiteMode, SiteSwitch};
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
@@ -69,10 +68,10 @@ impl AuditTrail {
         merge(promotions, merge(refunds, other_orders, is_first), is_first)
     }
 
-    /// Appends the audited changes of a committed change set, whose header must be intact.
-    pub(crate) fn append(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
+    /// Appends the audited changes of a committed change set, given its marks.
+    pub(crate) fn append(&mut self, marks: Vec<(ShardIndex, AuditMark)>) {
         let mut call_offs: Vec<(UnixMs, Option<String>, CallOffProgress)> = Vec::new();
-        for (_, mark) in marks_in(change_set)? {
+        for (_, mark) in marks {
             match mark.change {
                 // A call-off may release millions of orders, so they are summed per log entry.
                 Some(AuditedChange::CallOff(step)) => {
@@ -91,7 +90,6 @@ impl AuditTrail {
         for (at, by, sum) in call_offs {
             self.push(at, by, AuditedChange::CallOff(sum));
         }
-        Ok(())
     }
 
     /// Appends a committed switch away from the mode `before`, if a data centre starts or stops

@@ -14,8 +14,7 @@ use std::ops::Range;
 use smallvec::{SmallVec, smallvec};
 
 use super::erasure_event::step_of;
-use crate::audit::marks_in;
-use crate::change_set::{ChangeSet, decode_records, details_of, sections_in};
+use crate::change_set::{ChangeSet, decode_records, details_of, marks_in, sections_in};
 use crate::codec::DecodeError;
 use crate::details::OrderDetails;
 use crate::ids::{OrderId, ShardIndex};

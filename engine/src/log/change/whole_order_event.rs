@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 use super::decisions::StoredRecord;
 use super::order_event::{EventItem, OrderEvent, OrderEventKind, pools_of};
 use crate::details::OrderDetails;
+use crate::order::pool::without_pools;
 use crate::order::{
     CartRole, GrantedItem, GrantedItems, Order, OrderExtras, OrderLine, OrderState, SubOrder,
     SubOrderLink, line_of,
 };
-use crate::pool::without_pools;
 use crate::record::{FlowRecord, OrderReplaced};
 
 /// The event of a decision whose records are [`FlowRecord::Placed`].

@@ -55,7 +55,7 @@ impl ErasedPins {
     }
 
     /// Whether the account must be redacted in the log entry at `index`.
-    pub(super) fn covers(&self, index: u64, pin: &Pin) -> bool {
+    pub(crate) fn covers(&self, index: u64, pin: &Pin) -> bool {
         index <= self.through_max && self.through(PinHash::of(pin.as_str())) >= Some(index)
     }
 

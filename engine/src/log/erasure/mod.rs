@@ -8,7 +8,6 @@
 //! Invariant: no client can send a placeholder, so an erased order never matches a request.
 
 mod erased_pins;
-mod redact;
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -62,19 +61,6 @@ pub struct PinErased {
     /// The value of `through` from an earlier erasure of the account.
     pub before: Option<u64>,
     pub at: UnixMs,
-}
-
-/// The result of one step of an erasure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ErasureStep {
-    /// The account was removed from this many orders. Another step must follow. If the count is 0,
-    /// the next step may complete the erasure.
-    Orders(u32),
-    /// The erasure is complete.
-    Complete {
-        /// See [`PinErased::through`].
-        through: u64,
-    },
 }
 
 /// What consumers learn about one step of an erasure. It contains nothing about the account.
@@ -168,7 +154,7 @@ impl SubOrder {
     }
 }
 
-fn remove_keys(extras: &mut Option<Box<OrderExtras>>) {
+pub(crate) fn remove_keys(extras: &mut Option<Box<OrderExtras>>) {
     *extras = extras.take().and_then(|mut extras| {
         extras.keys.clear();
         extras.boxed()

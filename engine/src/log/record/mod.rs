@@ -14,8 +14,8 @@ use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
 use crate::money::{Booking, RevenueCounted};
+use crate::order::pool::PoolLink;
 use crate::order::{GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, Told};
-use crate::pool::PoolLink;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::waiting_list::{Listing, Ticket};
 

@@ -2,6 +2,7 @@
 //! promotions and orders that it concerns.
 
 use super::{FlowRecord, GrantRecord};
+use crate::command::ChangeSetSize;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::SubOrder;
 use crate::promotion::Terms;
@@ -74,6 +75,16 @@ impl FlowRecord {
             | FlowRecord::Forgotten { at, .. }
             | FlowRecord::PromotionForgotten { at, .. }
             | FlowRecord::Checkpoint { at, .. } => *at,
+        }
+    }
+
+    /// What the record adds to the size of a change set.
+    #[inline]
+    pub(crate) fn size(&self) -> ChangeSetSize {
+        ChangeSetSize {
+            records: 1,
+            items: self.item_count(),
+            terms_bytes: self.terms_bytes(),
         }
     }
 

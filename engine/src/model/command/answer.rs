@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::search::Position;
-use crate::erasure::ErasureStep;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItems, Order, Prices};
 use crate::promotion::{Channel, PromotionView};
@@ -70,6 +69,19 @@ pub enum Answer {
         views: Vec<PromotionView>,
         /// The id after which to continue.
         scanned_to: PromotionId,
+    },
+}
+
+/// The result of one step of an erasure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ErasureStep {
+    /// The account was removed from this many orders. Another step must follow. If the count is 0,
+    /// the next step may complete the erasure.
+    Orders(u32),
+    /// The erasure is complete.
+    Complete {
+        /// Readers redact the account in the log entries up to this index.
+        through: u64,
     },
 }
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Answer, Command, Refusal};
-use crate::change_set::ChangeSetSize;
+use super::{Answer, ChangeSetSize, Command, Refusal};
 use crate::codec::Since;
 use crate::ids::ShardIndex;
 use crate::limits::{

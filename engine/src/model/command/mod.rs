@@ -5,6 +5,7 @@ mod answer;
 mod audited;
 mod chunk;
 mod search;
+mod size;
 
 use std::net::IpAddr;
 
@@ -18,10 +19,11 @@ use crate::promotion::{CallerRate, Channel, Channels, Limits, Price, PromotionSt
 use crate::protocol;
 use crate::waiting_list::WaitingList;
 
-pub use answer::{Answer, Basis, Code, Granted, Refusal, Rejection, Waiting};
+pub use answer::{Answer, Basis, Code, ErasureStep, Granted, Refusal, Rejection, Waiting};
 pub use audited::AuditedCommand;
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
+pub(crate) use size::ChangeSetSize;
 
 /// A request to reserve stock. Either all items are granted or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

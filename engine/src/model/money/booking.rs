@@ -186,3 +186,25 @@ impl Refund {
         }
     }
 }
+
+/// Lets the released units of an exchange pay for its new units. Afterwards the buyer either pays
+/// or gets money back in each currency, but not both. A second call changes nothing.
+///
+/// The promotions take their turn in the order of their ids.
+pub(crate) fn offset_refunds(amounts: &mut [Amount]) {
+    let mut by_id: SmallVec<[usize; 2]> = (0..amounts.len()).collect();
+    by_id.sort_by_key(|position| &amounts[*position].promotion_id);
+    for &from in &by_id {
+        for &to in &by_id {
+            let released = amounts[from].total;
+            let taken = amounts[to].total;
+            if released.currency == taken.currency {
+                let cents = released.refunded.0.min(taken.paid.0);
+                amounts[from].total.refunded.0 -= cents;
+                amounts[from].moved -= cents.cast_signed();
+                amounts[to].total.paid.0 -= cents;
+                amounts[to].moved += cents.cast_signed();
+            }
+        }
+    }
+}

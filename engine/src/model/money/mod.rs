@@ -15,13 +15,12 @@
 //! The order of the fields is the stored format (see [`crate::codec`]).
 
 mod booking;
-mod lots;
 mod revenue;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::booking::offset_refunds;
 pub use self::booking::{Amount, Booking, Refund, RefundedAmount};
-pub(crate) use self::lots::{amounts_between, offset_refunds};
 pub use self::revenue::{Coverage, Revenue, RevenueCounted, Total};
 
 /// The largest amount that is shown, in minor units. Databases and clients store 64-bit integers.

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cents, Currency, SHOWN_CENTS_MAX};
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::Promotion;
 use crate::protocol;
 
 /// The payments and refunds of all buyers of a promotion.
@@ -128,19 +127,5 @@ impl Total {
     pub(crate) fn add(&mut self, other: Total, forward: bool) {
         self.paid.add(other.paid, forward);
         self.refunded.add(other.refunded, forward);
-    }
-}
-
-impl Promotion {
-    /// Whether its revenue may lack payments.
-    pub fn is_revenue_incomplete(&self) -> bool {
-        let may_be_paid = self.counters.confirmed > 0 || self.counters.returned > 0;
-        self.revenue.is_incomplete()
-            || !self.revenue.is_counted() && may_be_paid && self.is_priced()
-    }
-
-    /// Whether it has a price, or was created with one.
-    pub fn is_priced(&self) -> bool {
-        self.terms.price.is_some() || self.created_terms.price.is_some()
     }
 }

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::pool::PoolLink;
 use super::{SubOrder, UnitPrice};
 use crate::ids::{PromotionId, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
-use crate::pool::PoolLink;
 use crate::waiting_list::Listing;
 
 /// The optional parts of an order. If all are empty, the order stores `None` instead.

@@ -7,6 +7,8 @@ mod additions;
 mod encoding;
 mod extras;
 mod history;
+mod lots;
+pub mod pool;
 mod split;
 mod whole;
 
@@ -18,6 +20,7 @@ use smallvec::SmallVec;
 pub(crate) use self::additions::{LineUnits, PricedUnits};
 use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
+pub(crate) use self::lots::amounts_between;
 pub(crate) use self::whole::line_of;
 pub use self::whole::{Order, OrderLine, OrderLines};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};

@@ -8,10 +8,10 @@ use smallvec::SmallVec;
 
 use super::encoding::OrderResponse;
 use super::extras::NO_EXTRAS;
+use super::pool::{PoolLink, units_from};
 use super::{Addition, Buyer, Item, OrderExtras, OrderState, UnitPrice};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::money::{Cents, Refund, RefundedAmount};
-use crate::pool::{PoolLink, units_from};
 
 /// An order with the items of all its shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

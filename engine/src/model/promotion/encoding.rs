@@ -13,9 +13,10 @@ use std::sync::Arc;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{CallerRate, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms};
+use super::{
+    CallerRate, Channels, CloseReason, Counters, KeyLimit, Limits, Price, Promotion, Rate, Terms,
+};
 use crate::ids::{PromotionId, UnixMs};
-use crate::keys::KeyLimit;
 use crate::money::Revenue;
 use crate::protocol::{FAIR_SALES, LIST_OPTIONS, OLDEST, REVISIONS};
 use crate::waiting_list::{Draw, WaitingList};

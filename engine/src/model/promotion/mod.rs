@@ -13,7 +13,6 @@ pub use self::channel::{Channel, ChannelNameError, Channels, DeclaredName};
 use self::encoding::{EncodedLimits, EncodedPromotion, EncodedTerms, LimitTag, TermTag};
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
-use crate::keys::KeyLimit;
 use crate::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX, TERMS_OVERHEAD_BYTES,
     WINDOW_MS_DEFAULT,
@@ -46,6 +45,14 @@ pub struct Limits {
     /// If set, a waiting order does not count towards these limits until it is served. The limits
     /// are checked at that time.
     pub ignores_waiting: bool,
+}
+
+/// The limit on one kind of key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct KeyLimit {
+    pub name: String,
+    /// Units over all live orders with the same value.
+    pub units: u32,
 }
 
 impl Limits {
@@ -335,6 +342,18 @@ impl Promotion {
             None if self.counters.remaining == 0 => PromotionState::SoldOut,
             None => PromotionState::Active,
         }
+    }
+
+    /// Whether its revenue may lack payments.
+    pub fn is_revenue_incomplete(&self) -> bool {
+        let may_be_paid = self.counters.confirmed > 0 || self.counters.returned > 0;
+        self.revenue.is_incomplete()
+            || !self.revenue.is_counted() && may_be_paid && self.is_priced()
+    }
+
+    /// Whether it has a price, or was created with one.
+    pub fn is_priced(&self) -> bool {
+        self.terms.price.is_some() || self.created_terms.price.is_some()
     }
 }
 

@@ -7,8 +7,8 @@
 //! them.
 
 use crate::ids::{OrderId, PromotionId};
-use crate::money::{Cents, Revenue, Total, amounts_between};
-use crate::order::{Order, OrderState};
+use crate::money::{Cents, Revenue, Total};
+use crate::order::{Order, OrderState, amounts_between};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {

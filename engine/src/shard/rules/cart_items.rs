@@ -19,8 +19,8 @@ use crate::codec::Since;
 use crate::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
 use crate::ids::PromotionId;
 use crate::limits::CART_ITEM_ITEMS_MAX;
+use crate::order::pool::with_pools;
 use crate::order::{GrantedItem, Item, Order, OrderLine, OrderState, Prices, line_of};
-use crate::pool::with_pools;
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {

@@ -14,8 +14,8 @@ use super::sub_orders::SubOrderRef;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use crate::order::pool::{PoolLink, units_in, with_pools};
 use crate::order::{Item, Items, OrderState};
-use crate::pool::{PoolLink, units_in, with_pools};
 use crate::record::{FlowRecord, OrderChanged};
 use crate::shard::{DecisionContext, Shard};
 

@@ -1,14 +1,13 @@
 //! Checks and responses that need only one shard. They serve promotion commands and grab items.
 //! Nothing here changes replicated state.
 
-use crate::command::{Answer, Code, Command, Grab, Granted, Rejection, Waiting};
-use crate::erasure::ErasureStep;
+use crate::command::{Answer, Code, Command, ErasureStep, Grab, Granted, Rejection, Waiting};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::ORDERS_MAX;
+use crate::order::pool::without_pools;
 use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, Prices, SubOrderLink};
 use crate::order::{OrderExtras, OrderState};
 use crate::order::{items_of, listed_prices};
-use crate::pool::without_pools;
 use crate::promotion::{Channel, CloseReason, Promotion};
 use crate::protocol;
 use crate::record::{self, FlowRecord};

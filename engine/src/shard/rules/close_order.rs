@@ -9,8 +9,8 @@ use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
+use crate::order::pool::{units_in, with_pools};
 use crate::order::{Item, Items, OrderState, ReturnReason};
-use crate::pool::{units_in, with_pools};
 use crate::record::{FlowRecord, ReturnedFrom};
 use crate::shard::{DecisionContext, Shard};
 

@@ -12,10 +12,8 @@ use smallvec::smallvec;
 use super::checks::reject;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Answer, Basis, Code, Rejection};
-use crate::erasure::{
-    ERASED_PINS_SHARD, ErasedOrder, ErasureStep, OrdersErased, PinErased, PinHash,
-};
+use crate::command::{Answer, Basis, Code, ErasureStep, Rejection};
+use crate::erasure::{ERASED_PINS_SHARD, ErasedOrder, OrdersErased, PinErased, PinHash};
 use crate::ids::{Pin, ShardIndex};
 use crate::limits::ERASURE_ITEMS_MAX;
 use crate::record::FlowRecord;

@@ -12,10 +12,10 @@ use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
+use crate::order::pool::{PoolLink, units_from, units_in};
 use crate::order::{
     Item, LineUnits, Order, OrderLine, OrderLines, OrderState, PricedUnits, SubOrder, line_of,
 };
-use crate::pool::{PoolLink, units_from, units_in};
 use crate::promotion::Promotion;
 use crate::record::{FlowRecord, OrderReplaced};
 

@@ -15,10 +15,10 @@ use crate::command::{CallerLimits, Code, Grab, Rejection};
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use crate::order::pool::{PoolLink, units_in, with_pools};
 use crate::order::{
     ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, Told, copy_of,
 };
-use crate::pool::{PoolLink, units_in, with_pools};
 use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
 use crate::shard::{DecisionContext, ShardMask};
 

@@ -9,8 +9,8 @@ use super::checks::reject;
 use super::shard_set::ShardSet;
 use crate::command::{Code, Command, Rejection};
 use crate::ids::{PromotionId, ShardIndex};
+use crate::order::pool::{PoolLink, units_from, units_in};
 use crate::order::{Item, Items};
-use crate::pool::{PoolLink, units_from, units_in};
 use crate::promotion::Promotion;
 use crate::shard::{Shard, ShardMask};
 

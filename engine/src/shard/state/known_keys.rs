@@ -1,4 +1,4 @@
-//! Inserts a shard's orders and buyers into the [Bloom filters](crate::key_filter).
+//! Inserts a shard's orders and buyers into the [Bloom filters](crate::shard::key_filter).
 //!
 //! Invariant: the current filters contain every order of the shard. A rebuild fills the *next*
 //! filters, which will replace the current ones. The next filters contain every order added since
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::networks::network_of;
 use super::prefetch::prefetch_keys;
 use crate::ids::{OrderId, Pin, ShardIndex};
-use crate::key_filter::{Filters, Key, KeyFilter};
 use crate::keys::KeyHash;
+use crate::shard::key_filter::{Filters, Key, KeyFilter};
 use crate::shard::{Shard, ip_bytes, ip_of};
 
 /// Order slots whose keys are inserted together, so that their cache misses overlap.

@@ -14,10 +14,10 @@ use super::index::Search;
 use super::known_keys::ShardFilters;
 use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
-use crate::key_filter::{Key, KeyFilter};
 use crate::order::{Item, SubOrder};
 use crate::promotion::{Promotion, Terms};
 use crate::record::FlowRecord;
+use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::{Shard, ip_bytes};
 
 /// Commands or records whose memory is fetched together.

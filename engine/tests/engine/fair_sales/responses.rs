@@ -1,7 +1,6 @@
 //! Compares a response of the engine with that of the model, as far as a client can see it.
 
-use qiang_engine::command::{Basis, Rejection};
-use qiang_engine::erasure::ErasureStep;
+use qiang_engine::command::{Basis, ErasureStep, Rejection};
 use qiang_engine::order::{Order, OrderExtras, OrderState};
 use qiang_engine::waiting_list::Ticket;
 use qiang_engine::{Answer, Command, codec};

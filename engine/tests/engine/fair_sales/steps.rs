@@ -8,9 +8,9 @@ use proptest::sample::{select, subsequence};
 use proptest::{collection, option};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{ExtraTermsChange, Grab, GrabOptions, OrderStage, PromotionChange};
-use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::keys::RequestKey;
 use qiang_engine::order::ReturnReason;
-use qiang_engine::promotion::{CallerRate, Channel, Limits, Rate, Terms};
+use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Rate, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Command, PromotionId, UnixMs};
 

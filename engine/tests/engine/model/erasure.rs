@@ -1,7 +1,7 @@
 //! The model of erasing a buyer.
 
-use qiang_engine::command::{Basis, Code};
-use qiang_engine::erasure::{ERASED_IP, ErasureStep};
+use qiang_engine::command::{Basis, Code, ErasureStep};
+use qiang_engine::erasure::ERASED_IP;
 use qiang_engine::order::SubOrder;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Answer, OrderId, Pin, Rejection};

@@ -6,8 +6,8 @@
 use qiang_engine::PromotionId;
 use qiang_engine::keys::OrderKey;
 use qiang_engine::money::Cents;
+use qiang_engine::order::pool::PoolLink;
 use qiang_engine::order::{Order, OrderExtras, OrderLine};
-use qiang_engine::pool::PoolLink;
 use qiang_engine::waiting_list::Ticket;
 use serde::{Deserialize, Serialize};
 

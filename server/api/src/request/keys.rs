@@ -6,8 +6,9 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use qiang_engine::ids::{check_name, deserialize_id};
-use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::keys::RequestKey;
 use qiang_engine::limits::{KEYS_MAX, NAME_BYTES_MAX, QUANTITY_MAX};
+use qiang_engine::promotion::KeyLimit;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 

@@ -3,7 +3,8 @@
 //! Invariant: the steps keep no state. After a crash or a timeout, the client continues by
 //! repeating the request.
 
-use qiang_engine::erasure::{ErasureStep, PinHash};
+use qiang_engine::command::ErasureStep;
+use qiang_engine::erasure::PinHash;
 use qiang_engine::{Answer, Command, Pin, Refusal, ShardId, protocol};
 use tokio::time::Instant;
 

@@ -44,15 +44,15 @@ fn every_table_has_a_test() {
 }
 
 #[test]
-#[ignore = "the crate does not keep the rule yet"]
 fn the_modules_of_engine_import_downwards() {
     assert_none(&rule::check_modules(&table("engine"), &source("engine")));
 }
 
 #[test]
-#[ignore = "the crate does not keep the rule yet"]
 fn the_data_types_of_engine_form_no_circle() {
-    assert_none(&rule::check_circles("model", &source("engine")));
+    let engine = source("engine");
+    assert_none(&rule::check_circles("model", &engine));
+    assert_none(&rule::check_circles("log", &engine));
 }
 
 #[test]

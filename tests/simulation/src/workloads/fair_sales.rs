@@ -15,9 +15,9 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, Code, CommandResult, Exchange, Grab, GrabOptions, OrderChange, PromotionChange,
 };
-use qiang_engine::keys::{KeyLimit, RequestKey};
+use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
-use qiang_engine::promotion::{CallerRate, Channel, Limits, Terms};
+use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;

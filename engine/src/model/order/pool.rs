@@ -8,8 +8,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{GrantedItem, GrantedItems, Item, Items};
 use crate::ids::PromotionId;
-use crate::order::{GrantedItem, GrantedItems, Item, Items};
 
 /// One of an order's items takes units from this pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

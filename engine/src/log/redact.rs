@@ -3,8 +3,8 @@
 //! Invariant: the matches are exhaustive, so a new kind of record or event does not compile until
 //! this module handles it.
 
-use super::{ERASED_IP, ErasedPins, remove_keys};
 use crate::change::{ChangeEvent, OrderEvent, OrderEventKind};
+use crate::erasure::{ERASED_IP, ErasedPins, remove_keys};
 use crate::ids::Pin;
 use crate::record::{FlowRecord, OrderReplaced};
 
