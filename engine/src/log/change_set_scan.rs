@@ -118,6 +118,7 @@ mod tests {
     use super::*;
     use crate::change_set::ChangeSetId;
     use crate::ids::{ShardIndex, TryId};
+    use crate::order::legacy::{Told, TwoPhaseCommit};
     use crate::order::{CartRole, Item, SubOrderLink};
     use crate::record::GrantRecord;
 
@@ -137,8 +138,11 @@ mod tests {
                 let (ip, at, pay_within_ms, is_cart) = rest;
                 let first_promotion = id.parse().unwrap();
                 let cart = Box::new(SubOrderLink {
-                    try_id: TryId(at),
-                    tentative_until: UnixMs(at),
+                    legacy: Some(Box::new(TwoPhaseCommit {
+                        try_id: TryId(at),
+                        tentative_until: UnixMs(!at),
+                        told: Told::Nothing,
+                    })),
                     role: CartRole::Other { first_promotion },
                 });
                 let granted = GrantRecord {

@@ -13,8 +13,9 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
+use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
-    CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, SubOrderLink, Told,
+    CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, SubOrderLink,
 };
 use qiang_engine::promotion::Channel;
 use qiang_engine::record::{GrantRecord, ReturnedFrom};
@@ -118,7 +119,6 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
     let role = if is_home {
         CartRole::First {
             items: items_of(order),
-            told: Told::Nothing,
         }
     } else {
         CartRole::Other {
@@ -126,8 +126,11 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
         }
     };
     let cart = SubOrderLink {
-        try_id: TryId(1 + order as u64),
-        tentative_until: AT.plus_ms(2_000),
+        legacy: Some(Box::new(TwoPhaseCommit {
+            try_id: TryId(1 + order as u64),
+            tentative_until: AT.plus_ms(2_000),
+            told: Told::Nothing,
+        })),
         role,
     };
     let all = [

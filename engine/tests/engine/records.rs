@@ -14,9 +14,10 @@ use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
 use qiang_engine::money::{
     Amount, Booking, Coverage, Currency, Refund, RefundedAmount, Revenue, RevenueCounted, Total,
 };
+use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
-    ATOMIC_TRY, AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderState, Prices,
-    ReturnReason, SubOrder, SubOrderLink, Told, UnitPrice,
+    AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderState, Prices, ReturnReason,
+    SubOrder, SubOrderLink, UnitPrice,
 };
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
@@ -77,13 +78,15 @@ fn granted_item(promotion: &str, quantity: u32, remaining: u64) -> GrantedItem {
 
 fn first_shard() -> SubOrderLink {
     SubOrderLink {
-        try_id: TryId(0x0123_4567_89ab_cdef),
-        tentative_until: UnixMs(AT.0 + 3_000),
+        legacy: Some(Box::new(TwoPhaseCommit {
+            try_id: TryId(0x0123_4567_89ab_cdef),
+            tentative_until: UnixMs(AT.0 + 3_000),
+            told: Told::Nothing,
+        })),
         role: CartRole::First {
             items: [granted_item("A", 1, 0), granted_item("B", 2, 0)]
                 .into_iter()
                 .collect(),
-            told: Told::Nothing,
         },
     }
 }
@@ -91,13 +94,11 @@ fn first_shard() -> SubOrderLink {
 /// The first sub-order of an order that was decided on all its shards at once.
 fn together() -> SubOrderLink {
     SubOrderLink {
-        try_id: ATOMIC_TRY,
-        tentative_until: AT,
+        legacy: None,
         role: CartRole::First {
             items: [granted_item("A", 1, 99), granted_item("B", 2, 7)]
                 .into_iter()
                 .collect(),
-            told: Told::Nothing,
         },
     }
 }
@@ -745,11 +746,7 @@ fn flow_consumers_can_group_sub_orders_by_attempt_id() {
         let role = CartRole::Other {
             first_promotion: promotion_id(first),
         };
-        let cart = SubOrderLink {
-            try_id: ATOMIC_TRY,
-            tentative_until: AT,
-            role,
-        };
+        let cart = SubOrderLink { legacy: None, role };
         let granted = GrantRecord {
             order_id: order_id(order),
             pin: pin("alice"),
@@ -765,7 +762,7 @@ fn flow_consumers_can_group_sub_orders_by_attempt_id() {
             .into_iter()
             .next()
         {
-            Some(FlowRecord::Granted(granted)) => granted.cart.expect("its part").try_id,
+            Some(FlowRecord::Granted(granted)) => granted.cart.unwrap().legacy.unwrap().try_id,
             other => panic!("{other:?}"),
         }
     };

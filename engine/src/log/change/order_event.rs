@@ -377,7 +377,7 @@ fn cart_of(record: &FlowRecord) -> Option<&[GrantedItem]> {
         return None;
     };
     match &granted.cart.as_deref()?.role {
-        CartRole::First { items, .. } => Some(items),
+        CartRole::First { items } => Some(items),
         CartRole::Other { .. } => None,
     }
 }

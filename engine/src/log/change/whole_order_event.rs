@@ -28,7 +28,7 @@ pub(super) fn placed(all: &[&StoredRecord], details: Option<&OrderDetails>) -> O
     })?;
     let grant = &first.grant;
     let lines: GrantedItems = match grant.cart.as_deref().map(|cart| &cart.role) {
-        Some(CartRole::First { items, .. }) => items.clone(),
+        Some(CartRole::First { items }) => items.clone(),
         _ => (grant.items.iter())
             .map(|item| GrantedItem {
                 promotion_id: item.promotion_id.clone(),

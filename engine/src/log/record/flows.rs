@@ -8,6 +8,7 @@ use smallvec::{SmallVec, smallvec};
 use super::{FlowRecord, GrantRecord, OrderReplaced};
 use crate::ids::TryId;
 use crate::money::Booking;
+use crate::order::legacy::TwoPhaseCommit;
 use crate::order::{CartRole, GrantedItems, items_of};
 use crate::routing::murmur_hash_64a;
 
@@ -71,10 +72,13 @@ impl GrantRecord {
     /// shards.
     fn seal(&mut self) -> Option<FlowRecord> {
         let cart = self.cart.as_mut()?;
-        cart.try_id = TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0));
+        cart.legacy = Some(Box::new(TwoPhaseCommit {
+            try_id: TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0)),
+            ..cart.legacy_fields(self.at)
+        }));
         let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
         let items = match &cart.role {
-            CartRole::First { items, .. } => items.clone(),
+            CartRole::First { items } => items.clone(),
             CartRole::Other { .. } => GrantedItems::new(),
         };
         Some(FlowRecord::Sealed {

@@ -1,6 +1,7 @@
 //! Records: the accepted changes of a shard, which clients read as flows. The meaning of a record
 //! never changes, and each holds enough data to be reverted exactly.
 
+mod encoding;
 mod flows;
 mod properties;
 
@@ -14,8 +15,11 @@ use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
 use crate::money::{Booking, RevenueCounted};
+use crate::order::legacy::Told;
 use crate::order::pool::PoolLink;
-use crate::order::{GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, Told};
+use crate::order::{
+    GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink,
+};
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::waiting_list::{Listing, Ticket};
 
@@ -272,8 +276,8 @@ pub struct PromotionChanged {
     pub at: UnixMs,
 }
 
-/// Units granted on this shard.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Units granted on this shard. Its stored form is in `encoding`.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantRecord {
     pub order_id: OrderId,
     pub pin: Pin,
@@ -286,7 +290,7 @@ pub struct GrantRecord {
     pub pay_within_ms: u32,
     /// The link to the other sub-orders of a multi-shard order. If it is set in a
     /// [`FlowRecord::Granted`], the grant is tentative (legacy two-phase commit).
-    pub cart: Option<Box<crate::order::SubOrderLink>>,
+    pub cart: Option<Box<SubOrderLink>>,
 }
 
 /// The state of an order before it was returned.

@@ -4,9 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder, SubOrderLink,
-};
+use super::legacy::EncodedLink;
+use super::{AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder};
 use crate::ids::{OrderId, UnixMs};
 use crate::money::Refund;
 
@@ -21,26 +20,26 @@ pub(super) struct EncodedOrder {
     more: MoreFields,
 }
 
-/// Fields that few orders have. This enum replaced an `Option<SubOrderLink>` in the stored format.
+/// Fields that few orders have. This enum replaced an optional link in the stored format.
 /// Its first two variants are encoded like `None` and `Some`, so old data still decodes.
 #[derive(Serialize, Deserialize)]
 enum MoreFields {
     Nothing,
-    Cart(Box<SubOrderLink>),
-    Changed(Option<Box<SubOrderLink>>, Box<AsGranted>),
+    Cart(EncodedLink),
+    Changed(Option<EncodedLink>, Box<AsGranted>),
     Priced {
-        cart: Option<Box<SubOrderLink>>,
+        cart: Option<EncodedLink>,
         as_granted: Option<Box<AsGranted>>,
         prices: Prices,
     },
     WithExtras {
-        cart: Option<Box<SubOrderLink>>,
+        cart: Option<EncodedLink>,
         as_granted: Option<Box<AsGranted>>,
         prices: Prices,
         extras: Box<OrderExtras>,
     },
     Refunded {
-        cart: Option<Box<SubOrderLink>>,
+        cart: Option<EncodedLink>,
         as_granted: Option<Box<AsGranted>>,
         prices: Prices,
         extras: Option<Box<OrderExtras>>,
@@ -50,6 +49,7 @@ enum MoreFields {
 
 impl From<SubOrder> for EncodedOrder {
     fn from(order: SubOrder) -> Self {
+        let cart = order.cart.map(|link| link.into_encoded(order.granted_at));
         EncodedOrder {
             order_id: order.order_id,
             buyer: order.buyer,
@@ -57,7 +57,7 @@ impl From<SubOrder> for EncodedOrder {
             granted_at: order.granted_at,
             pay_by: order.pay_by,
             state: order.state,
-            more: match (order.cart, order.as_granted, order.extras, order.refund) {
+            more: match (cart, order.as_granted, order.extras, order.refund) {
                 (cart, as_granted, extras, Some(refund)) => MoreFields::Refunded {
                     cart,
                     as_granted,
@@ -120,7 +120,7 @@ impl From<EncodedOrder> for SubOrder {
             granted_at: stored.granted_at,
             pay_by: stored.pay_by,
             state: stored.state,
-            cart,
+            cart: cart.map(|link| Box::new(link.decoded(stored.granted_at))),
             as_granted,
             prices,
             extras,

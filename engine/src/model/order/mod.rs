@@ -7,6 +7,8 @@ mod additions;
 mod encoding;
 mod extras;
 mod history;
+pub mod legacy;
+mod link;
 mod lots;
 pub mod pool;
 mod split;
@@ -20,10 +22,11 @@ use smallvec::SmallVec;
 pub(crate) use self::additions::{LineUnits, PricedUnits};
 use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
+pub use self::link::{CartRole, SubOrderLink};
 pub(crate) use self::lots::amounts_between;
 pub(crate) use self::whole::line_of;
 pub use self::whole::{Order, OrderLine, OrderLines};
-use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
+use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::money::{Currency, Refund};
 use crate::promotion::{Channel, Price};
 use crate::waiting_list::Ticket;
@@ -189,17 +192,6 @@ impl OrderState {
         }
     }
 
-    /// Legacy two-phase commit: the outcome that the other shards must acknowledge for an order in
-    /// this state.
-    pub fn expected_ack(self) -> Told {
-        match self {
-            OrderState::Tentative | OrderState::Waiting { .. } => Told::Nothing,
-            OrderState::Held => Told::Sealed,
-            OrderState::Confirmed { .. } => Told::Confirmed,
-            OrderState::Returned { .. } => Told::Returned,
-        }
-    }
-
     /// Whether the order expires at its payment deadline.
     pub fn has_deadline(self) -> bool {
         matches!(self, OrderState::Tentative | OrderState::Held)
@@ -219,57 +211,6 @@ impl OrderState {
     pub fn live(self) -> bool {
         !matches!(self, OrderState::Returned { .. })
     }
-}
-
-/// The attempt id of an order that was decided on all its shards at once, without two-phase commit.
-pub const ATOMIC_TRY: TryId = TryId(0);
-
-/// Links a sub-order to the rest of its order. An order that spans several shards is a *cart*. Each
-/// of those shards stores a sub-order with its own items.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SubOrderLink {
-    /// The id of the attempt to grant the order. All sub-orders of the order have the same id.
-    pub try_id: TryId,
-    /// The time of the grant. In the legacy two-phase commit: the tentative sub-orders' deadline.
-    pub tentative_until: UnixMs,
-    /// Whether this is the shard of the order's first item.
-    pub role: CartRole,
-}
-
-impl SubOrderLink {
-    pub fn is_first(&self) -> bool {
-        matches!(self.role, CartRole::First { .. })
-    }
-}
-
-/// Legacy two-phase commit: the latest outcome that all other shards of an order have acknowledged.
-/// Orders that did not use two-phase commit have [`Told::Nothing`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
-    /// None yet.
-    Nothing,
-    /// The grant.
-    Sealed,
-    /// The payment.
-    Confirmed,
-    /// The return.
-    Returned,
-}
-
-/// The role of a shard in a multi-shard order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CartRole {
-    /// The shard of the order's first item.
-    First {
-        /// The items of all shards, in request order, with their current quantities.
-        items: GrantedItems,
-        /// The outcome that all other shards have acknowledged.
-        told: Told,
-    },
-    Other {
-        /// The order's first promotion, which identifies the first shard.
-        first_promotion: PromotionId,
-    },
 }
 
 /// The original grant of an order. A changed order keeps it, so that a retry of its grab is still
@@ -322,7 +263,7 @@ impl SubOrder {
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {
             Some(SubOrderLink {
-                role: CartRole::First { items, .. },
+                role: CartRole::First { items },
                 ..
             }) => items,
             _ => &self.items,

@@ -8,8 +8,8 @@
 //! Invariant: joining the result of a split gives the same order.
 
 use super::{
-    ATOMIC_TRY, AsGranted, CartRole, GrantedItem, GrantedItems, Order, OrderLine, OrderLines,
-    SubOrder, SubOrderLink, Told, listed_prices,
+    AsGranted, CartRole, GrantedItem, GrantedItems, Order, OrderLine, OrderLines, SubOrder,
+    SubOrderLink, listed_prices,
 };
 use crate::ids::{PromotionId, ShardIndex};
 
@@ -150,23 +150,17 @@ impl Order {
     }
 }
 
-/// The link of one sub-order to the others. The fields of the former two-phase commit are copied
-/// from `earlier`, the order's previous link.
+/// The link of one sub-order to the others. `earlier` is the order's previous link.
 fn link_of(whole: &SubOrder, earlier: Option<&SubOrderLink>, is_first: bool) -> SubOrderLink {
-    let told = match earlier.map(|link| &link.role) {
-        Some(CartRole::First { told, .. }) => *told,
-        _ => Told::Nothing,
-    };
     let role = if is_first {
         let items = whole.items.clone();
-        CartRole::First { items, told }
+        CartRole::First { items }
     } else {
         let first_promotion = whole.items[0].promotion_id.clone();
         CartRole::Other { first_promotion }
     };
-    SubOrderLink {
-        try_id: earlier.map_or(ATOMIC_TRY, |link| link.try_id),
-        tentative_until: earlier.map_or(whole.granted_at, |link| link.tentative_until),
-        role,
+    match earlier {
+        Some(link) => link.with_role(role),
+        None => SubOrderLink::new(role),
     }
 }

@@ -40,7 +40,7 @@ impl Shard {
             self.return_units(slot, item, Units::of(state), forward)?;
         }
         let cart = self.carts.get_mut(slot);
-        if let Some(CartRole::First { items, .. }) = cart.map(|cart| &mut cart.role) {
+        if let Some(CartRole::First { items }) = cart.map(|cart| &mut cart.role) {
             for back in &changed.order_lines {
                 let item = items.iter_mut();
                 let mut item = item.filter(|item| item.promotion_id == back.promotion_id);

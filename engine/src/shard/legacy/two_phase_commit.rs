@@ -11,9 +11,8 @@
 //! before anything else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
-use crate::order::{
-    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, OrderState, SubOrder, SubOrderLink, Told,
-};
+use crate::order::legacy::Told;
+use crate::order::{CartRole, GrantedItem, GrantedItems, OrderState, SubOrder, SubOrderLink};
 use crate::record::FlowRecord;
 use crate::shard::rules::close_order::Closing;
 use crate::shard::rules::shard_set::{Records, ShardSet};
@@ -40,7 +39,7 @@ impl Shard {
         order.pay_within_ms =
             u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
         if let Some(SubOrderLink {
-            role: CartRole::First { items: whole, .. },
+            role: CartRole::First { items: whole },
             ..
         }) = self.carts.get_mut(slot)
         {
@@ -82,8 +81,9 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let slot = self.order_slot(order_id);
         let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
-        match self.carts.get_mut(slot).map(|cart| &mut cart.role) {
-            Some(CartRole::First { told, .. }) if *told == from => *told = to,
+        let first = self.carts.get_mut(slot).filter(|cart| cart.is_first());
+        match first.and_then(|cart| cart.legacy.as_deref_mut()) {
+            Some(commit) if commit.told == from => commit.told = to,
             _ => return Err(ApplyError::WrongState(order_id.clone())),
         }
         self.note_unsettled(slot);
@@ -92,14 +92,12 @@ impl Shard {
 
     /// The `Told` record for the first shard: the other shards have acknowledged the step `after`.
     fn told(&self, slot: u32, after: Told, at: UnixMs) -> Option<FlowRecord> {
-        let SubOrderLink { try_id, role, .. } = self.cart(slot)?;
-        let CartRole::First { told, .. } = role else {
-            return None;
-        };
-        let is_new = *try_id != ATOMIC_TRY && after != Told::Nothing && *told != after;
+        let first = self.cart(slot).filter(|cart| cart.is_first())?;
+        let before = first.two_phase_commit()?.told;
+        let is_new = after != Told::Nothing && before != after;
         is_new.then(|| FlowRecord::Told {
             order_id: self.order_id_at(slot),
-            before: *told,
+            before,
             after,
             at,
         })
@@ -107,18 +105,13 @@ impl Shard {
 
     /// Adds the order to `unsettled` or removes it, according to its state.
     pub(crate) fn note_unsettled(&mut self, slot: u32) {
-        if !self.orders.get(slot).has_cart() {
+        let Some(cart) = self.cart(slot) else { return };
+        let Some(commit) = cart.two_phase_commit() else {
             return;
-        }
-        let state = self.orders.get(slot).state();
-        let is_settled = match self.cart(slot) {
-            Some(SubOrderLink { try_id, .. }) if *try_id == ATOMIC_TRY => true,
-            Some(SubOrderLink {
-                role: CartRole::First { told, .. },
-                ..
-            }) => state != OrderState::Tentative && *told == state.expected_ack(),
-            _ => state != OrderState::Tentative,
         };
+        let state = self.orders.get(slot).state();
+        let is_told = !cart.is_first() || commit.told == Told::expected_in(state);
+        let is_settled = state != OrderState::Tentative && is_told;
         if is_settled {
             self.unsettled.remove(&slot);
         } else {
@@ -128,8 +121,9 @@ impl Shard {
 
     /// The record that aborts a tentative order.
     fn undone(&self, slot: u32, at: UnixMs) -> Option<FlowRecord> {
-        let try_id = self.cart(slot)?.try_id;
-        (self.orders.get(slot).state() == OrderState::Tentative).then(|| FlowRecord::Undone {
+        let order = self.orders.get(slot);
+        let try_id = self.cart(slot)?.legacy_fields(order.granted_at()).try_id;
+        (order.state() == OrderState::Tentative).then(|| FlowRecord::Undone {
             try_id,
             order: Some(Box::new(self.order_at(slot))),
             at,
@@ -190,7 +184,7 @@ impl ShardSet<'_> {
         };
         let sub_orders = self.sub_orders_of(first);
         let mut records: Records = sub_orders.iter().filter_map(record).collect();
-        records.extend(self.told(first, order.state().expected_ack(), now));
+        records.extend(self.told(first, Told::expected_in(order.state()), now));
         Some(((sub_order.shard_index, sub_order.slot + 1), records))
     }
 

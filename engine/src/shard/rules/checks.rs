@@ -374,7 +374,7 @@ impl Shard {
     /// All items of the order whose first sub-order is at `slot`, with their remaining stock.
     pub(crate) fn granted_items(&self, slot: u32) -> GrantedItems {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => items.clone(),
+            Some(CartRole::First { items }) => items.clone(),
             _ => self.lines(slot).map(|line| self.item_of(line)).collect(),
         }
     }
@@ -419,7 +419,7 @@ impl Shard {
     /// All items of the order whose first sub-order is at `slot`.
     pub(crate) fn order_items(&self, slot: u32) -> Items {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => items_of(items),
+            Some(CartRole::First { items }) => items_of(items),
             _ => self.lines_of(slot),
         }
     }

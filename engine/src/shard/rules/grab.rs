@@ -16,9 +16,7 @@ use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::pool::{PoolLink, units_in, with_pools};
-use crate::order::{
-    ATOMIC_TRY, CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, Told, copy_of,
-};
+use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of};
 use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
 use crate::shard::{DecisionContext, ShardMask};
 
@@ -237,7 +235,7 @@ impl ShardSet<'_> {
         let mut record = |(shard_index, mut grant): (ShardIndex, GrantRecord)| {
             // A waiting order takes no units, so it records no remaining stock.
             if ticket.is_some()
-                && let Some(CartRole::First { items, .. }) =
+                && let Some(CartRole::First { items }) =
                     grant.cart.as_mut().map(|cart| &mut cart.role)
             {
                 items.iter_mut().for_each(|item| item.remaining = 0);
@@ -291,19 +289,12 @@ impl ShardSet<'_> {
         sub_orders.into_iter().map(move |(shard_index, items)| {
             // The first sub-order keeps the list of all items.
             let role = match whole.take() {
-                Some(items) => CartRole::First {
-                    items,
-                    told: Told::Nothing,
-                },
+                Some(items) => CartRole::First { items },
                 None => CartRole::Other {
                     first_promotion: grab.items[0].promotion_id.clone(),
                 },
             };
-            let cart = Box::new(SubOrderLink {
-                try_id: ATOMIC_TRY,
-                tentative_until: context.now,
-                role,
-            });
+            let cart = Box::new(SubOrderLink::new(role));
             let granted = grant_record(grab, items, Some(cart), pay_within_ms, context);
             (shard_index, granted)
         })

@@ -142,7 +142,7 @@ impl<'a> ShardSet<'a> {
     /// The shard of one sub-order, and the shards that this sub-order refers to.
     fn shards_of_sub_order(&self, shard: ShardIndex, slot: u32) -> ShardMask {
         let others = match self.shard(shard).cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => {
+            Some(CartRole::First { items }) => {
                 self.shards_of(items.iter().map(|item| &item.promotion_id))
             }
             Some(CartRole::Other { first_promotion }) => self.shards_of([first_promotion]),

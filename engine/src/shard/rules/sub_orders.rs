@@ -7,7 +7,7 @@ use smallvec::{SmallVec, smallvec};
 use super::checks::reject;
 use super::shard_set::ShardSet;
 use crate::command::{Code, Rejection};
-use crate::ids::{OrderId, PromotionId, ShardIndex, TryId};
+use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::{CartRole, SubOrderLink};
 use crate::shard::Shard;
 
@@ -22,18 +22,19 @@ pub(crate) struct SubOrderRef {
 type SubOrders = SmallVec<[SubOrderRef; 1]>;
 
 impl Shard {
-    /// The slot of a sub-order, if its link has the attempt id `try_id`.
-    fn slot_of_try(&self, order_id: &OrderId, try_id: TryId) -> Option<u32> {
+    /// The slot of a sub-order, if it belongs to the same order as the one with `link`.
+    fn linked_slot(&self, order_id: &OrderId, link: &SubOrderLink) -> Option<u32> {
         let slot = self.order_slot(order_id);
-        slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.try_id == try_id))
+        slot.filter(|slot| {
+            self.cart(*slot)
+                .is_some_and(|cart| cart.is_same_order(link))
+        })
     }
 
     /// Whether the order whose first sub-order is at `slot` has an item of this promotion.
     fn has_item(&self, slot: u32, id: &PromotionId) -> bool {
         match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::First { items, .. }) => {
-                items.iter().any(|item| item.promotion_id == *id)
-            }
+            Some(CartRole::First { items }) => items.iter().any(|item| item.promotion_id == *id),
             _ => (self.lines(slot)).any(|line| self.promotion_at(line.promotion).id == *id),
         }
     }
@@ -114,13 +115,13 @@ impl ShardSet<'_> {
     /// itself the first, or if the first no longer exists.
     pub(crate) fn first_sub_order(&self, sub_order: SubOrderRef) -> Option<SubOrderRef> {
         let shard = self.shard(sub_order.shard_index);
-        let SubOrderLink { try_id, role, .. } = shard.cart(sub_order.slot)?;
-        let CartRole::Other { first_promotion } = role else {
+        let link = shard.cart(sub_order.slot)?;
+        let CartRole::Other { first_promotion } = &link.role else {
             return None;
         };
         let shard_index = self.shard_index_of(first_promotion);
         let order_id = shard.order_id_at(sub_order.slot);
-        let slot = self.shard(shard_index).slot_of_try(&order_id, *try_id)?;
+        let slot = self.shard(shard_index).linked_slot(&order_id, link)?;
         Some(SubOrderRef { shard_index, slot })
     }
 
@@ -128,10 +129,10 @@ impl ShardSet<'_> {
     pub(crate) fn sub_orders_of(&self, first: SubOrderRef) -> SubOrders {
         let mut sub_orders: SubOrders = smallvec![first];
         let shard = self.shard(first.shard_index);
-        let Some(SubOrderLink { try_id, role, .. }) = shard.cart(first.slot) else {
+        let Some(link) = shard.cart(first.slot) else {
             return sub_orders;
         };
-        if let CartRole::First { items, .. } = role {
+        if let CartRole::First { items } = &link.role {
             let order_id = shard.order_id_at(first.slot);
             for shard_index in items
                 .iter()
@@ -140,7 +141,7 @@ impl ShardSet<'_> {
                 if sub_orders
                     .iter()
                     .all(|sub_order| sub_order.shard_index != shard_index)
-                    && let Some(slot) = self.shard(shard_index).slot_of_try(&order_id, *try_id)
+                    && let Some(slot) = self.shard(shard_index).linked_slot(&order_id, link)
                 {
                     sub_orders.push(SubOrderRef { shard_index, slot });
                 }

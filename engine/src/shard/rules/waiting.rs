@@ -334,11 +334,10 @@ impl<'a> ShardSet<'a> {
             if let Some(requested) = &mut after.as_granted {
                 requested.items.iter_mut().for_each(grant);
             }
-            if let Some(cart) = &mut after.cart {
-                cart.tentative_until = now;
-                if let CartRole::First { items, .. } = &mut cart.role {
-                    items.iter_mut().for_each(grant);
-                }
+            if let Some(cart) = &mut after.cart
+                && let CartRole::First { items } = &mut cart.role
+            {
+                items.iter_mut().for_each(grant);
             }
             let prices = after
                 .all_items()

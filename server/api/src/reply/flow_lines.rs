@@ -7,10 +7,11 @@ use std::net::IpAddr;
 
 use qiang_engine::Flow;
 use qiang_engine::erasure::{ErasedOrderIds, known_ip};
-use qiang_engine::order::{CartRole, GrantedItem, Item, OrderState, SubOrder, SubOrderLink, Told};
+use qiang_engine::order::legacy::Told;
+use qiang_engine::order::{CartRole, GrantedItem, Item, OrderState, SubOrder, SubOrderLink};
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::record::{CallOff, GrantRecord, PromotionChanged, ReturnedFrom};
-use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
+use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId, UnixMs};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Text;
@@ -365,18 +366,22 @@ pub(super) fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
         channel: granted.channel.as_str(),
         items: &granted.items,
         pay_within_ms: granted.pay_within_ms,
-        cart: granted.cart.as_deref().map(cart_json),
+        cart: granted
+            .cart
+            .as_deref()
+            .map(|link| cart_json(link, granted.at)),
     }
 }
 
-fn cart_json(part: &SubOrderLink) -> CartJson<'_> {
+fn cart_json(part: &SubOrderLink, granted_at: UnixMs) -> CartJson<'_> {
     let (role, order_items, home_promotion_id) = match &part.role {
-        CartRole::First { items, .. } => ("home", Some(items_json(items)), None),
+        CartRole::First { items } => ("home", Some(items_json(items)), None),
         CartRole::Other { first_promotion } => ("guest", None, Some(first_promotion)),
     };
+    let legacy = part.legacy_fields(granted_at);
     CartJson {
-        try_id: Hex(part.try_id.0),
-        tentative_until: Time(part.tentative_until),
+        try_id: Hex(legacy.try_id.0),
+        tentative_until: Time(legacy.tentative_until),
         role,
         order_items,
         home_promotion_id,

@@ -3,6 +3,7 @@
 use super::*;
 use qiang_engine::codec::Since;
 use qiang_engine::money::Revenue;
+use qiang_engine::order::legacy::TwoPhaseCommit;
 use qiang_engine::order::{Buyer, Prices, ReturnReason};
 use qiang_engine::promotion::{Channel, Counters, Limits, Terms};
 use qiang_engine::record::OrderChanged;
@@ -61,8 +62,11 @@ fn granted_item(quantity: u32, remaining: u64) -> GrantedItem {
 
 fn part(role: CartRole) -> SubOrderLink {
     SubOrderLink {
-        try_id: TryId(0xab),
-        tentative_until: UnixMs(2000),
+        legacy: Some(Box::new(TwoPhaseCommit {
+            try_id: TryId(0xab),
+            tentative_until: UnixMs(2000),
+            told: Told::Nothing,
+        })),
         role,
     }
 }
@@ -172,10 +176,7 @@ fn grants_show_the_buyer_the_items_and_the_part_in_a_cart() {
                           "role": "guest", "home_promotion_id": "B"});
     assert_eq!(guest["cart"], expected);
     let items = [granted_item(2, 0)].into_iter().collect();
-    let home = body(granted(Some(part(CartRole::First {
-        items,
-        told: Told::Nothing,
-    }))));
+    let home = body(granted(Some(part(CartRole::First { items }))));
     assert_eq!(
         home["cart"]["order_items"],
         json!([{"promotion_id": "A", "quantity": 2}])

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::order::{ATOMIC_TRY, OrderState, SubOrder};
+use qiang_engine::order::{OrderState, SubOrder};
 use qiang_engine::record::GrantRecord;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::Shard;
@@ -289,13 +289,13 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 
 /// Converts a flow's record back to the form that the shard applied. Flows show an attempt id
 /// (`try_id`) for each multi-shard order. An order that was decided atomically has no such id in
-/// the log, so this resets it. `None` for the `sealed` flow of a record that is complete by itself.
+/// the log, so this removes it. `None` for the `sealed` flow of a record that is complete by itself.
 fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
     let mut record = record.clone();
     let cart = match &mut record {
-        FlowRecord::Granted(GrantRecord { cart, at, .. }) => {
-            cart.as_mut().filter(|cart| cart.tentative_until == *at)
-        }
+        FlowRecord::Granted(GrantRecord { cart, at, .. }) => cart
+            .as_mut()
+            .filter(|cart| cart.legacy_fields(*at).tentative_until == *at),
         FlowRecord::Placed(placed) => placed.grant.cart.as_mut(),
         FlowRecord::OrderReplaced(replaced) if replaced.is_grant() => replaced.after.cart.as_mut(),
         FlowRecord::Sealed { order_id, .. } => {
@@ -307,7 +307,7 @@ fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
         _ => None,
     };
     if let Some(cart) = cart {
-        cart.try_id = ATOMIC_TRY;
+        cart.legacy = None;
     }
     Some(record)
 }
