@@ -145,6 +145,16 @@ pub struct Listing {
     pub served_units: Option<u32>,
 }
 
+impl Listing {
+    /// The listing of an order that has just joined a list with this ticket.
+    pub(crate) fn joined_with(ticket: Ticket) -> Self {
+        Listing {
+            in_draw: ticket == Ticket::DRAW,
+            ..Listing::default()
+        }
+    }
+}
+
 /// The stored form of a listing. The first five variants are encoded like the numbers 0 to 4.
 #[derive(Serialize, Deserialize)]
 enum Stage {

@@ -11,10 +11,10 @@ use super::whole_order_event;
 use crate::details::{OrderDetails, Release};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::money::Amount;
-use crate::order::pool::units_from;
-use crate::order::{CartRole, GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice};
+use crate::order::pool::{units_from, units_in};
+use crate::order::{GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice, items_of};
 use crate::promotion::Channel;
-use crate::record::{FlowRecord, GrantRecord, OrderChanged, ReturnedFrom};
+use crate::record::{FlowRecord, Grant, GrantKind, OrderChanged, ReturnedFrom};
 use crate::waiting_list::Ticket;
 
 /// One decision about an order.
@@ -114,11 +114,10 @@ impl OrderEvent {
             main: &main.record,
             details: main.details.as_ref(),
         };
+        if let Some(grant) = decision.main.grant() {
+            return decision.granted(&grant);
+        }
         match decision.main {
-            FlowRecord::Granted(granted) if granted.cart.is_none() => {
-                Some(decision.granted(granted))
-            }
-            FlowRecord::GrantedTogether(granted) => Some(decision.granted(granted)),
             // In the legacy two-phase commit, `Sealed` on the first shard granted the order.
             FlowRecord::Sealed {
                 order_id,
@@ -134,7 +133,6 @@ impl OrderEvent {
                 ..
             } => Some(decision.returned(order_id, *reason, from)),
             FlowRecord::OrderChanged(changed) => Some(decision.changed(changed)),
-            FlowRecord::Placed(_) => whole_order_event::placed(all, decision.details),
             FlowRecord::OrderReplaced(_) => whole_order_event::replaced(all, decision.details),
             _ => None,
         }
@@ -142,20 +140,54 @@ impl OrderEvent {
 }
 
 impl<'a> DecisionRecords<'a> {
-    fn granted(self, granted: &GrantRecord) -> OrderEvent {
-        let kind = OrderEventKind::Granted {
-            ip: Some(granted.ip),
-            channel: Some(granted.channel),
-            pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
+    /// The event of a grant. `main` is the grant in the main record.
+    fn granted(self, main: &Grant<'_>) -> Option<OrderEvent> {
+        let kind = match main.kind {
+            GrantKind::Tentative => return None,
+            GrantKind::Served(_) => return whole_order_event::replaced(self.all, self.details),
+            GrantKind::Waiting(ticket) => OrderEventKind::Waiting {
+                ip: main.ip,
+                channel: *main.channel,
+                ticket,
+            },
+            GrantKind::Immediate => OrderEventKind::Granted {
+                ip: Some(main.ip),
+                channel: Some(*main.channel),
+                pay_by: main.pay_by(),
+            },
         };
-        let items = match self.all.iter().find_map(|stored| cart_of(&stored.record)) {
-            Some(cart) => self.priced(cart.iter().map(|item| (&item.promotion_id, item.quantity))),
-            None => self.priced(granted.items.iter().map(units_of)),
-        };
-        OrderEvent {
-            pin: Some(granted.pin.clone()),
-            ..self.event(&granted.order_id, items, kind)
+        let grants = || self.all.iter().filter_map(|stored| stored.record.grant());
+        let first = grants().find(Grant::is_on_first_shard);
+        // Only the first shard tells the lines of pools from the buyer's items.
+        if first.is_none() && matches!(self.main, FlowRecord::Placed(_)) {
+            return None;
         }
+        let first = first.as_ref().unwrap_or(main);
+        let items = self.requested_items(first);
+        let extras = OrderExtras {
+            listing: first.listing(),
+            pools: first.pools.to_vec(),
+            keys: grants().flat_map(|grant| grant.keys).cloned().collect(),
+            ..OrderExtras::default()
+        };
+        Some(OrderEvent {
+            pin: Some(main.pin.clone()),
+            pools: pools_of(&items, Some(&extras)),
+            extras: extras.boxed(),
+            ..self.event(main.order_id, items, kind)
+        })
+    }
+
+    /// The buyer's items, from the grant on the order's first shard.
+    fn requested_items(self, first: &Grant<'_>) -> SmallVec<[EventItem; 1]> {
+        let of_cart = first.cart_lines().map(|lines| items_of(lines));
+        let lines = of_cart.as_deref().unwrap_or(&first.lines);
+        let requested = lines.iter().map(|line| {
+            let id = &line.promotion_id;
+            let pooled = units_from(first.pools, id, |member| units_in(lines, member));
+            (id, line.quantity.saturating_sub(pooled))
+        });
+        self.priced(requested.filter(|(_, quantity)| *quantity > 0))
     }
 
     fn sealed(self, order_id: &OrderId, pay_by: UnixMs, items: &[GrantedItem]) -> OrderEvent {
@@ -368,16 +400,5 @@ fn lines_of(record: &FlowRecord) -> &[Item] {
         FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. } => lines,
         FlowRecord::OrderChanged(changed) => &changed.lines,
         _ => &[],
-    }
-}
-
-/// The items of the whole order, if this is the grant on a cart's first shard.
-fn cart_of(record: &FlowRecord) -> Option<&[GrantedItem]> {
-    let FlowRecord::GrantedTogether(granted) = record else {
-        return None;
-    };
-    match &granted.cart.as_deref()?.role {
-        CartRole::First { items } => Some(items),
-        CartRole::Other { .. } => None,
     }
 }

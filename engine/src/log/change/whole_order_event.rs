@@ -1,77 +1,13 @@
-//! Describes the decisions whose records hold the whole order. These are: granting an order with
-//! pools or keys, joining a waiting list, serving or changing a waiting order, and an exchange.
+//! Describes the decisions whose records hold the whole order: serving or changing a waiting order,
+//! and an exchange.
 
 use smallvec::SmallVec;
 
 use super::decisions::StoredRecord;
 use super::order_event::{EventItem, OrderEvent, OrderEventKind, pools_of};
 use crate::details::OrderDetails;
-use crate::order::pool::without_pools;
-use crate::order::{
-    CartRole, GrantedItem, GrantedItems, Order, OrderExtras, OrderLine, OrderState, SubOrder,
-    SubOrderLink, line_of,
-};
+use crate::order::{Order, OrderExtras, OrderLine, OrderState, SubOrder, line_of};
 use crate::record::{FlowRecord, OrderReplaced};
-
-/// The event of a decision whose records are [`FlowRecord::Placed`].
-pub(super) fn placed(all: &[&StoredRecord], details: Option<&OrderDetails>) -> Option<OrderEvent> {
-    let records = all.iter().filter_map(|stored| match &stored.record {
-        FlowRecord::Placed(placed) => Some(&**placed),
-        _ => None,
-    });
-    let first = records.clone().find(|placed| {
-        placed
-            .grant
-            .cart
-            .as_deref()
-            .is_none_or(SubOrderLink::is_first)
-    })?;
-    let grant = &first.grant;
-    let lines: GrantedItems = match grant.cart.as_deref().map(|cart| &cart.role) {
-        Some(CartRole::First { items }) => items.clone(),
-        _ => (grant.items.iter())
-            .map(|item| GrantedItem {
-                promotion_id: item.promotion_id.clone(),
-                quantity: item.quantity,
-                remaining: 0,
-            })
-            .collect(),
-    };
-    let requested = without_pools(&lines, &first.pools);
-    let item = |(position, item): (usize, GrantedItem)| {
-        let price = details.and_then(|details| *details.prices.get(position)?);
-        EventItem::of(item.promotion_id, item.quantity, price)
-    };
-    let items: SmallVec<_> = requested.into_iter().enumerate().map(item).collect();
-    let (ip, channel) = (grant.ip, grant.channel);
-    let kind = match first.ticket {
-        Some(ticket) => OrderEventKind::Waiting {
-            ip,
-            channel,
-            ticket,
-        },
-        None => OrderEventKind::Granted {
-            ip: Some(ip),
-            channel: Some(channel),
-            pay_by: grant.at.plus_ms(u64::from(grant.pay_within_ms)),
-        },
-    };
-    let extras = OrderExtras {
-        keys: records.flat_map(|placed| placed.keys.clone()).collect(),
-        ..first.extras()
-    };
-    Some(OrderEvent {
-        order_id: grant.order_id.clone(),
-        pin: Some(grant.pin.clone()),
-        pools: pools_of(&items, Some(&extras)),
-        extras: extras.boxed(),
-        items,
-        missing: Vec::new(),
-        amounts: Vec::new(),
-        kind,
-        at: grant.at,
-    })
-}
 
 /// The event of a decision whose records are [`FlowRecord::OrderReplaced`].
 pub(super) fn replaced(

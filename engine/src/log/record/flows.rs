@@ -5,11 +5,10 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{FlowRecord, GrantRecord, OrderReplaced};
+use super::{FlowRecord, Grant, GrantKind};
 use crate::ids::TryId;
 use crate::money::Booking;
 use crate::order::legacy::TwoPhaseCommit;
-use crate::order::{CartRole, GrantedItems, items_of};
 use crate::routing::murmur_hash_64a;
 
 /// Pairs each of a shard's records with the booking that follows it. A booking is not a separate
@@ -30,64 +29,43 @@ pub fn with_bookings(
 impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.
     pub fn into_flows(mut self) -> SmallVec<[FlowRecord; 1]> {
-        let sealed = match &mut self {
-            FlowRecord::GrantedTogether(granted) => granted.seal(),
-            FlowRecord::Placed(placed) if placed.ticket.is_none() => placed.grant.seal(),
-            FlowRecord::OrderReplaced(replaced) => replaced.grant().and_then(|mut granted| {
-                let sealed = granted.seal();
-                replaced.after.cart = granted.cart;
-                sealed
-            }),
-            _ => return smallvec![self],
-        };
+        let commit = self.grant().and_then(|grant| shown_commit(&grant));
+        let (fields, sealed) = commit.unzip();
+        if let Some(fields) = fields
+            && let Some(cart) = self.cart_mut()
+        {
+            cart.legacy = Some(Box::new(fields));
+        }
         let first = match self {
             FlowRecord::GrantedTogether(granted) => FlowRecord::Granted(granted),
             record => record,
         };
-        std::iter::once(first).chain(sealed).collect()
+        match sealed {
+            Some(sealed) => smallvec![first, sealed],
+            None => smallvec![first],
+        }
     }
 }
 
-impl OrderReplaced {
-    /// The grant, if a waiting order was served.
-    pub fn grant(&self) -> Option<GrantRecord> {
-        let order = &self.after;
-        let buyer = order.buyer.as_ref().filter(|_| self.is_grant())?;
-        Some(GrantRecord {
-            order_id: order.order_id.clone(),
-            pin: buyer.pin.clone(),
-            ip: buyer.ip,
-            channel: buyer.channel,
-            items: items_of(&order.items),
-            at: self.at,
-            pay_within_ms: u32::try_from(order.pay_by.ms_since(self.at)).unwrap_or(u32::MAX),
-            cart: order.cart.clone(),
-        })
-    }
-}
-
-impl GrantRecord {
-    /// For a multi-shard order, sets the attempt id and returns the `sealed` flow. Consumers may
-    /// group sub-orders by attempt id. So the id must be unique to the order, and equal on all its
-    /// shards.
-    fn seal(&mut self) -> Option<FlowRecord> {
-        let cart = self.cart.as_mut()?;
-        cart.legacy = Some(Box::new(TwoPhaseCommit {
-            try_id: TryId(murmur_hash_64a(self.order_id.as_bytes(), self.at.0)),
-            ..cart.legacy_fields(self.at)
-        }));
-        let pay_by = self.at.plus_ms(u64::from(self.pay_within_ms));
-        let items = match &cart.role {
-            CartRole::First { items } => items.clone(),
-            CartRole::Other { .. } => GrantedItems::new(),
-        };
-        Some(FlowRecord::Sealed {
-            order_id: self.order_id.clone(),
-            lines: self.items.clone(),
-            pay_by,
-            pay_by_before: pay_by,
-            items,
-            at: self.at,
-        })
-    }
+/// Flows show the grant of a multi-shard order as a two-phase commit. Returns its fields and its
+/// `sealed` flow. Consumers may group sub-orders by attempt id. So the id must be unique to the
+/// order, and equal on all its shards.
+fn shown_commit(grant: &Grant<'_>) -> Option<(TwoPhaseCommit, FlowRecord)> {
+    let cart = match grant.kind {
+        GrantKind::Immediate | GrantKind::Served(_) => grant.cart?,
+        GrantKind::Tentative | GrantKind::Waiting(_) => return None,
+    };
+    let fields = TwoPhaseCommit {
+        try_id: TryId(murmur_hash_64a(grant.order_id.as_bytes(), grant.at.0)),
+        ..cart.legacy_fields(grant.at)
+    };
+    let sealed = FlowRecord::Sealed {
+        order_id: grant.order_id.clone(),
+        lines: grant.lines[..].into(),
+        pay_by: grant.pay_by(),
+        pay_by_before: grant.pay_by(),
+        items: grant.cart_lines().cloned().unwrap_or_default(),
+        at: grant.at,
+    };
+    Some((fields, sealed))
 }

@@ -3,6 +3,7 @@
 
 mod encoding;
 mod flows;
+mod grant;
 mod properties;
 
 use std::net::IpAddr;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::flows::with_bookings;
+pub use self::grant::{Grant, GrantKind};
 use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;
@@ -26,7 +28,7 @@ use crate::waiting_list::{Listing, Ticket};
 /// One accepted change: a flow, in its stored form.
 ///
 /// The order of the variants and of their fields is the stored format (see [`crate::codec`]):
-/// append, never reorder.
+/// append, never reorder. Four variants can hold a grant. Read it with [`FlowRecord::grant`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FlowRecord {
     PromotionCreated {
@@ -173,12 +175,8 @@ impl PlacedOrder {
     }
 
     pub fn extras(&self) -> OrderExtras {
-        let listing = |ticket| Listing {
-            in_draw: ticket == Ticket::DRAW,
-            ..Listing::default()
-        };
         OrderExtras {
-            listing: self.ticket.map(listing),
+            listing: self.ticket.map(Listing::joined_with),
             pools: self.pools.clone(),
             keys: self.keys.clone(),
             ..OrderExtras::default()

@@ -183,11 +183,9 @@ impl Shard {
                 self.answer_about(promotion_id, false, context)
             }
             FlowRecord::Granted(granted) => Answer::Granted(self.just_granted(granted)),
-            FlowRecord::GrantedTogether(record::GrantRecord { order_id, .. }) => self
-                .order_slot(order_id)
-                .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
-            FlowRecord::Placed(placed) => self
-                .order_slot(&placed.grant.order_id)
+            FlowRecord::GrantedTogether(_) | FlowRecord::Placed(_) => record
+                .new_sub_order()
+                .and_then(|granted| self.order_slot(&granted.order_id))
                 .map_or(Answer::Done, |slot| self.granted_answer(slot, false)),
             FlowRecord::OrdersErased(erased) => {
                 Answer::Erased(ErasureStep::Orders(erased.order_count))

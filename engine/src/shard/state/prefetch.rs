@@ -55,27 +55,21 @@ impl<'a> Prefetcher<'a> {
 
     /// Adds the memory that `shard` will read to apply `record`.
     pub fn record(&mut self, shard: &'a Shard, record: &FlowRecord) {
+        if let Some(granted) = record.new_sub_order() {
+            let promotions = granted.items.iter().map(|item| &item.promotion_id);
+            return self.grab(
+                shard,
+                &granted.order_id,
+                &granted.pin,
+                granted.ip,
+                promotions,
+            );
+        }
         match record {
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-                let promotions = granted.items.iter().map(|item| &item.promotion_id);
-                let (order_id, pin) = (&granted.order_id, &granted.pin);
-                self.grab(shard, order_id, pin, granted.ip, promotions);
-            }
             FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
                 self.order(shard, order_id);
             }
             FlowRecord::OrderChanged(changed) => self.order(shard, &changed.order_id),
-            FlowRecord::Placed(placed) => {
-                let granted = &placed.grant;
-                let promotions = granted.items.iter().map(|item| &item.promotion_id);
-                self.grab(
-                    shard,
-                    &granted.order_id,
-                    &granted.pin,
-                    granted.ip,
-                    promotions,
-                );
-            }
             _ => {}
         }
     }

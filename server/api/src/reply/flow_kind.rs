@@ -4,6 +4,7 @@
 //! once every reader handles it.
 
 use qiang_engine::FlowRecord;
+use qiang_engine::record::GrantKind;
 use serde::de::IntoDeserializer;
 use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Serialize};
@@ -53,12 +54,16 @@ impl FlowKind {
             }
             FlowRecord::PromotionForgotten { .. } => Self::PromotionForgotten,
             FlowRecord::RevenueCounted(_) => Self::RevenueCounted,
-            FlowRecord::Placed(placed) if placed.ticket.is_some() => Self::Waiting,
-            FlowRecord::OrderReplaced(replaced) if !replaced.is_grant() => Self::OrderExchanged,
             FlowRecord::Granted(_)
             | FlowRecord::GrantedTogether(_)
             | FlowRecord::Placed(_)
-            | FlowRecord::OrderReplaced(_) => Self::Granted,
+            | FlowRecord::OrderReplaced(_) => match record.grant().map(|grant| grant.kind) {
+                Some(GrantKind::Immediate | GrantKind::Tentative | GrantKind::Served(_)) => {
+                    Self::Granted
+                }
+                Some(GrantKind::Waiting(_)) => Self::Waiting,
+                None => Self::OrderExchanged,
+            },
             FlowRecord::Sealed { .. } => Self::Sealed,
             FlowRecord::Confirmed { .. } => Self::Confirmed,
             FlowRecord::Returned { .. } => Self::Returned,

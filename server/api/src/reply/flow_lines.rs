@@ -3,28 +3,27 @@
 //! Invariant: every line has a cursor, shard, index, time and type. Numbers that JSON parsers
 //! would round are written as strings.
 
-use std::net::IpAddr;
-
 use qiang_engine::Flow;
-use qiang_engine::erasure::{ErasedOrderIds, known_ip};
+use qiang_engine::erasure::ErasedOrderIds;
 use qiang_engine::order::legacy::Told;
-use qiang_engine::order::{CartRole, GrantedItem, Item, OrderState, SubOrder, SubOrderLink};
+use qiang_engine::order::{GrantedItem, Item, OrderState, SubOrder};
 use qiang_engine::promotion::{CloseReason, Promotion};
-use qiang_engine::record::{CallOff, GrantRecord, PromotionChanged, ReturnedFrom};
-use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId, UnixMs};
+use qiang_engine::record::{CallOff, PromotionChanged, ReturnedFrom};
+use qiang_engine::{FlowRecord, OrderId, Pin, PromotionId, TryId};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Text;
 use super::cursor::Cursor;
+use super::exchange_flow::ExchangedJson;
 use super::flow_kind::FlowKind;
+use super::grant_flow::GrantJson;
 use super::money_json::FlowMoneyJson;
-use super::order_flows::{ExchangedJson, PlacedJson};
 use super::promotion_view::{CreatedTermsJson, TermsJson};
 use super::time::Time;
 
 /// A 64-bit id or digest, formatted in hexadecimal.
 #[derive(Debug, Clone, Copy)]
-struct Hex(u64);
+pub(super) struct Hex(pub(super) u64);
 
 impl Serialize for Hex {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -56,7 +55,7 @@ enum FlowBody<'a> {
         reason: CloseReason,
     },
     CalledOff(CalledOffJson<'a>),
-    Granted(GrantedJson<'a>),
+    Grant(GrantJson<'a>),
     Sealed(SealedJson<'a>),
     Confirmed {
         order_id: &'a OrderId,
@@ -88,7 +87,6 @@ enum FlowBody<'a> {
     PinErased {
         pin_hash: String,
     },
-    Placed(PlacedJson<'a>),
     Exchanged(ExchangedJson<'a>),
 }
 
@@ -150,34 +148,6 @@ impl<'a> From<&'a CallOff> for CalledOffJson<'a> {
     }
 }
 
-#[derive(Debug, Serialize)]
-pub(super) struct GrantedJson<'a> {
-    order_id: &'a OrderId,
-    pin: &'a Pin,
-    ip: Option<IpAddr>,
-    channel: &'a str,
-    items: &'a [Item],
-    pay_within_ms: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cart: Option<CartJson<'a>>,
-}
-
-/// One shard's part (sub-order) of an order that spans several shards. The shard of the order's
-/// first promotion is its first (`home`) shard. In logs of older versions, a sub-order stayed
-/// tentative until the first shard committed the order with a `sealed` flow.
-#[derive(Debug, Serialize)]
-struct CartJson<'a> {
-    try_id: Hex,
-    tentative_until: Time,
-    role: &'static str,
-    /// On the first (`home`) shard: all items of the order.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    order_items: Option<Vec<FlowItemJson<'a>>>,
-    /// On another (`guest`) shard: the order's first promotion, which determines the first shard.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    home_promotion_id: Option<&'a PromotionId>,
-}
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FlowItemJson<'a> {
     pub promotion_id: Text<'a>,
@@ -218,9 +188,10 @@ struct UndoneJson<'a> {
 
 /// Appends one flow and a newline.
 pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
-    let served = match &flow.record {
-        FlowRecord::OrderReplaced(replaced) => replaced.grant(),
-        _ => None,
+    let grant = flow.record.grant();
+    let body = match &grant {
+        Some(grant) => FlowBody::Grant(GrantJson::new(grant)),
+        None => body_of(&flow.record),
     };
     let line = FlowLine {
         cursor: Cursor(flow.cursor),
@@ -228,7 +199,7 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
         index: flow.index,
         at: Time(flow.record.at()),
         kind: FlowKind::of(&flow.record),
-        body: body_of(&flow.record, served.as_ref()),
+        body,
         money: FlowMoneyJson::of(&flow.record, flow.booking.0.as_deref()),
     };
     serde_json::to_writer(&mut *out, &line)
@@ -236,8 +207,8 @@ pub fn write_flow(flow: &Flow, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-/// If `record` grants units to an order from a waiting list, `served` is that grant.
-fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowBody<'a> {
+/// The fields of a record that is not a grant.
+fn body_of(record: &FlowRecord) -> FlowBody<'_> {
     match record {
         FlowRecord::PromotionCreated { promotion } => FlowBody::Created(created(promotion)),
         FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
@@ -252,9 +223,6 @@ fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowB
             reason: *reason,
         },
         FlowRecord::PromotionCalledOff(call_off) => FlowBody::CalledOff(call_off.into()),
-        FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-            FlowBody::Granted(granted_json(granted))
-        }
         FlowRecord::Sealed {
             order_id,
             lines,
@@ -333,11 +301,10 @@ fn body_of<'a>(record: &'a FlowRecord, served: Option<&'a GrantRecord>) -> FlowB
             pay_by: changed.pay_by.map(|(_, pay_by)| Time(pay_by)),
             pin: changed.pin.as_ref().map(|(_, pin)| pin),
         }),
-        FlowRecord::Placed(placed) => FlowBody::Placed(PlacedJson::new(placed)),
-        FlowRecord::OrderReplaced(replaced) => match served {
-            Some(granted) => FlowBody::Placed(PlacedJson::served(granted, replaced)),
-            None => FlowBody::Exchanged(ExchangedJson::new(replaced)),
-        },
+        FlowRecord::OrderReplaced(replaced) => FlowBody::Exchanged(ExchangedJson::new(replaced)),
+        FlowRecord::Granted(_) | FlowRecord::GrantedTogether(_) | FlowRecord::Placed(_) => {
+            unreachable!("these records are always grants")
+        }
     }
 }
 
@@ -358,36 +325,6 @@ pub(super) fn changed_json(changed: &PromotionChanged) -> ChangedJson<'_> {
     }
 }
 
-pub(super) fn granted_json(granted: &GrantRecord) -> GrantedJson<'_> {
-    GrantedJson {
-        order_id: &granted.order_id,
-        pin: &granted.pin,
-        ip: known_ip(granted.ip),
-        channel: granted.channel.as_str(),
-        items: &granted.items,
-        pay_within_ms: granted.pay_within_ms,
-        cart: granted
-            .cart
-            .as_deref()
-            .map(|link| cart_json(link, granted.at)),
-    }
-}
-
-fn cart_json(part: &SubOrderLink, granted_at: UnixMs) -> CartJson<'_> {
-    let (role, order_items, home_promotion_id) = match &part.role {
-        CartRole::First { items } => ("home", Some(items_json(items)), None),
-        CartRole::Other { first_promotion } => ("guest", None, Some(first_promotion)),
-    };
-    let legacy = part.legacy_fields(granted_at);
-    CartJson {
-        try_id: Hex(legacy.try_id.0),
-        tentative_until: Time(legacy.tentative_until),
-        role,
-        order_items,
-        home_promotion_id,
-    }
-}
-
 fn undone(try_id: TryId, order: Option<&SubOrder>) -> UndoneJson<'_> {
     UndoneJson {
         try_id: Hex(try_id.0),
@@ -396,7 +333,7 @@ fn undone(try_id: TryId, order: Option<&SubOrder>) -> UndoneJson<'_> {
     }
 }
 
-fn items_json(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
+pub(super) fn items_json(items: &[GrantedItem]) -> Vec<FlowItemJson<'_>> {
     let shapes = items.iter().map(|item| FlowItemJson {
         promotion_id: item.promotion_id.as_str().into(),
         quantity: item.quantity,

@@ -9,8 +9,8 @@ use fxhash::FxHashMap;
 use qiang_engine::change::events_in;
 use qiang_engine::change_set_scan::{ScannedRecord, scan_change_set};
 use qiang_engine::codec::DecodeError;
-use qiang_engine::order::{Item, OrderState, ReturnReason, SubOrderLink};
-use qiang_engine::record::{GrantRecord, OrderReplaced, ReturnedFrom};
+use qiang_engine::order::{Item, OrderState, ReturnReason};
+use qiang_engine::record::{Grant, GrantKind, OrderReplaced, ReturnedFrom};
 use qiang_engine::{FlowRecord, OrderId, PromotionId, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -56,10 +56,6 @@ pub(super) struct TimelineStore {
     entry_exchanges: Option<BTreeSet<OrderId>>,
 }
 
-fn is_on_first_shard(granted: &GrantRecord) -> bool {
-    granted.cart.as_deref().is_none_or(SubOrderLink::is_first)
-}
-
 impl TimelineStore {
     /// Counts the flows of one log entry.
     pub(super) fn read(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
@@ -103,6 +99,14 @@ impl TimelineStore {
     }
 
     fn apply_record(&mut self, record: &FlowRecord, at: UnixMs) {
+        if let Some(grant) = record.grant() {
+            return match grant.kind {
+                GrantKind::Immediate | GrantKind::Tentative | GrantKind::Served(_) => {
+                    self.grant(&grant)
+                }
+                GrantKind::Waiting(_) => self.join(&grant),
+            };
+        }
         match record {
             FlowRecord::PromotionCreated { promotion } => {
                 self.create(&promotion.id, promotion.counters.original, at);
@@ -117,17 +121,7 @@ impl TimelineStore {
                 };
                 self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
             }
-            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
-                self.grant(&granted.items, is_on_first_shard(granted), at);
-            }
-            FlowRecord::Placed(placed) if placed.ticket.is_some() => self.join(&placed.grant, at),
-            FlowRecord::Placed(placed) => {
-                self.grant(&placed.grant.items, is_on_first_shard(&placed.grant), at);
-            }
-            FlowRecord::OrderReplaced(replaced) => match replaced.grant() {
-                Some(granted) => self.grant(&granted.items, is_on_first_shard(&granted), at),
-                None => self.exchange(replaced, at),
-            },
+            FlowRecord::OrderReplaced(replaced) => self.exchange(replaced, at),
             FlowRecord::Confirmed { lines, .. } => {
                 self.count_items(lines, CountKind::Confirmed, at);
             }
@@ -171,10 +165,15 @@ impl TimelineStore {
         self.count(id, CountKind::Offered, units, at);
     }
 
-    fn grant(&mut self, items: &[Item], is_first_shard: bool, at: UnixMs) {
-        for (position, item) in items.iter().enumerate() {
-            let orders = u64::from(is_first_shard && position == 0);
-            self.grant_item(item.promotion_id.as_str(), item.quantity.into(), orders, at);
+    fn grant(&mut self, grant: &Grant<'_>) {
+        for (position, item) in grant.lines.iter().enumerate() {
+            let orders = u64::from(grant.is_on_first_shard() && position == 0);
+            self.grant_item(
+                item.promotion_id.as_str(),
+                item.quantity.into(),
+                orders,
+                grant.at,
+            );
         }
     }
 
@@ -203,11 +202,12 @@ impl TimelineStore {
     }
 
     /// Counts a grab that joined a waiting list.
-    fn join(&mut self, entry: &GrantRecord, at: UnixMs) {
-        if is_on_first_shard(entry) {
+    fn join(&mut self, entry: &Grant<'_>) {
+        let at = entry.at;
+        if entry.is_on_first_shard() {
             self.entry_totals.push((CountKind::Waiting, 1, at));
         }
-        for item in &entry.items {
+        for item in &*entry.lines {
             self.change(item.promotion_id.as_str(), |sale| {
                 sale.flows.add(CountKind::Waiting, 1, at)
             });

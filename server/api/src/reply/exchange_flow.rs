@@ -1,88 +1,17 @@
-//! The flows of orders that use waiting lists, pools, keys or exchanges.
+//! The flow of an exchange, or of a change of a waiting order.
 //!
-//! Invariant: these flows contain enough data to restore the order. A key is shown only as its
-//! salted hash.
+//! Invariant: the flow contains enough data to restore the order. A key is shown only as its salted
+//! hash.
 
-use qiang_engine::order::{OrderExtras, OrderLine, OrderState};
-use qiang_engine::record::{GrantRecord, OrderReplaced, PlacedOrder};
-use qiang_engine::{OrderId, Pin, UnixMs};
+use qiang_engine::order::{OrderLine, OrderState};
+use qiang_engine::record::OrderReplaced;
+use qiang_engine::{OrderId, Pin};
 use serde::Serialize;
 
-use super::flow_lines::{FlowItemJson, GrantedJson, granted_json};
+use super::flow_lines::FlowItemJson;
 use super::order_extras::{KeyHashJson, LineJson, ticket_json};
 use super::time::Time;
 use crate::hex::HexBytes;
-
-/// A flow of the type `granted` or `waiting`.
-#[derive(Debug, Serialize)]
-pub(super) struct PlacedJson<'a> {
-    #[serde(flatten)]
-    grant: GrantedJson<'a>,
-    #[serde(flatten)]
-    entry: Option<ListEntryJson>,
-    /// The quantity that the grab originally requested. Set only if the order was reduced while it
-    /// waited, and only on the order's first shard.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    requested_quantity: Option<u32>,
-    /// `false` if the order never counts as unpaid, and absent otherwise. This applies to an offer:
-    /// an order that a waiting list has served with the list's own payment timeout.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    counts_as_unpaid: Option<bool>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    key_hashes: Vec<KeyHashJson<'a>>,
-}
-
-/// How an order joined its waiting list.
-#[derive(Debug, Serialize)]
-struct ListEntryJson {
-    draw_entry: bool,
-    ticket: HexBytes<8>,
-    joined_at: Time,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    shrunk: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    served_quantity: Option<u32>,
-}
-
-impl ListEntryJson {
-    fn of(state: OrderState, extras: &OrderExtras, joined_at: UnixMs) -> Option<Self> {
-        let OrderState::Waiting { ticket } = state else {
-            return None;
-        };
-        Some(ListEntryJson {
-            draw_entry: extras.listing?.in_draw,
-            ticket: ticket_json(ticket),
-            joined_at: Time(joined_at),
-            shrunk: extras.listing?.is_shrunk,
-            served_quantity: extras.served_units(),
-        })
-    }
-}
-
-impl<'a> PlacedJson<'a> {
-    pub(super) fn new(placed: &'a PlacedOrder) -> Self {
-        PlacedJson {
-            grant: granted_json(&placed.grant),
-            entry: ListEntryJson::of(placed.state(), &placed.extras(), placed.grant.at),
-            requested_quantity: None,
-            counts_as_unpaid: None,
-            key_hashes: placed.keys.iter().map(KeyHashJson::from).collect(),
-        }
-    }
-
-    pub(super) fn served(grant: &'a GrantRecord, replaced: &'a OrderReplaced) -> Self {
-        let (before, extras) = (replaced.before.as_ref(), replaced.after.extras());
-        let requested = replaced.after.as_granted.as_ref();
-        PlacedJson {
-            grant: granted_json(grant),
-            entry: before
-                .and_then(|order| ListEntryJson::of(order.state, extras, order.granted_at)),
-            requested_quantity: requested.map(|requested| requested.items[0].quantity),
-            counts_as_unpaid: extras.is_offer().then_some(false),
-            key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
-        }
-    }
-}
 
 /// A flow of the type `order_exchanged`.
 #[derive(Debug, Serialize)]
