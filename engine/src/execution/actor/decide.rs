@@ -24,6 +24,7 @@ use crate::limits::SHARDS;
 use crate::protocol;
 use crate::shard::{
     ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, ShardMask, ShardSet,
+    ShardStock,
 };
 
 /// One command in an actor's queue.
@@ -167,7 +168,8 @@ impl DecideJob {
         };
         // Both conditions are temporary, so reply `unavailable`. The router then retries.
         let (first_shard, first) = &records[0];
-        if !context.allows(records) || shards.shard(*first_shard).interrupts_dismissal(first) {
+        let stock = ShardStock::of(shards.shard(*first_shard));
+        if !context.allows(records) || stock.interrupts_dismissal(first) {
             return Ok(Err(Refusal::Unavailable));
         }
         for (shard, record) in records {

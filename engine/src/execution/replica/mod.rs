@@ -24,7 +24,7 @@ use crate::limits::{
 use crate::order::Order;
 use crate::routing::shard_of;
 use crate::shard::key_filter::Filters;
-use crate::shard::{ApplyError, KeptChange, RemovedLimit, Shard, ShardSet, ViewUpdate};
+use crate::shard::{ApplyError, KeptChange, KeptRules, RemovedLimit, Shard, ShardSet, ViewUpdate};
 use crate::sites::{SiteMode, SiteSwitch};
 
 /// The promotions that a change set has changed, by shard.
@@ -343,13 +343,13 @@ impl Replica {
     /// Computes the kept units that have changed. They depend on several shards, so call this
     /// before the actors collect their changed promotions.
     pub(crate) fn note_kept_units(&mut self) {
-        self.kept_changes = ShardSet::new(self.shards()).kept_changes();
+        self.kept_changes = KeptRules::of(&ShardSet::new(self.shards())).kept_changes();
     }
 
     /// The updates that publish all promotions. The whole state must be committed.
     pub(crate) fn publish_all(&mut self) -> Vec<ViewUpdate> {
         let mut updates: Vec<_> = self.shards_mut().flat_map(Shard::publish_all).collect();
-        let all_kept = ShardSet::new(self.shards()).all_kept();
+        let all_kept = KeptRules::of(&ShardSet::new(self.shards())).all_kept();
         for (shard, number, kept) in all_kept {
             updates.extend(self.shard_mut(shard).kept_update(number, kept));
         }

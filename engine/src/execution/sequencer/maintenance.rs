@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::order::SubOrder;
 use crate::protocol;
 use crate::record::FlowRecord;
-use crate::shard::{Records, Retention, ShardSet};
+use crate::shard::{Records, Retention, ShardSet, ShardStock};
 
 /// A batch with fewer records than this counts as idle, and gets the larger expiry budget.
 const FEW_RECORDS: usize = 64;
@@ -101,7 +101,7 @@ impl<R> Sequencer<R> {
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             while !self.batch_full()
                 && let Some(record) = self.replica.shard(shard).ended_early(now, latest.max(now))
-                && !self.replica.shard(shard).interrupts_dismissal(&record)
+                && !ShardStock::of(self.replica.shard(shard)).interrupts_dismissal(&record)
             {
                 let records: Records = smallvec![(shard, record)];
                 if !self.batch.context.allows(&records) {

@@ -16,7 +16,7 @@ use super::{Fatal, Sequencer};
 use crate::command::Answer;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
-use crate::shard::{Candidate, KeptUnits, ListRef, NextEntry, Records, ShardSet};
+use crate::shard::{Candidate, KeptUnits, ListRef, NextEntry, Records, ShardSet, WaitingRules};
 
 /// The lists that later batches must visit, even if those batches do not change them.
 #[derive(Debug, Default)]
@@ -31,14 +31,14 @@ pub(super) struct ListsToVisit {
 
 impl ListsToVisit {
     /// Takes the lists for one batch.
-    fn take(&mut self, shards: &ShardSet<'_>, now: UnixMs) -> Vec<ListRef> {
+    fn take(&mut self, rules: WaitingRules<'_>, now: UnixMs) -> Vec<ListRef> {
         let unfinished = std::iter::from_fn(|| self.unfinished.pop_first());
         let mut lists: Vec<_> = unfinished.take(LISTS_SCAN_BUDGET).collect();
         if self.scan_from.is_none() && self.scan_at.take_if(|at| *at <= now).is_some() {
             self.scan_from = Some(ListRef::default());
         }
         if let Some(from) = self.scan_from {
-            let mut rest = shards.lists(from);
+            let mut rest = rules.lists(from);
             lists.extend(rest.by_ref().take(LISTS_SCAN_BUDGET));
             self.scan_from = rest.next();
         }
@@ -64,26 +64,26 @@ struct OldestFirst {
 
 impl OldestFirst {
     /// Takes the oldest entry that may be served now.
-    fn pop(&mut self, shards: &ShardSet<'_>, now: UnixMs) -> Option<NextEntry> {
+    fn pop(&mut self, rules: WaitingRules<'_>, now: UnixMs) -> Option<NextEntry> {
         loop {
-            self.include_candidates(shards, now);
+            self.include_candidates(rules, now);
             let Reverse(expected) = self.entries.pop()?;
             // Look the entry up again: another list may have taken units from a shared pool.
-            let entry = shards.next_entry(expected.list, &self.kept, now);
+            let entry = rules.next_entry(expected.list, &self.kept, now);
             if entry != Some(expected) {
                 self.entries.extend(entry.map(Reverse));
-            } else if self.must_wait(shards, expected.list) {
-                self.postpone(shards, expected.list);
+            } else if self.must_wait(rules, expected.list) {
+                self.postpone(rules, expected.list);
             } else if expected.fits {
                 return entry;
             } else {
-                shards.keep_units(expected, &mut self.kept);
+                rules.keep_units(expected, &mut self.kept);
             }
         }
     }
 
     /// Includes every list that may have an older entry than the included lists.
-    fn include_candidates(&mut self, shards: &ShardSet<'_>, now: UnixMs) {
+    fn include_candidates(&mut self, rules: WaitingRules<'_>, now: UnixMs) {
         while let Some(&Reverse(candidate)) = self.candidates.peek()
             && self
                 .entries
@@ -91,36 +91,34 @@ impl OldestFirst {
                 .is_none_or(|oldest| candidate.may_precede(oldest.0))
         {
             self.candidates.pop();
-            if self.must_wait(shards, candidate.list) {
+            if self.must_wait(rules, candidate.list) {
                 // The rest of the queue has the same pools, so it must wait too.
-                self.postpone(shards, candidate.list);
+                self.postpone(rules, candidate.list);
                 continue;
             }
-            self.include(shards, candidate.list, now);
-            let next = shards.next_candidate(candidate, &self.kept, now);
+            self.include(rules, candidate.list, now);
+            let next = rules.next_candidate(candidate, &self.kept, now);
             self.candidates.extend(next.map(Reverse));
         }
     }
 
-    fn include(&mut self, shards: &ShardSet<'_>, list: ListRef, now: UnixMs) {
+    fn include(&mut self, rules: WaitingRules<'_>, list: ListRef, now: UnixMs) {
         if self.included.insert(list) {
-            self.push_next_entry(shards, list, now);
+            self.push_next_entry(rules, list, now);
         }
     }
 
-    fn push_next_entry(&mut self, shards: &ShardSet<'_>, list: ListRef, now: UnixMs) {
-        let entry = shards.next_entry(list, &self.kept, now);
+    fn push_next_entry(&mut self, rules: WaitingRules<'_>, list: ListRef, now: UnixMs) {
+        let entry = rules.next_entry(list, &self.kept, now);
         self.entries.extend(entry.map(Reverse));
     }
 
-    fn must_wait(&self, shards: &ShardSet<'_>, list: ListRef) -> bool {
-        shards
-            .sources_of(list)
-            .any(|id| self.postponed.contains(id))
+    fn must_wait(&self, rules: WaitingRules<'_>, list: ListRef) -> bool {
+        rules.sources_of(list).any(|id| self.postponed.contains(id))
     }
 
-    fn postpone(&mut self, shards: &ShardSet<'_>, list: ListRef) {
-        self.postponed.extend(shards.sources_of(list).cloned());
+    fn postpone(&mut self, rules: WaitingRules<'_>, list: ListRef) {
+        self.postponed.extend(rules.sources_of(list).cloned());
         self.postponed_lists.push(list);
     }
 
@@ -144,19 +142,21 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
         self.perform_draws()?;
-        let (now, shards) = (self.batch.context.now, ShardSet::new(self.replica.shards()));
-        let unfinished = self.lists_to_visit.take(&shards, now);
-        let (lists, candidates) = shards.lists_to_serve(unfinished, now);
+        let now = self.batch.context.now;
+        let shards = ShardSet::new(self.replica.shards());
+        let rules = WaitingRules::of(&shards);
+        let unfinished = self.lists_to_visit.take(rules, now);
+        let (lists, candidates) = rules.lists_to_serve(unfinished, now);
         let starts = lists
             .iter()
-            .filter_map(|list| shards.future_start(*list, now));
+            .filter_map(|list| rules.future_start(*list, now));
         self.lists_to_visit.scan_at = starts.chain(self.lists_to_visit.scan_at).min();
         let mut oldest = OldestFirst::default();
         oldest
             .candidates
             .extend(candidates.into_iter().map(Reverse));
         for list in &lists {
-            oldest.include(&shards, *list, now);
+            oldest.include(rules, *list, now);
         }
         let budget = self.serve_entries(oldest)?;
         self.dismiss_entries(lists, budget)?;
@@ -211,11 +211,11 @@ impl<R> Sequencer<R> {
         let (now, mut budget) = (self.batch.context.now, WAITING_BUDGET);
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
         while budget > 0
-            && let Some(entry) = oldest.pop(&self.shard_set(), now)
+            && let Some(entry) = oldest.pop(WaitingRules::of(&self.shard_set()), now)
         {
             let spent = spent.entry(entry.list).or_default();
             if *spent >= WAITING_BUDGET / 2 {
-                oldest.postpone(&self.shard_set(), entry.list);
+                oldest.postpone(WaitingRules::of(&self.shard_set()), entry.list);
                 continue;
             }
             let records = self.shard_set().serving_records(entry, &self.batch.context);
@@ -223,7 +223,7 @@ impl<R> Sequencer<R> {
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;
             budget = budget.saturating_sub(items);
-            oldest.push_next_entry(&self.shard_set(), entry.list, now);
+            oldest.push_next_entry(WaitingRules::of(&self.shard_set()), entry.list, now);
         }
         self.lists_to_visit
             .unfinished

@@ -6,14 +6,16 @@ use std::net::IpAddr;
 
 use crate::ids::{OrderId, Pin, UnixMs};
 use crate::money::Refund;
-use crate::order::{OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink};
+use crate::order::{CartRole, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink};
 use crate::promotion::Channel;
 use crate::shard::ApplyError;
 use crate::shard::read::digest;
 use crate::shard::state::holders::UsageKind;
 use crate::shard::state::index::Vacancy;
 use crate::shard::state::orders::{Line, NONE, OrderSlot, stored_remaining};
+use crate::shard::state::waiting_lists::WaitingOrder;
 use crate::shard::{Shard, ip_bytes};
+use crate::waiting_list::Ticket;
 
 pub(crate) struct NewOrder<'a> {
     pub(crate) order_id: &'a OrderId,
@@ -276,6 +278,37 @@ impl Shard {
         self.index_open_order(slot);
         self.note_unsettled(slot);
         self.note_change_for_revenue(slot);
+    }
+
+    /// Adds a waiting sub-order to the lists, or removes it. The first line of the first sub-order
+    /// is the requested item. All other lines belong to that item's pools.
+    fn index_waiting(&mut self, slot: u32, ticket: Ticket, add: bool) {
+        let order = *self.orders.get(slot);
+        let other_shard_of = match self.cart(slot).map(|cart| &cart.role) {
+            Some(CartRole::Other { first_promotion }) => Some(first_promotion.clone()),
+            _ => None,
+        };
+        let is_first = other_shard_of.is_none();
+        if is_first {
+            self.mark_dirty(order.line.promotion);
+            let entry = WaitingOrder {
+                slot,
+                order_id: self.texts.get(order.id),
+                ticket,
+                item: order.line,
+                promotion: &self.promotions[order.line.promotion as usize],
+            };
+            self.waiting.index_entry(&entry, add);
+        }
+        if !is_first || order.has_more_lines() {
+            let own = || self.promotion_at(order.line.promotion).id.clone();
+            let member = other_shard_of.unwrap_or_else(own);
+            let pools: Vec<_> = self.lines(slot).skip(usize::from(is_first)).collect();
+            for pool in pools {
+                self.waiting
+                    .index_pool_line(pool.promotion, &member, slot, add);
+            }
+        }
     }
 
     /// Adds an expired order to its pin's count of unpaid orders, or removes it.

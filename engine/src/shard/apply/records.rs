@@ -186,8 +186,6 @@ impl Shard {
         self.attempts_of(number).reset();
         self.watch_refunds(number);
         self.index_limits(number, &Limits::default());
-        self.promotion_index
-            .insert(self.hasher.hash(promotion.id.as_bytes()), number);
         self.mark_dirty(number);
         Ok(())
     }
@@ -204,8 +202,6 @@ impl Shard {
         self.promotions.remove(number);
         self.limit_usage.set_period(number, None);
         self.recount_networks(number, None);
-        self.promotion_index
-            .remove(self.hasher.hash(promotion_id.as_bytes()), number);
         Ok(())
     }
 
@@ -241,7 +237,8 @@ impl Shard {
         let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
         if self.waiting.get(number).is_some() {
-            self.index_member_list(number);
+            let promotion = &self.promotions[number as usize];
+            self.waiting.index_member(number, promotion);
         }
         if changed {
             Ok(())

@@ -29,6 +29,7 @@ use crate::protocol;
 use crate::shard::rules::caller_rate::{CallerAttempts, Callers};
 use crate::shard::state::attempts::Attempts;
 use crate::shard::state::caller_windows::Allowance;
+use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Kept;
 
@@ -91,6 +92,17 @@ struct RefusalBasis {
     remaining: u64,
 }
 
+impl RefusalBasis {
+    /// `None` if no promotion has this number.
+    fn of(promotions: &Promotions, number: u32) -> Option<Self> {
+        promotions.get(number).map(|promotion| RefusalBasis {
+            generation: promotions.generation(number),
+            version: promotion.version,
+            remaining: promotion.counters.remaining,
+        })
+    }
+}
+
 /// A promotion that has changed, with facts about its state before the first change.
 #[derive(Debug, Clone)]
 pub(crate) struct Dirty {
@@ -98,6 +110,14 @@ pub(crate) struct Dirty {
     before: Option<RefusalBasis>,
     /// The most free units that its strict list can have kept for the first entry.
     pub(crate) kept_max: u64,
+}
+
+impl Dirty {
+    /// The remaining units before the change. `None` if the promotion also has a new version.
+    pub(crate) fn remaining_before(&self, promotions: &Promotions) -> Option<u64> {
+        let (old, new) = self.before.zip(RefusalBasis::of(promotions, self.number))?;
+        ((old.generation, old.version) == (new.generation, new.version)).then_some(old.remaining)
+    }
 }
 
 /// A change of what readers see of one promotion.
@@ -292,16 +312,10 @@ impl Shard {
             });
             self.dirty.push(Dirty {
                 number,
-                before: self.refusal_basis(number),
+                before: RefusalBasis::of(&self.promotions, number),
                 kept_max: kept_max.unwrap_or(0),
             });
         }
-    }
-
-    /// A promotion's remaining units before it was changed. `None` if it also has a new version.
-    pub(crate) fn remaining_before(&self, dirty: &Dirty) -> Option<u64> {
-        let (old, new) = dirty.before.zip(self.refusal_basis(dirty.number))?;
-        ((old.generation, old.version) == (new.generation, new.version)).then_some(old.remaining)
     }
 
     /// Adds an update for each promotion that has changed since the last call. Each must later be
@@ -311,7 +325,7 @@ impl Shard {
         updates.reserve(dirty.len());
         for Dirty { number, before, .. } in dirty.drain(..) {
             self.promotions.derived_mut(number).is_dirty = false;
-            let affects_refusals = self.refusal_basis(number) != before;
+            let affects_refusals = RefusalBasis::of(&self.promotions, number) != before;
             self.update_view(number, affects_refusals, updates);
         }
         self.dirty = dirty;
@@ -336,16 +350,16 @@ impl Shard {
         }
     }
 
-    /// The kept units of a promotion as of the last change set, even if that is not committed.
-    pub(crate) fn newest_kept(&self, number: u32) -> Option<&Kept> {
-        self.promotions.derived(number).kept.as_deref()
-    }
-
     /// The view that a read returns.
     pub(crate) fn view_with_kept(&self, number: u32, context: &DecisionContext) -> PromotionView {
         let may_send = context.protocol_version >= protocol::STOCK_DETAILS;
         PromotionView {
-            kept: Since(self.newest_kept(number).filter(|_| may_send).cloned()),
+            kept: Since(
+                self.promotions
+                    .newest_kept(number)
+                    .filter(|_| may_send)
+                    .cloned(),
+            ),
             ..self.view_at(number, context)
         }
     }
@@ -396,15 +410,6 @@ impl Shard {
         let published = (0..).take(self.promotions.end()).filter_map(published);
         let missing = published.filter(|(_, one)| replacement.promotion(one.id()).is_none());
         missing.map(|(number, one)| ViewUpdate::remove(number, one.clone(), false))
-    }
-
-    /// `None` if no promotion has this number.
-    fn refusal_basis(&self, number: u32) -> Option<RefusalBasis> {
-        self.promotions.get(number).map(|promotion| RefusalBasis {
-            generation: self.promotions.generation(number),
-            version: promotion.version,
-            remaining: promotion.counters.remaining,
-        })
     }
 
     /// Adds the updates that bring the read view up to date for the promotion with this number.

@@ -7,6 +7,7 @@ use super::change_order::reduce_items;
 use super::checks::reject;
 use super::close_order::Closing;
 use super::shard_set::{Decision, ShardSet};
+use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::UnixMs;
@@ -64,7 +65,7 @@ impl ShardSet<'_> {
         if own.terms.pending_draw().is_some() {
             return reject(Code::DrawPending, Some(&own.id));
         }
-        let first = self.first_competing_entry(own);
+        let first = WaitingRules::of(self).first_competing_entry(own);
         let other =
             first.filter(|(index, key)| (*index, key.slot) != (entry.shard_index, entry.slot));
         Ok(other.map(|(_, key)| Ticket::ahead_of(key.ticket(), now)))

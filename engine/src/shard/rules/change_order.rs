@@ -8,8 +8,8 @@
 use super::checks::{check_room, reject};
 use super::close_order::Closing;
 use super::exchange::TargetLines;
-use super::pools::links_of;
 use super::shard_set::{Decision, Records, ShardSet};
+use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
 use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};

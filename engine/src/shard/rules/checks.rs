@@ -4,7 +4,7 @@
 use crate::command::{Answer, Code, Command, ErasureStep, Grab, Granted, Rejection, Waiting};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::ORDERS_MAX;
-use crate::order::pool::without_pools;
+use crate::order::pool::{PoolLink, units_from, units_in, without_pools};
 use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, Prices, SubOrderLink};
 use crate::order::{OrderExtras, OrderState};
 use crate::order::{items_of, listed_prices};
@@ -12,6 +12,7 @@ use crate::promotion::{Channel, CloseReason, Promotion};
 use crate::protocol;
 use crate::record::{self, FlowRecord};
 use crate::shard::state::orders::{Line, stored_remaining};
+use crate::shard::state::waiting_lists::WaitingOrder;
 use crate::shard::{DecisionContext, Shard};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -420,5 +421,43 @@ impl Shard {
             Some(CartRole::First { items }) => items_of(items),
             _ => self.lines_of(slot),
         }
+    }
+
+    /// The order's lines, with the quantities that the buyer requested. `slot` is its first
+    /// sub-order. A line that only serves as a pool has quantity 0.
+    pub(crate) fn requested_items(&self, slot: u32) -> Items {
+        let (lines, links) = (self.order_items(slot), self.pool_links(slot));
+        if links.is_empty() {
+            return lines;
+        }
+        let requested = |line: &Item| {
+            let pooled = units_from(links, &line.promotion_id, |id| units_in(&lines, id));
+            Item {
+                promotion_id: line.promotion_id.clone(),
+                quantity: line.quantity.saturating_sub(pooled),
+            }
+        };
+        lines.iter().map(requested).collect()
+    }
+
+    /// The pools of the order whose first sub-order is at `slot`.
+    pub(crate) fn pool_links(&self, slot: u32) -> &[PoolLink] {
+        self.extras_at(slot).map_or(&[], |extras| &extras.pools)
+    }
+
+    /// The position of an order on its waiting list. `slot` is its first sub-order. `None` if the
+    /// order is not waiting, or if the draw is pending.
+    pub(crate) fn position_at(&self, slot: u32) -> Option<u32> {
+        let order = self.orders.get(slot);
+        let OrderState::Waiting { ticket } = order.state() else {
+            return None;
+        };
+        self.waiting.position(&WaitingOrder {
+            slot,
+            order_id: self.texts.get(order.id),
+            ticket,
+            item: order.line,
+            promotion: self.promotion_at(order.line.promotion),
+        })
     }
 }

@@ -7,6 +7,7 @@ use smallvec::smallvec;
 
 use super::checks::reject;
 use super::shard_set::{Decision, ShardSet};
+use super::stock::pools::PoolRules;
 use crate::codec::Since;
 use crate::command::{Answer, Code, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
@@ -22,7 +23,7 @@ pub(super) fn decide(
 ) -> Result<Decision, Rejection> {
     let shard = shards.shard(shard_index);
     let number = shard.known_promotion(promotion_id)?;
-    if shard.promotions.has_had_order(number) || shards.is_pool(promotion_id) {
+    if shard.promotions.has_had_order(number) || PoolRules::of(shards).is_pool(promotion_id) {
         return reject(Code::PromotionInUse, Some(promotion_id));
     }
     let promotion = shard.promotion_at(number);

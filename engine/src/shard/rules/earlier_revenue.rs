@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shard_set::ShardSet;
+use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::money::{Coverage, Revenue, RevenueCounted, Total};
@@ -100,7 +101,7 @@ impl ShardSet<'_> {
         let mut new: BTreeMap<u32, OrderCount> = BTreeMap::new();
         for slot in slots.filter(|slot| shard.orders.get(*slot).taken()) {
             for line in shard.lines(slot).filter(|line| line.quantity > 0) {
-                let is_pool = self.is_pool(&shard.promotion_at(line.promotion).id);
+                let is_pool = PoolRules::of(self).is_pool(&shard.promotion_at(line.promotion).id);
                 let subtotal = new.entry(line.promotion).or_default();
                 self.count_line(SubOrderRef { shard_index, slot }, line, is_pool, subtotal);
             }
@@ -191,7 +192,7 @@ impl RevenueCount {
         let record = |number: u32| {
             let promotion = shard.promotion_at(number);
             let refunds = shard.earlier_refunds.get(&number);
-            let refunds = refunds.filter(|_| !shards.is_pool(&promotion.id));
+            let refunds = refunds.filter(|_| !PoolRules::of(shards).is_pool(&promotion.id));
             let total = self.totals.get(&number).cloned().unwrap_or_default();
             FlowRecord::RevenueCounted(Box::new(RevenueCounted {
                 promotion_id: promotion.id.clone(),

@@ -8,6 +8,8 @@
 use super::checks::reject;
 use super::purchase_limits::Purchase;
 use super::shard_set::{Records, ShardSet};
+use super::stock::view::ShardStock;
+use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
@@ -141,7 +143,12 @@ impl ShardSet<'_> {
             // Units that are withdrawn from sale cannot be reused for another member of the pool.
             let needed = (wanted.quantity).saturating_add(units_in(target.withdrawn, id));
             if needed > had {
-                self.check_stock(shard, number, needed - had, now)?;
+                WaitingRules::of(self).check_stock(
+                    ShardStock::of(shard),
+                    number,
+                    needed - had,
+                    now,
+                )?;
             }
             let before = LineUnits {
                 all: had,

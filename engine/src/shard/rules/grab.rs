@@ -7,9 +7,11 @@
 //! stock check.
 
 use super::checks::{attempts_of, check_room, grant_record, reject};
-use super::pools::links_of;
 use super::purchase_limits::Purchase;
 use super::shard_set::{Decision, Records, ShardSet};
+use super::stock::pools::{PoolRules, links_of};
+use super::stock::view::ShardStock;
+use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, Grab, Rejection};
 use crate::ids::{OrderId, ShardIndex, UnixMs};
@@ -155,7 +157,9 @@ impl ShardSet<'_> {
         if let (Code::RateLimited { .. }, Some(id)) = (rejection.code, &rejection.promotion_id)
             && let Some(promotion) = self.shard_of(id).promotion(id)
         {
-            let pools = self.pool_remaining(promotion).unwrap_or(u64::MAX);
+            let pools = PoolRules::of(self)
+                .pool_remaining(promotion)
+                .unwrap_or(u64::MAX);
             let available = promotion.counters.remaining.min(pools);
             rejection.note_sell_out(grab, &promotion.terms, available, context.protocol_version);
         }
@@ -185,7 +189,13 @@ impl ShardSet<'_> {
     ) -> Result<(), Rejection> {
         let shard = self.shard(shard_index);
         shard.check_limits(number, purchase, &mut placement.keys)?;
-        if let Err(sold_out) = self.check_stock(shard, number, purchase.new_units, purchase.now) {
+        let stock = WaitingRules::of(self).check_stock(
+            ShardStock::of(shard),
+            number,
+            purchase.new_units,
+            purchase.now,
+        );
+        if let Err(sold_out) = stock {
             placement.list.ok_or(sold_out)?;
             placement.must_wait = true;
         }
@@ -224,8 +234,7 @@ impl ShardSet<'_> {
             self.check_line(shard_index, number, &purchase, &mut placement)?;
         }
         let list = placement.list.filter(|_| placement.must_wait);
-        let ticket =
-            list.map(|number| self.next_ticket(self.shard(first_shard), number, grab, now));
+        let ticket = list.map(|number| self.ticket_for(self.shard(first_shard), number, grab, now));
         let ticket = ticket.transpose()?;
         if placement.lacks_capacity {
             return reject(Code::ShardFull, None);

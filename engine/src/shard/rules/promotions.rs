@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::checks::{PromotionDecision, reject};
 use super::shard_set::ShardSet;
+use super::stock::pools::PoolRules;
 use crate::command::{Answer, Code, PromotionChange, Rejection};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::{
@@ -214,7 +215,9 @@ impl Shard {
         let in_state = |number: &u32| {
             let promotion = self.promotion_at(*number);
             state.is_none_or(|state| {
-                promotion.state_with_pools(shards.pool_remaining(promotion), context.now) == state
+                promotion
+                    .state_with_pools(PoolRules::of(shards).pool_remaining(promotion), context.now)
+                    == state
             })
         };
         let id_of = |number: u32| &self.promotion_at(number).id;

@@ -8,8 +8,9 @@
 //! pool's lists are exceptions: they silently skip the other shards. `required_shards.rs` and
 //! `fair_sales` in `tests/engine` test those lookups instead.
 
-use super::pools::new_pools;
 use super::shard_set::ShardSet;
+use super::stock::pools::{PoolRules, new_pools};
+use super::stock::view::ShardStock;
 use crate::codec::Since;
 use crate::command::{CancelScope, Command};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
@@ -34,8 +35,8 @@ impl<'a> ShardSet<'a> {
                     let shard = self.shard_index_of(&item.promotion_id);
                     first_shard.get_or_insert(shard);
                     named |= ShardMask::of(shard);
-                    if self.shard(shard).has_pool_relations() {
-                        named |= self.related_shards(shard, &item.promotion_id);
+                    if ShardStock::of(self.shard(shard)).has_pool_relations() {
+                        named |= PoolRules::of(self).related_shards(shard, &item.promotion_id);
                     }
                 }
                 return (first_shard.unwrap_or_default(), named);
@@ -50,7 +51,7 @@ impl<'a> ShardSet<'a> {
                 scope: Since(Some(CancelScope::CartItem)),
                 ..
             } => {
-                let pools = |id| self.shards_of_pools(self.shard_index_of(id), id);
+                let pools = |id| PoolRules::of(self).shards_of_pools(self.shard_index_of(id), id);
                 let pools = promotion_ids.iter().map(pools);
                 pools.fold(self.shards_of(promotion_ids), |all, pools| all | pools)
             }
@@ -86,7 +87,7 @@ impl<'a> ShardSet<'a> {
             | Command::CallOff { promotion_id, .. }
             | Command::GetPromotion { promotion_id } => {
                 let shard = sent_to.unwrap_or_default();
-                ShardMask::of(shard) | self.shards_of_pools(shard, promotion_id)
+                ShardMask::of(shard) | PoolRules::of(self).shards_of_pools(shard, promotion_id)
             }
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };

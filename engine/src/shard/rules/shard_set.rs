@@ -16,7 +16,7 @@ use smallvec::{SmallVec, smallvec};
 use super::checks::PromotionDecision;
 use super::close_order::Cancel;
 use super::discard;
-use super::pools::new_pools;
+use super::stock::pools::{PoolRules, new_pools};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
 use crate::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
@@ -153,7 +153,7 @@ impl<'a> ShardSet<'a> {
             {
                 PromotionDecision::Record(record) => {
                     if let Some((member, pools)) = new_pools(command) {
-                        self.check_pools(member, pools)?;
+                        PoolRules::of(self).check_pools(member, pools)?;
                     }
                     Ok(Decision::Records(smallvec![(shard_index, record)]))
                 }
@@ -179,6 +179,10 @@ impl<'a> ShardSet<'a> {
 
     pub(crate) fn shard(&self, index: ShardIndex) -> &'a Shard {
         self.shards[index.index()].expect("a decision reads only the shards that it requires")
+    }
+
+    pub(crate) fn shard_of(&self, promotion_id: &PromotionId) -> &'a Shard {
+        self.shard(self.shard_index_of(promotion_id))
     }
 
     /// The shards that are in this set.
@@ -255,11 +259,12 @@ impl<'a> ShardSet<'a> {
                 granted.prices = prices(&granted.order_id, &granted.items);
             }
             Answer::Promotion { view, .. } => {
-                view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+                view.pool_remaining = Since(PoolRules::of(self).pool_remaining(&view.promotion));
             }
             Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
                 for view in views {
-                    view.pool_remaining = Since(self.pool_remaining(&view.promotion));
+                    view.pool_remaining =
+                        Since(PoolRules::of(self).pool_remaining(&view.promotion));
                 }
             }
             _ => {}

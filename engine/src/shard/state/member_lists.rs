@@ -26,7 +26,6 @@ use super::entry_tree::{EntryKey, EntryTree};
 use super::waiting_lists::{Age, WaitingEntries};
 use crate::ids::PromotionId;
 use crate::promotion::Promotion;
-use crate::shard::Shard;
 use crate::waiting_list::Ticket;
 
 /// The most candidates of one list. It bounds the work for each change of that list.
@@ -39,7 +38,7 @@ const POOL_BYTES: usize = 1024;
 const QUEUE_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct MemberLists {
+pub(super) struct MemberLists {
     by_pool: BTreeMap<PromotionId, PoolLists>,
     /// By promotion number: what each list has added to `by_pool`.
     summaries: BTreeMap<u32, ListSummary>,
@@ -145,12 +144,43 @@ struct ListSummary {
 }
 
 impl MemberLists {
-    pub(crate) fn of_pool(&self, pool: &PromotionId) -> Option<&PoolLists> {
+    pub(super) fn of_pool(&self, pool: &PromotionId) -> Option<&PoolLists> {
         self.by_pool.get(pool)
     }
 
+    /// Updates the index after a promotion or its list has changed. The pools are still the same,
+    /// because they are fixed while the promotion has orders.
+    pub(super) fn update(
+        &mut self,
+        number: u32,
+        member: &Promotion,
+        entries: Option<&WaitingEntries>,
+    ) {
+        let new = entries.map(|entries| ListSummary::of(number, member, entries));
+        if self.summaries.get(&number) == new.as_ref() {
+            return;
+        }
+        let old = self.summaries.remove(&number);
+        let pools = &queue_key(member);
+        for pool in pools {
+            let lists = self.by_pool.entry(pool.clone()).or_default();
+            self.queue_count -= lists.queues.len();
+            if let Some(old) = &old {
+                lists.remove(old, pools);
+            }
+            if let Some(new) = &new {
+                lists.add(new, pools);
+            }
+            self.queue_count += lists.queues.len();
+            if lists.last_tickets.is_empty() {
+                self.by_pool.remove(pool);
+            }
+        }
+        self.summaries.extend(new.map(|new| (number, new)));
+    }
+
     /// The approximate memory of the index.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         super::size::entries_bytes::<[ListSummary; 2]>(self.summaries.len())
             + self.by_pool.len() * POOL_BYTES
             + self.queue_count * QUEUE_BYTES
@@ -269,36 +299,4 @@ fn keeps_of(candidates: &[(EntryKey, u32)], entries: &EntryTree, own: u32) -> Ve
         below = kept;
     }
     steps
-}
-
-impl Shard {
-    /// Updates the index after a promotion or its list has changed. The pools are still the same,
-    /// because they are fixed while the promotion has orders.
-    pub(crate) fn index_member_list(&mut self, number: u32) {
-        let (member, index) = (&self.promotions[number as usize], &mut self.member_lists);
-        if member.terms.pools.is_empty() {
-            return;
-        }
-        let entries = self.waiting.get(number);
-        let new = entries.map(|entries| ListSummary::of(number, member, entries));
-        if index.summaries.get(&number) == new.as_ref() {
-            return;
-        }
-        let (old, pools) = (index.summaries.remove(&number), &queue_key(member));
-        for pool in pools {
-            let lists = index.by_pool.entry(pool.clone()).or_default();
-            index.queue_count -= lists.queues.len();
-            if let Some(old) = &old {
-                lists.remove(old, pools);
-            }
-            if let Some(new) = &new {
-                lists.add(new, pools);
-            }
-            index.queue_count += lists.queues.len();
-            if lists.last_tickets.is_empty() {
-                index.by_pool.remove(pool);
-            }
-        }
-        index.summaries.extend(new.map(|new| (number, new)));
-    }
 }

@@ -121,8 +121,7 @@ impl<'a> Prefetcher<'a> {
         let ip = &ip[..bytes];
         // Comparing the promotion ids would cost a cache miss. A wrong match is harmless.
         for id in promotions {
-            let hash = shard.hasher.hash(id.as_bytes());
-            let Some(number) = shard.promotion_index.find(hash, |_| true) else {
+            let Some(number) = shard.promotions.likely_number_of(id) else {
                 continue;
             };
             let pin = pin.as_bytes();

@@ -7,12 +7,15 @@
 //! - A promotion is in the lists of its stage, and in no others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Index, IndexMut};
+use std::ops::{self, Bound};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use roaring::RoaringBitmap;
 
 use super::chunk::ChunkedVec;
+use super::index::Index;
+use super::usage::KeyHasher;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Promotion, PromotionState};
 use crate::shard::read::published::{PublishedPromotion, SharedCounters};
@@ -52,8 +55,12 @@ impl PromotionStage {
 /// All promotions of a shard. Some changes affect the indexes: changing a promotion's terms,
 /// closing or reopening it, and counting its revenue. Call [`Promotions::unlist`] before such a
 /// change and [`Promotions::list`] after it.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Promotions {
+    hasher: KeyHasher,
+    by_id: Index,
+    /// Caches the last lookup by id. A grab looks up its promotion four times.
+    latest: CachedNumber,
     slots: ChunkedVec<Slot>,
     free: ChunkedVec<u32>,
     /// Indexed by [`PromotionStage`].
@@ -66,6 +73,17 @@ pub(crate) struct Promotions {
     pools: BTreeMap<PromotionId, u32>,
     /// Promotions whose revenue is not counted yet.
     uncounted: BTreeSet<u32>,
+}
+
+/// The promotion number that the last lookup found. It is atomic only so that several threads can
+/// read a shard.
+#[derive(Debug, Default)]
+struct CachedNumber(AtomicU32);
+
+impl Clone for CachedNumber {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -107,6 +125,51 @@ struct Lists {
 }
 
 impl Promotions {
+    pub(crate) fn new(hasher: KeyHasher) -> Self {
+        Promotions {
+            hasher,
+            by_id: Index::new(),
+            latest: CachedNumber::default(),
+            slots: ChunkedVec::default(),
+            free: ChunkedVec::default(),
+            lists: Default::default(),
+            timed_out: BTreeSet::new(),
+            draws: BTreeSet::new(),
+            pools: BTreeMap::new(),
+            uncounted: BTreeSet::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn number_of(&self, id: &PromotionId) -> Option<u32> {
+        let latest = self.latest.0.load(Ordering::Relaxed);
+        if self.has_at(latest, id) {
+            return Some(latest);
+        }
+        self.find(id)
+    }
+
+    #[inline]
+    fn has_at(&self, number: u32, id: &PromotionId) -> bool {
+        let promotion = self.get(number);
+        promotion.is_some_and(|promotion| promotion.id == *id)
+    }
+
+    /// Searches the index. Only the first lookup of a grab gets here, so this is kept out of line.
+    #[inline(never)]
+    fn find(&self, id: &PromotionId) -> Option<u32> {
+        let hash = self.hasher.hash(id.as_bytes());
+        let number = self.by_id.find(hash, |number| self.has_at(number, id))?;
+        self.latest.0.store(number, Ordering::Relaxed);
+        Some(number)
+    }
+
+    /// Like [`Promotions::number_of`], but reads no promotion. It rarely returns a wrong one.
+    #[inline]
+    pub(crate) fn likely_number_of(&self, id: &PromotionId) -> Option<u32> {
+        self.by_id.find(self.hasher.hash(id.as_bytes()), |_| true)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
@@ -132,6 +195,11 @@ impl Promotions {
 
     pub(crate) fn derived_mut(&mut self, number: u32) -> &mut Derived {
         &mut self.slots[number as usize].derived
+    }
+
+    /// The kept units of a promotion as of the last change set, even if that is not committed.
+    pub(crate) fn newest_kept(&self, number: u32) -> Option<&Kept> {
+        self.derived(number).kept.as_deref()
     }
 
     /// All of them, by number.
@@ -195,6 +263,8 @@ impl Promotions {
             self.slots.push(Slot::default());
             u32::try_from(self.slots.len() - 1).expect("a shard has fewer than 2^32 promotions")
         });
+        let hash = self.hasher.hash(promotion.id.as_bytes());
+        self.by_id.insert(hash, number);
         let slot = &mut self.slots[number as usize];
         slot.promotion = Some(promotion);
         slot.generation = slot.generation.wrapping_add(1);
@@ -205,6 +275,8 @@ impl Promotions {
     /// Removes a promotion that has no orders.
     pub(crate) fn remove(&mut self, number: u32) {
         self.unlist(number);
+        let hash = self.hasher.hash(self[number as usize].id.as_bytes());
+        self.by_id.remove(hash, number);
         self.slots[number as usize].promotion = None;
         self.free.push(number);
     }
@@ -315,7 +387,7 @@ impl Promotions {
     }
 }
 
-impl Index<usize> for Promotions {
+impl ops::Index<usize> for Promotions {
     type Output = Promotion;
 
     #[inline]
@@ -327,7 +399,7 @@ impl Index<usize> for Promotions {
     }
 }
 
-impl IndexMut<usize> for Promotions {
+impl ops::IndexMut<usize> for Promotions {
     #[inline]
     fn index_mut(&mut self, number: usize) -> &mut Promotion {
         let promotion = self.slots[number].promotion.as_mut();

@@ -3,7 +3,6 @@
 //! Invariant: the estimate visits no order and no promotion, and ignores free slots. So it is
 //! close to the size of a fresh copy of the shard, and falls as soon as orders are purged.
 
-use super::entry_tree::EntryKey;
 use super::index::INDEX_BYTES_PER_ENTRY;
 use super::orders::{Line, OrderSlot};
 use crate::keys::OrderKey;
@@ -28,7 +27,7 @@ pub(super) fn entries_bytes<T>(entries: usize) -> usize {
 }
 
 /// The bytes of a map by order slot.
-fn map_bytes<T>(entries: usize) -> usize {
+pub(super) fn map_bytes<T>(entries: usize) -> usize {
     entries_bytes::<(u32, T)>(entries)
 }
 
@@ -55,10 +54,6 @@ impl Shard {
     /// The memory for pools, keys, waiting lists and limits per period.
     fn extras_bytes(&self) -> usize {
         let extras = map_bytes::<(OrderExtras, OrderKey)>(self.extras.len());
-        extras
-            + map_bytes::<(EntryKey, u32, u32)>(self.waiting.entry_count())
-            + map_bytes::<u32>(self.waiting.pool_line_count())
-            + self.member_lists.bytes()
-            + self.limit_usage.bytes()
+        extras + self.waiting.bytes() + self.limit_usage.bytes()
     }
 }

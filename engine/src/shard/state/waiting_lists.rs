@@ -1,4 +1,4 @@
-//! The waiting orders of a shard, indexed by promotion.
+//! The waiting orders of a shard, indexed by promotion, by pin and by pool.
 //!
 //! The entries of a draw are sorted by their random rank as they are inserted. So the draw itself
 //! only reveals the ranking, and takes constant time.
@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry_tree::{EntryKey, EntryTree};
+use super::member_lists::{MemberLists, PoolLists};
+use super::orders::Line;
+use super::size::map_bytes;
 use crate::ids::{PromotionId, UnixMs};
-use crate::order::{CartRole, OrderState};
 use crate::promotion::Promotion;
-use crate::shard::Shard;
 use crate::waiting_list::{Draw, Ticket};
 
 /// `rank[0]` of an entry that is sorted by its ticket. Such entries sort after those of a draw.
@@ -31,6 +32,42 @@ pub(crate) struct WaitingLists {
     by_pin: BTreeSet<(u32, u32)>,
     /// Every line that an entry has for a pool: the pool's number, and the sub-order's slot.
     pool_lines: BTreeSet<(u32, u32)>,
+    /// The lists of this shard's pool members, by pool.
+    member_lists: MemberLists,
+}
+
+/// A waiting order on its first shard.
+#[derive(Clone, Copy)]
+pub(crate) struct WaitingOrder<'a> {
+    pub(crate) slot: u32,
+    pub(crate) order_id: &'a [u8],
+    pub(crate) ticket: Ticket,
+    /// The requested item.
+    pub(crate) item: Line,
+    /// The promotion of that item.
+    pub(crate) promotion: &'a Promotion,
+}
+
+impl WaitingOrder<'_> {
+    fn key(&self) -> EntryKey {
+        let rank = match self.ticket {
+            Ticket::DRAW => self.rank_in_draw(),
+            ticket if ticket.is_moved() => [MOVED, !ticket.0],
+            ticket => [BY_TICKET, ticket.0],
+        };
+        let slot = self.slot;
+        EntryKey { rank, slot }
+    }
+
+    fn rank_in_draw(&self) -> [u64; 2] {
+        // The draw can be missing only if the state was rebuilt from SQL tables that were edited.
+        let draw = self.promotion.terms.draw;
+        let draw = draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
+        let hash = draw.rank(self.order_id);
+        let (words, _) = hash.as_chunks();
+        let [high, low] = [words[0], words[1]].map(u64::from_be_bytes);
+        [high.clamp(MOVED + 1, BY_TICKET - 1), low]
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -104,10 +141,6 @@ impl WaitingLists {
         self.lists.contains_key(&promotion) || self.members.contains_key(&promotion)
     }
 
-    pub(crate) fn entry_count(&self) -> usize {
-        self.by_pin.len()
-    }
-
     /// The number of a promotion's entries.
     pub(crate) fn len_of(&self, promotion: u32) -> u32 {
         self.get(promotion).map_or(0, |entries| entries.tree.len())
@@ -131,10 +164,6 @@ impl WaitingLists {
         own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
     }
 
-    pub(crate) fn pool_line_count(&self) -> usize {
-        self.pool_lines.len()
-    }
-
     /// The promotions that have entries, starting at the number `from`.
     pub(crate) fn promotions(&self, from: u32) -> impl Iterator<Item = u32> {
         self.lists.range(from..).map(|(number, _)| *number)
@@ -145,7 +174,60 @@ impl WaitingLists {
         self.members.get(&pool).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn count_member(&mut self, pool: u32, member: &PromotionId, slot: u32, add: bool) {
+    /// The lists on this shard that take units from a pool.
+    pub(crate) fn lists_of_pool(&self, pool: &PromotionId) -> Option<&PoolLists> {
+        self.member_lists.of_pool(pool)
+    }
+
+    /// The position of an order on its list. `None` while the draw is pending.
+    pub(crate) fn position(&self, order: &WaitingOrder<'_>) -> Option<u32> {
+        let is_known = order.promotion.terms.pending_draw().is_none();
+        let entries = self.get(order.item.promotion).filter(|_| is_known)?;
+        Some(entries.tree.position(order.key()))
+    }
+
+    /// The approximate memory of the lists.
+    pub(crate) fn bytes(&self) -> usize {
+        map_bytes::<(EntryKey, u32, u32)>(self.by_pin.len())
+            + map_bytes::<u32>(self.pool_lines.len())
+            + self.member_lists.bytes()
+    }
+
+    /// Adds an order to its list, or removes it.
+    pub(crate) fn index_entry(&mut self, order: &WaitingOrder<'_>, add: bool) {
+        let item = order.item;
+        let entries = self.lists.entry(item.promotion).or_default();
+        if add {
+            entries.tree.insert(order.key(), item.quantity);
+            entries.units += u64::from(item.quantity);
+            self.by_pin.insert((item.pin, order.slot));
+        } else {
+            entries.tree.remove(order.key());
+            entries.units -= u64::from(item.quantity);
+            self.by_pin.remove(&(item.pin, order.slot));
+        }
+        if entries.tree.len() == 0 {
+            self.lists.remove(&item.promotion);
+        }
+        self.index_member(item.promotion, order.promotion);
+    }
+
+    /// Updates the index by pool after a promotion or its list has changed.
+    pub(crate) fn index_member(&mut self, number: u32, promotion: &Promotion) {
+        if !promotion.terms.pools.is_empty() {
+            let entries = self.lists.get(&number);
+            self.member_lists.update(number, promotion, entries);
+        }
+    }
+
+    /// Adds the line that a member's waiting order has for a pool, or removes it.
+    pub(crate) fn index_pool_line(
+        &mut self,
+        pool: u32,
+        member: &PromotionId,
+        slot: u32,
+        add: bool,
+    ) {
         if add {
             self.pool_lines.insert((pool, slot));
         } else {
@@ -170,79 +252,5 @@ impl EntryKey {
             [MOVED, inverted] => Ticket(!inverted),
             _ => Ticket::DRAW,
         }
-    }
-}
-
-impl Shard {
-    /// Adds a waiting sub-order to the index, or removes it. The first line of the first sub-order
-    /// is the requested item. All other lines belong to that item's pools.
-    pub(crate) fn index_waiting(&mut self, slot: u32, ticket: Ticket, add: bool) {
-        let order = *self.orders.get(slot);
-        let item = order.line;
-        let other_shard_of = match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::Other { first_promotion }) => Some(first_promotion.clone()),
-            _ => None,
-        };
-        let is_first = other_shard_of.is_none();
-        if is_first {
-            self.mark_dirty(item.promotion);
-            let key = self.entry_key(slot, ticket);
-            let entries = self.waiting.lists.entry(item.promotion).or_default();
-            if add {
-                entries.tree.insert(key, item.quantity);
-                entries.units += u64::from(item.quantity);
-                self.waiting.by_pin.insert((item.pin, slot));
-            } else {
-                entries.tree.remove(key);
-                entries.units -= u64::from(item.quantity);
-                self.waiting.by_pin.remove(&(item.pin, slot));
-            }
-            if entries.tree.len() == 0 {
-                self.waiting.lists.remove(&item.promotion);
-            }
-            self.index_member_list(item.promotion);
-        }
-        if !is_first || order.has_more_lines() {
-            let member =
-                other_shard_of.unwrap_or_else(|| self.promotion_at(item.promotion).id.clone());
-            let pools: Vec<_> = self.lines(slot).skip(usize::from(is_first)).collect();
-            for pool in pools {
-                self.waiting
-                    .count_member(pool.promotion, &member, slot, add);
-            }
-        }
-    }
-
-    /// The position of an order on its waiting list. `slot` is its first sub-order. `None` if the
-    /// order is not waiting, or if the draw is pending.
-    pub(crate) fn position_at(&self, slot: u32) -> Option<u32> {
-        let order = self.orders.get(slot);
-        let OrderState::Waiting { ticket } = order.state() else {
-            return None;
-        };
-        let number = order.line.promotion;
-        let is_known = self.promotion_at(number).terms.pending_draw().is_none();
-        let entries = self.waiting.get(number).filter(|_| is_known)?;
-        Some(entries.tree.position(self.entry_key(slot, ticket)))
-    }
-
-    fn entry_key(&self, slot: u32, ticket: Ticket) -> EntryKey {
-        if ticket != Ticket::DRAW {
-            let rank = if ticket.is_moved() {
-                [MOVED, !ticket.0]
-            } else {
-                [BY_TICKET, ticket.0]
-            };
-            return EntryKey { rank, slot };
-        }
-        let order = self.orders.get(slot);
-        // The draw can be missing only if the state was rebuilt from SQL tables that were edited.
-        let draw = self.promotion_at(order.line.promotion).terms.draw;
-        let draw = draw.unwrap_or(Draw::new(UnixMs(0), [0; 32]));
-        let hash = draw.rank(self.texts.get(order.id));
-        let (words, _) = hash.as_chunks();
-        let [high, low] = [words[0], words[1]].map(u64::from_be_bytes);
-        let rank = [high.clamp(MOVED + 1, BY_TICKET - 1), low];
-        EntryKey { rank, slot }
     }
 }

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
-use super::shard_set::ShardSet;
-use super::waiting::{KeptUnits, ListRef, NextEntry};
+use super::view::ListRef;
+use super::waiting::{KeptUnits, NextEntry, WaitingRules};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::promotion::Promotion;
 use crate::shard::state::entry_tree::EntryKey;
@@ -31,20 +31,21 @@ impl Candidate {
     }
 }
 
-impl<'a> ShardSet<'a> {
+impl<'a> WaitingRules<'a> {
     /// The lists of a pool's members, for each shard that has any. A command that calls this
-    /// requires all those shards. See [`ShardSet::related_shards`].
+    /// requires all those shards. See
+    /// [`related_shards`](super::pools::PoolRules::related_shards).
     pub(super) fn member_lists(
-        &self,
+        self,
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a PoolLists)> {
-        let shards = self.included_shards();
-        shards.filter_map(|(index, shard)| Some((index, shard.member_lists.of_pool(pool)?)))
+        let shards = self.stock.included_shards();
+        shards.filter_map(|(index, shard)| Some((index, shard.waiting.lists_of_pool(pool)?)))
     }
 
     /// The queues of a pool, each with its shard and all its pools.
     pub(super) fn queues_of(
-        &self,
+        self,
         pool: &PromotionId,
     ) -> impl Iterator<Item = (ShardIndex, &'a [PromotionId], &'a Queue)> {
         self.member_lists(pool).flat_map(|(shard_index, lists)| {
@@ -55,7 +56,7 @@ impl<'a> ShardSet<'a> {
 
     /// The first candidate behind `after` that can use or keep free units of `pools`.
     pub(super) fn candidate_in(
-        &self,
+        self,
         (shard_index, pools, queue): (ShardIndex, &[PromotionId], &Queue),
         after: Option<EntryKey>,
         kept: &KeptUnits,
@@ -70,17 +71,13 @@ impl<'a> ShardSet<'a> {
         Some(self.candidate_at(shard_index, key))
     }
 
-    fn candidate_at(&self, shard_index: ShardIndex, key: EntryKey) -> Candidate {
-        let number = self.shard(shard_index).orders.get(key.slot).line.promotion;
-        let list = ListRef {
-            shard_index,
-            number,
-        };
+    fn candidate_at(self, shard_index: ShardIndex, key: EntryKey) -> Candidate {
+        let list = self.stock.list_of_entry(shard_index, key.slot);
         Candidate { key, list }
     }
 
     /// The members of a pool whose strict lists may keep units. Only their candidates need none.
-    pub(super) fn strict_members(&self, pool: &PromotionId) -> Vec<ListRef> {
+    pub(super) fn strict_members(self, pool: &PromotionId) -> Vec<ListRef> {
         let in_queue = |(shard_index, _, queue): (ShardIndex, &[PromotionId], &'a Queue)| {
             let next = move |after| Some(queue.candidates.next_fit(after, 0)?.0);
             let keys = successors(next(None), move |key| next(Some(*key)));
@@ -91,20 +88,24 @@ impl<'a> ShardSet<'a> {
 
     /// The next candidate in the same queue for which the pools have enough free units.
     pub(crate) fn next_candidate(
-        &self,
+        self,
         after: Candidate,
         kept: &KeptUnits,
         now: UnixMs,
     ) -> Option<Candidate> {
         let shard_index = after.list.shard_index;
         let pools = &queue_key(self.promotion_of(after.list)?);
-        let lists = self.shard(shard_index).member_lists.of_pool(&pools[0])?;
+        let lists = self
+            .stock
+            .shard(shard_index)
+            .waiting
+            .lists_of_pool(&pools[0])?;
         let queue = (shard_index, &pools[..], lists.queues.get(pools)?);
         self.candidate_in(queue, Some(after.key), kept, Some(now))
     }
 
-    /// An upper bound of [`ShardSet::claimed_by_members`] that visits no queue.
-    pub(super) fn claimed_by_members_max(&self, pool: &PromotionId) -> u64 {
+    /// An upper bound of [`WaitingRules::claimed_by_members`] that visits no queue.
+    pub(super) fn claimed_by_members_max(self, pool: &PromotionId) -> u64 {
         self.member_lists(pool)
             .map(|(_, lists)| lists.claim_max)
             .sum()
@@ -116,7 +117,7 @@ impl<'a> ShardSet<'a> {
     ///
     /// The claims ignore the members' own start and end times. So a member that has ended keeps its
     /// claim until it is closed, a moment later. A member also keeps it if the clock is set back.
-    pub(super) fn claimed_by_members(&self, pool: &PromotionId, now: Option<UnixMs>) -> u64 {
+    pub(super) fn claimed_by_members(self, pool: &PromotionId, now: Option<UnixMs>) -> u64 {
         // By set of pools: the units that the lists could be served, and the units that they keep.
         let mut claims: BTreeMap<&[PromotionId], (u64, u64)> = BTreeMap::new();
         for (_, pools, queue) in self.queues_of(pool) {
@@ -135,7 +136,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The last ticket on the lists that compete for the units of a promotion or its pools.
-    pub(super) fn last_competing_ticket(&self, promotion: &Promotion) -> Ticket {
+    pub(super) fn last_competing_ticket(self, promotion: &Promotion) -> Ticket {
         let tickets = promotion.sources().flat_map(|source| {
             let own = self
                 .list_of(source)
@@ -150,8 +151,8 @@ impl<'a> ShardSet<'a> {
 
     /// The oldest entry on the lists that compete for the units of a promotion or its pools. Lists
     /// with a pending draw are ignored.
-    pub(super) fn first_competing_entry(
-        &self,
+    pub(crate) fn first_competing_entry(
+        self,
         promotion: &Promotion,
     ) -> Option<(ShardIndex, EntryKey)> {
         let first_of = |list: ListRef| {
@@ -173,11 +174,12 @@ impl<'a> ShardSet<'a> {
     /// The promotions whose lists a batch must visit, and the first fitting candidate in each queue
     /// that it must visit. `unfinished` has the lists that earlier batches left over.
     pub(crate) fn lists_to_serve(
-        &self,
+        self,
         mut unfinished: Vec<ListRef>,
         now: UnixMs,
     ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
         if self
+            .stock
             .included_shards()
             .all(|(_, shard)| shard.waiting.is_empty())
         {
@@ -186,8 +188,7 @@ impl<'a> ShardSet<'a> {
         // Only the next list of each queue was saved. Its pools lead to the others, so no pool may
         // be skipped.
         let margin = if unfinished.is_empty() {
-            let dirty = self.included_shards().flat_map(|(_, shard)| &shard.dirty);
-            dirty.map(|dirty| dirty.kept_max).sum()
+            self.stock.changed().map(|(_, dirty)| dirty.kept_max).sum()
         } else {
             u64::MAX
         };
@@ -197,51 +198,48 @@ impl<'a> ShardSet<'a> {
 
     /// Whether a promotion with `remaining` units has enough for every entry that depends on it. It
     /// then blocks no entry. `margin` covers the units that strict lists kept before this batch.
-    fn is_ample(&self, list: ListRef, remaining: u64, margin: u64) -> bool {
+    fn is_ample(self, list: ListRef, remaining: u64, margin: u64) -> bool {
         let own = self.entries_on(list).map_or(0, |entries| entries.units);
-        let id = &self.shard(list.shard_index).promotion_at(list.number).id;
+        let id = &self
+            .stock
+            .shard(list.shard_index)
+            .promotion_at(list.number)
+            .id;
         remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
     }
 
     /// The promotions whose changes in this batch may require serving or dismissing an entry. Any
     /// change of a strict list that keeps units counts, because it may have freed them.
-    fn changed_lists(&self, margin: u64, now: UnixMs) -> impl Iterator<Item = ListRef> {
-        self.included_shards()
-            .flat_map(move |(shard_index, shard)| {
-                shard.dirty.iter().filter_map(move |dirty| {
-                    let number = dirty.number;
-                    let remaining = shard.promotions.get(number)?.counters.remaining;
-                    let list = ListRef {
-                        shard_index,
-                        number,
-                    };
-                    let may_unblock = || {
-                        let before = shard.remaining_before(dirty);
-                        before
-                            .is_none_or(|old| old < remaining && !self.is_ample(list, old, margin))
-                    };
-                    let has_next =
-                        || remaining > 0 && self.next_entry(list, &KeptUnits::new(), now).is_some();
-                    let must_visit = dirty.kept_max > 0
-                        || shard.waiting.depends_on(number) && (may_unblock() || has_next());
-                    must_visit.then_some(list)
-                })
-            })
+    fn changed_lists(self, margin: u64, now: UnixMs) -> impl Iterator<Item = ListRef> {
+        self.stock.changed().filter_map(move |(list, dirty)| {
+            let shard = self.stock.shard(list.shard_index);
+            let remaining = shard.promotions.get(list.number)?.counters.remaining;
+            let may_unblock = || {
+                let before = dirty.remaining_before(shard.promotions);
+                before.is_none_or(|old| old < remaining && !self.is_ample(list, old, margin))
+            };
+            let has_next =
+                || remaining > 0 && self.next_entry(list, &KeptUnits::new(), now).is_some();
+            let must_visit = dirty.kept_max > 0
+                || shard.waiting.depends_on(list.number) && (may_unblock() || has_next());
+            must_visit.then_some(list)
+        })
     }
 
     /// Returns the promotions in `changed`, and the pools that are connected to them. Also returns
     /// the first fitting candidate in each queue of those pools. An ample pool connects no lists,
     /// unless it is in `changed` itself.
     fn connected_lists(
-        &self,
+        self,
         changed: Vec<ListRef>,
         margin: u64,
         now: UnixMs,
     ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
-        let (mut lists, mut candidates) = (BTreeSet::new(), BTreeSet::new());
+        let mut lists = BTreeSet::new();
+        let mut candidates = BTreeSet::new();
         // The caller needs the pools that have not started, to plan a scan for their start.
         let may_block = |pool: &ListRef| {
-            let promotion = self.shard(pool.shard_index).promotion_at(pool.number);
+            let promotion = self.stock.shard(pool.shard_index).promotion_at(pool.number);
             !self.is_ample(*pool, promotion.counters.remaining, margin)
                 || self.future_start(*pool, now).is_some()
         };
@@ -249,14 +247,8 @@ impl<'a> ShardSet<'a> {
             let pools = pools.iter().filter_map(|id| self.list_of(id));
             pools.filter(may_block)
         };
-        let kept_before = self.included_shards().flat_map(|(shard_index, shard)| {
-            let strict = shard.dirty.iter().filter(|dirty| dirty.kept_max > 0);
-            strict.map(move |dirty| ListRef {
-                shard_index,
-                number: dirty.number,
-            })
-        });
-        let kept_before: BTreeSet<ListRef> = kept_before.collect();
+        let strict = self.stock.changed().filter(|(_, dirty)| dirty.kept_max > 0);
+        let kept_before: BTreeSet<ListRef> = strict.map(|(list, _)| list).collect();
         let mut to_visit = changed;
         while let Some(list) = to_visit.pop() {
             let Some(promotion) = self.promotion_of(list).filter(|_| lists.insert(list)) else {
@@ -279,9 +271,9 @@ impl<'a> ShardSet<'a> {
 
     /// Whether one of these pools has had no units during the whole batch. The lists that need it
     /// then have no effect on their other pools, unless they are strict.
-    fn stays_sold_out(&self, pools: &[PromotionId]) -> bool {
+    fn stays_sold_out(self, pools: &[PromotionId]) -> bool {
         pools.iter().filter_map(|id| self.list_of(id)).any(|pool| {
-            let shard = self.shard(pool.shard_index);
+            let shard = self.stock.shard(pool.shard_index);
             shard.promotion_at(pool.number).counters.remaining == 0
                 && !shard.promotions.derived(pool.number).is_dirty
         })

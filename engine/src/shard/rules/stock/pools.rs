@@ -5,14 +5,14 @@
 //! - A pool cannot itself be a member of a pool.
 //! - A promotion's pools do not change while it has orders.
 
-use super::checks::reject;
-use super::shard_set::ShardSet;
+use super::view::{ShardStock, Stock};
 use crate::command::{Code, Command, Rejection};
 use crate::ids::{PromotionId, ShardIndex};
-use crate::order::pool::{PoolLink, units_from, units_in};
-use crate::order::{Item, Items};
+use crate::order::pool::PoolLink;
 use crate::promotion::Promotion;
-use crate::shard::{Shard, ShardMask};
+use crate::shard::ShardMask;
+use crate::shard::rules::checks::reject;
+use crate::shard::rules::shard_set::ShardSet;
 
 /// If more than this many members of a pool have waiting entries, a grab requires all shards. That
 /// many members occupy a large share of the shards anyway.
@@ -43,51 +43,32 @@ pub(crate) fn links_of(member: &Promotion) -> impl Iterator<Item = PoolLink> {
     })
 }
 
-impl Shard {
-    /// Whether a grab on this shard may depend on a pool or on a pool's members.
-    pub(crate) fn has_pool_relations(&self) -> bool {
-        self.promotions.has_members() || self.waiting.has_members()
-    }
-
-    /// The order's lines, with the quantities that the buyer requested. `slot` is its first
-    /// sub-order. A line that only serves as a pool has quantity 0.
-    pub(crate) fn requested_items(&self, slot: u32) -> Items {
-        let (lines, links) = (self.order_items(slot), self.pool_links(slot));
-        if links.is_empty() {
-            return lines;
-        }
-        let requested = |line: &Item| {
-            let pooled = units_from(links, &line.promotion_id, |id| units_in(&lines, id));
-            Item {
-                promotion_id: line.promotion_id.clone(),
-                quantity: line.quantity.saturating_sub(pooled),
-            }
-        };
-        lines.iter().map(requested).collect()
-    }
-
-    /// The pools of the order whose first sub-order is at `slot`.
-    pub(crate) fn pool_links(&self, slot: u32) -> &[PoolLink] {
-        self.extras_at(slot).map_or(&[], |extras| &extras.pools)
-    }
+/// The rules for the pools of a set of shards.
+#[derive(Clone, Copy)]
+pub(crate) struct PoolRules<'a> {
+    stock: Stock<'a>,
 }
 
-impl<'a> ShardSet<'a> {
+impl<'a> PoolRules<'a> {
+    pub(crate) fn of(shards: &'a ShardSet<'a>) -> Self {
+        let stock = Stock::of(shards);
+        PoolRules { stock }
+    }
+
     /// Checks that a promotion may have these pools. It needs all shards.
     pub(crate) fn check_pools(
-        &self,
+        self,
         member: &PromotionId,
         pools: &[PromotionId],
     ) -> Result<(), Rejection> {
         for pool in pools {
-            let shard = self.shard_of(pool);
-            if pool == member
-                || !shard
-                    .promotion_at(shard.known_promotion(pool)?)
-                    .terms
-                    .pools
-                    .is_empty()
-            {
+            if pool == member {
+                return reject(Code::NestedPool, Some(pool));
+            }
+            let Some(promotion) = self.stock.promotion(pool) else {
+                return reject(Code::PromotionNotFound, Some(pool));
+            };
+            if !promotion.terms.pools.is_empty() {
                 return reject(Code::NestedPool, Some(pool));
             }
         }
@@ -98,52 +79,57 @@ impl<'a> ShardSet<'a> {
     }
 
     /// Whether a promotion has members. It needs all shards.
-    pub(super) fn is_pool(&self, id: &PromotionId) -> bool {
-        let mut shards = self.shard_indexes().map(|index| self.shard(index));
+    pub(crate) fn is_pool(self, id: &PromotionId) -> bool {
+        let mut shards = self
+            .stock
+            .shard_indexes()
+            .map(|index| self.stock.shard(index));
         shards.any(|shard| shard.promotions.has_member_of(id))
     }
 
     /// The lowest remaining stock among a promotion's pools. `None` if it has no pools.
-    pub(crate) fn pool_remaining(&self, member: &Promotion) -> Option<u64> {
+    pub(crate) fn pool_remaining(self, member: &Promotion) -> Option<u64> {
         let remaining = |id: &PromotionId| {
-            let pool = self.shard_of(id).promotion(id);
+            let pool = self.stock.promotion(id);
             pool.map_or(0, |pool| pool.counters.remaining)
         };
         member.terms.pools.iter().map(remaining).min()
     }
 
-    pub(crate) fn shards_of_pools(&self, shard: ShardIndex, id: &PromotionId) -> ShardMask {
-        self.shards_of(self.shard(shard).pools_of(id))
+    pub(crate) fn shards_of_pools(self, shard: ShardIndex, id: &PromotionId) -> ShardMask {
+        self.stock.shards_of(self.stock.shard(shard).pools_of(id))
     }
 
     /// The other shards that a grab of this promotion reads. They hold the promotion's pools, and
     /// the waiting lists that compete for the same units.
-    pub(crate) fn related_shards(&self, shard: ShardIndex, id: &PromotionId) -> ShardMask {
-        let shard = self.shard(shard);
+    pub(crate) fn related_shards(self, shard: ShardIndex, id: &PromotionId) -> ShardMask {
+        let shard = self.stock.shard(shard);
         let pools = shard.pools_of(id);
-        let mut related = self.shards_of(pools);
-        let pools = pools.iter().map(|pool| (self.shard_of(pool), pool));
+        let mut related = self.stock.shards_of(pools);
+        let pools = pools.iter().map(|pool| (self.stock.shard_of(pool), pool));
         for (shard, id) in pools.chain([(shard, id)]) {
-            let number = shard.promotion_number(id).into_iter();
+            let number = shard.promotions.number_of(id).into_iter();
             let members = number.flat_map(|number| shard.waiting.members_of(number));
             for (position, member) in members.enumerate() {
                 if position == MEMBERS_ROUTED_MAX {
-                    return self.shard_indexes().collect();
+                    return self.stock.shard_indexes().collect();
                 }
-                let index = self.shard_index_of(member);
+                let index = self.stock.shard_index_of(member);
                 related |= ShardMask::of(index) | self.shards_of_pools(index, member);
             }
         }
         related
     }
-
-    pub(crate) fn shard_of(&self, promotion_id: &PromotionId) -> &'a Shard {
-        self.shard(self.shard_index_of(promotion_id))
-    }
 }
 
-impl Shard {
-    fn pools_of(&self, id: &PromotionId) -> &[PromotionId] {
+impl<'a> ShardStock<'a> {
+    /// Whether a grab on this shard may depend on a pool or on a pool's members.
+    #[inline]
+    pub(crate) fn has_pool_relations(self) -> bool {
+        self.promotions.has_members() || self.waiting.has_members()
+    }
+
+    fn pools_of(self, id: &PromotionId) -> &'a [PromotionId] {
         let member = self.promotions.has_members().then(|| self.promotion(id));
         member.flatten().map_or(&[], |member| &member.terms.pools)
     }

@@ -8,11 +8,12 @@
 use std::collections::BTreeSet;
 
 use super::competing_lists::Candidate;
-use super::shard_set::ShardSet;
-use super::waiting::{KeptUnits, ListRef, NextEntry};
+use super::view::{ListRef, Stock};
+use super::waiting::{KeptUnits, NextEntry, WaitingRules};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
 use crate::promotion::Promotion;
+use crate::shard::rules::shard_set::ShardSet;
 use crate::waiting_list::Kept;
 
 /// A pool with units to spare and more queues than this shows no kept units, so that its grabs stay
@@ -22,81 +23,91 @@ const SPARE_POOL_QUEUES_MAX: usize = SHARDS as usize;
 /// A promotion's shard and number, and the units that it now keeps.
 pub(crate) type KeptChange = (ShardIndex, u32, Option<Kept>);
 
-impl ShardSet<'_> {
+/// Computes the kept units of a set of shards.
+#[derive(Clone, Copy)]
+pub(crate) struct KeptRules<'a> {
+    stock: Stock<'a>,
+    waiting: WaitingRules<'a>,
+}
+
+impl<'a> KeptRules<'a> {
+    pub(crate) fn of(shards: &'a ShardSet<'a>) -> Self {
+        KeptRules {
+            stock: Stock::of(shards),
+            waiting: WaitingRules::of(shards),
+        }
+    }
+
     /// The kept units that differ from the published ones, after the promotions that are marked as
     /// dirty have changed. It needs all shards.
-    pub(crate) fn kept_changes(&self) -> Vec<KeptChange> {
+    pub(crate) fn kept_changes(self) -> Vec<KeptChange> {
         let mut affected = BTreeSet::new();
-        for (shard_index, shard) in self.included_shards() {
-            for dirty in &shard.dirty {
-                let list = ListRef {
-                    shard_index,
-                    number: dirty.number,
-                };
-                self.add_affected(list, shard.remaining_before(dirty), &mut affected);
-            }
+        for (list, dirty) in self.stock.changed() {
+            let before = dirty.remaining_before(self.stock.shard(list.shard_index).promotions);
+            self.add_affected(list, before, &mut affected);
         }
         self.changes_among(affected)
     }
 
-    /// Like [`ShardSet::kept_changes`], for a state of which nothing is published yet.
-    pub(crate) fn all_kept(&self) -> Vec<KeptChange> {
-        let sources = (self.lists(ListRef::default())).flat_map(|list| self.sources_of(list));
-        self.changes_among(sources.filter_map(|id| self.list_of(id)).collect())
+    /// Like [`KeptRules::kept_changes`], for a state of which nothing is published yet.
+    pub(crate) fn all_kept(self) -> Vec<KeptChange> {
+        let lists = self.waiting.lists(ListRef::default());
+        let sources = lists.flat_map(|list| self.waiting.sources_of(list));
+        self.changes_among(sources.filter_map(|id| self.waiting.list_of(id)).collect())
     }
 
     /// Adds the promotions whose kept units may depend on a changed one. `before` is its earlier
     /// stock, or `None` if more than its counters have changed.
-    fn add_affected(&self, list: ListRef, before: Option<u64>, affected: &mut BTreeSet<ListRef>) {
-        let shard = self.shard(list.shard_index);
+    fn add_affected(self, list: ListRef, before: Option<u64>, affected: &mut BTreeSet<ListRef>) {
+        let shard = self.stock.shard(list.shard_index);
         affected.extend(Some(list).filter(|list| self.may_keep(*list)));
         let Some(promotion) = shard.promotions.get(list.number) else {
             return;
         };
         let pools = promotion.terms.pools.iter();
-        let pools = pools.filter_map(|id| self.list_of(id));
+        let pools = pools.filter_map(|id| self.waiting.list_of(id));
         affected.extend(pools.filter(|pool| self.may_keep(*pool)));
         if !shard.waiting.depends_on(list.number) {
             return;
         }
         // A pool's stock limits what its members claim from their other pools.
         let least = before.map_or(0, |before| before.min(promotion.counters.remaining));
-        if least <= self.claimed_by_members_max(&promotion.id) {
-            let others = self
-                .queues_of(&promotion.id)
-                .flat_map(|(_, pools, _)| pools);
-            affected.extend(others.filter_map(|id| self.list_of(id)));
+        if least <= self.waiting.claimed_by_members_max(&promotion.id) {
+            let queues = self.waiting.queues_of(&promotion.id);
+            let others = queues.flat_map(|(_, pools, _)| pools);
+            affected.extend(others.filter_map(|id| self.waiting.list_of(id)));
         }
         // Its state and its total quantity decide which entry is the head of a strict list.
         if before.is_none() {
-            affected.extend(self.strict_members(&promotion.id));
+            affected.extend(self.waiting.strict_members(&promotion.id));
         }
     }
 
-    fn may_keep(&self, list: ListRef) -> bool {
-        let shard = self.shard(list.shard_index);
-        shard.waiting.depends_on(list.number) || shard.newest_kept(list.number).is_some()
+    fn may_keep(self, list: ListRef) -> bool {
+        let shard = self.stock.shard(list.shard_index);
+        shard.waiting.depends_on(list.number) || shard.promotions.newest_kept(list.number).is_some()
     }
 
-    fn changes_among(&self, lists: BTreeSet<ListRef>) -> Vec<KeptChange> {
+    fn changes_among(self, lists: BTreeSet<ListRef>) -> Vec<KeptChange> {
         let change = |list: ListRef| {
             let kept = self.kept_units(list);
-            let is_new = kept.as_ref() != self.shard(list.shard_index).newest_kept(list.number);
+            let promotions = self.stock.shard(list.shard_index).promotions;
+            let is_new = kept.as_ref() != promotions.newest_kept(list.number);
             is_new.then_some((list.shard_index, list.number, kept))
         };
         lists.into_iter().filter_map(change).collect()
     }
 
-    fn kept_units(&self, list: ListRef) -> Option<Kept> {
-        let shard = self.shard(list.shard_index);
+    fn kept_units(self, list: ListRef) -> Option<Kept> {
+        let shard = self.stock.shard(list.shard_index);
         let promotion = shard.promotions.get(list.number)?;
         let remaining = promotion.counters.remaining;
         if remaining == 0 {
             return None;
         }
-        let own = self.next_entry_at(list, &KeptUnits::new(), None);
+        let own = self.waiting.next_entry_at(list, &KeptUnits::new(), None);
         let (units, entry) = if promotion.terms.pools.is_empty() {
-            let units = self.claimed_by(shard, list.number, None);
+            let units = self.waiting.claimed_by(shard, list.number, None);
             let by_members = self.kept_by_members(promotion, units);
             let member = (by_members > 0).then(|| self.oldest_member_entry(promotion));
             (
@@ -108,36 +119,41 @@ impl ShardSet<'_> {
             let head = own.filter(|_| promotion.has_strict_list())?;
             (head.units.into(), head)
         };
-        let owner = self.shard(entry.list.shard_index);
+        let index = entry.list.shard_index;
+        let owner = self.stock.shard(index);
         (units > 0).then(|| Kept {
             units: units.min(remaining),
-            order_id: owner.order_id_at(entry.slot),
+            order_id: self.stock.order_id_of_entry(index, entry.slot),
             promotion_id: owner.promotion_at(entry.list.number).id.clone(),
         })
     }
 
     /// What the members of a pool claim. If the pool has units to spare, its normal lists are about
     /// to be served, and only a few queues are worth a visit for the strict ones.
-    fn kept_by_members(&self, pool: &Promotion, own_claim: u64) -> u64 {
-        let lists = || self.member_lists(&pool.id).map(|(_, lists)| lists);
-        let has_spare = pool.counters.remaining > own_claim + self.claimed_by_members_max(&pool.id);
+    fn kept_by_members(self, pool: &Promotion, own_claim: u64) -> u64 {
+        let lists = || self.waiting.member_lists(&pool.id).map(|(_, lists)| lists);
+        let has_spare =
+            pool.counters.remaining > own_claim + self.waiting.claimed_by_members_max(&pool.id);
         let has_strict = lists().any(|lists| lists.strict_count > 0);
         let queue_count: usize = lists().map(|lists| lists.queues.len()).sum();
         if has_spare && (!has_strict || queue_count > SPARE_POOL_QUEUES_MAX) {
             return 0;
         }
-        self.claimed_by_members(&pool.id, None)
+        self.waiting.claimed_by_members(&pool.id, None)
     }
 
     /// The oldest entry for which the members of a pool claim units.
-    fn oldest_member_entry(&self, pool: &Promotion) -> Option<NextEntry> {
+    fn oldest_member_entry(self, pool: &Promotion) -> Option<NextEntry> {
         let none = KeptUnits::new();
         let oldest_in = |queue| {
-            let first = self.candidate_in(queue, None, &none, None);
-            let next = |after: &Candidate| self.candidate_in(queue, Some(after.key), &none, None);
+            let first = self.waiting.candidate_in(queue, None, &none, None);
+            let next = |after: &Candidate| {
+                self.waiting
+                    .candidate_in(queue, Some(after.key), &none, None)
+            };
             let mut candidates = std::iter::successors(first, next);
-            candidates.find_map(|candidate| self.next_entry_at(candidate.list, &none, None))
+            candidates.find_map(|candidate| self.waiting.next_entry_at(candidate.list, &none, None))
         };
-        self.queues_of(&pool.id).filter_map(oldest_in).min()
+        self.waiting.queues_of(&pool.id).filter_map(oldest_in).min()
     }
 }

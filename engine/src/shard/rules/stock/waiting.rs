@@ -1,4 +1,4 @@
-//! The rules for waiting lists: which entry is next, and the records that serve or dismiss it.
+//! The rules for waiting lists: how many units a list claims, and which entry is next.
 //!
 //! Entries are served at the end of a batch. If many units are released at once, serving takes
 //! several batches. Meanwhile the entries *claim* the free units, so that no grab can take them. A
@@ -12,28 +12,16 @@
 
 use std::collections::BTreeMap;
 
-use super::checks::reject;
-use super::close_order::Closing;
-use super::shard_set::{Records, ShardSet};
-use super::sub_orders::SubOrderRef;
-use crate::command::{Basis, Code, Grab, Rejection};
-use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
+use super::view::{ListRef, ShardStock, Stock};
+use crate::command::{Code, Rejection};
+use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{Promotion, PromotionState};
-use crate::protocol;
-use crate::record::{FlowRecord, OrderReplaced, PromotionChanged};
+use crate::record::{FlowRecord, PromotionChanged};
+use crate::shard::rules::checks::reject;
+use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::waiting_lists::{Age, WaitingEntries};
-use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Ticket;
-
-const NOT_SERVED: Closing = Closing::Returned(ReturnReason::NotServed);
-
-/// Identifies a promotion and its waiting list.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ListRef {
-    pub(super) shard_index: ShardIndex,
-    pub(super) number: u32,
-}
 
 /// By promotion: the free units that are kept for the first entries of strict lists.
 pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
@@ -43,8 +31,8 @@ pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 pub(crate) struct NextEntry {
     pub(super) age: Age,
     pub(crate) list: ListRef,
-    pub(super) slot: u32,
-    pub(super) units: u32,
+    pub(crate) slot: u32,
+    pub(crate) units: u32,
     /// Whether enough units are free. Only the head of a strict list may not fit.
     pub(crate) fits: bool,
 }
@@ -79,12 +67,25 @@ impl Promotion {
     }
 }
 
-impl<'a> ShardSet<'a> {
+/// The rules for the waiting lists of a set of shards. `competing_lists` has those for the lists
+/// that share a pool.
+#[derive(Clone, Copy)]
+pub(crate) struct WaitingRules<'a> {
+    pub(super) stock: Stock<'a>,
+}
+
+impl<'a> WaitingRules<'a> {
+    #[inline]
+    pub(crate) fn of(shards: &'a ShardSet<'a>) -> Self {
+        let stock = Stock::of(shards);
+        WaitingRules { stock }
+    }
+
     /// Checks that a promotion has `units` in stock, not counting units claimed by waiting entries.
     #[inline]
     pub(crate) fn check_stock(
-        &self,
-        shard: &'a Shard,
+        self,
+        shard: ShardStock<'_>,
         number: u32,
         units: u32,
         now: UnixMs,
@@ -105,7 +106,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units that the entries of a promotion's own list could use now.
-    pub(super) fn claimed_by(&self, shard: &Shard, number: u32, now: Option<UnixMs>) -> u64 {
+    pub(super) fn claimed_by(self, shard: ShardStock<'_>, number: u32, now: Option<UnixMs>) -> u64 {
         shard.waiting.get(number).map_or(0, |entries| {
             let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
             entries.units.min(free.unwrap_or(0).into())
@@ -113,19 +114,22 @@ impl<'a> ShardSet<'a> {
     }
 
     /// `None` if the promotion was purged.
-    pub(super) fn promotion_of(&self, list: ListRef) -> Option<&'a Promotion> {
+    pub(super) fn promotion_of(self, list: ListRef) -> Option<&'a Promotion> {
         #[cfg(test)]
         crate::shard::PROMOTION_READS.with(|reads| reads.set(reads.get() + 1));
-        self.shard(list.shard_index).promotions.get(list.number)
+        self.stock
+            .shard(list.shard_index)
+            .promotions
+            .get(list.number)
     }
 
-    pub(super) fn entries_on(&self, list: ListRef) -> Option<&'a WaitingEntries> {
-        self.shard(list.shard_index).waiting.get(list.number)
+    pub(super) fn entries_on(self, list: ListRef) -> Option<&'a WaitingEntries> {
+        self.stock.shard(list.shard_index).waiting.get(list.number)
     }
 
-    pub(super) fn list_of(&self, id: &PromotionId) -> Option<ListRef> {
-        let shard_index = self.shard_index_of(id);
-        let number = self.shard(shard_index).promotion_number(id)?;
+    pub(super) fn list_of(self, id: &PromotionId) -> Option<ListRef> {
+        let shard_index = self.stock.shard_index_of(id);
+        let number = self.stock.shard(shard_index).promotions.number_of(id)?;
         Some(ListRef {
             shard_index,
             number,
@@ -133,9 +137,9 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The units that are available to a list now. `None` if the list is not on sale, or has no
-    /// [next entry](ShardSet::next_entry).
+    /// [next entry](WaitingRules::next_entry).
     pub(super) fn free_for(
-        &self,
+        self,
         promotion: &Promotion,
         entries: &WaitingEntries,
         kept: &KeptUnits,
@@ -149,7 +153,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The most units that the next entry of a list may want, if `free` units are available.
-    pub(super) fn next_units_max(&self, promotion: &Promotion, free: u32) -> u32 {
+    pub(super) fn next_units_max(self, promotion: &Promotion, free: u32) -> u32 {
         if promotion.has_strict_list() {
             let in_pools = self.total_in_pools(&promotion.terms.pools);
             promotion.entry_units_max().min(in_pools)
@@ -159,9 +163,9 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The lowest total quantity among these pools.
-    pub(super) fn total_in_pools(&self, pools: &[PromotionId]) -> u32 {
+    pub(super) fn total_in_pools(self, pools: &[PromotionId]) -> u32 {
         let total = |id| {
-            self.shard_of(id)
+            self.stock
                 .promotion(id)
                 .map_or(0, Promotion::entry_units_max)
         };
@@ -170,40 +174,24 @@ impl<'a> ShardSet<'a> {
 
     /// The lowest number of free units among these pools. `None` if one of them is not on sale.
     pub(super) fn free_in_pools(
-        &self,
+        self,
         pools: &[PromotionId],
         kept: &KeptUnits,
         now: Option<UnixMs>,
     ) -> Option<u32> {
         pools.iter().try_fold(u32::MAX, |least, id| {
-            Some(least.min(self.shard_of(id).promotion(id)?.free_units(kept, now)?))
+            Some(least.min(self.stock.promotion(id)?.free_units(kept, now)?))
         })
     }
 
-    /// The ticket for a grab that joins a waiting list. A *source* is the promotion or one of its
-    /// pools. The grab is rejected in two cases:
-    ///
-    /// - The pin already has an entry, and the limits of a source ignore waiting orders.
-    /// - The list is full.
+    /// The ticket for a grab that joins a waiting list. The grab is rejected if the list is full.
     pub(crate) fn next_ticket(
-        &self,
-        shard: &'a Shard,
+        self,
+        shard: ShardStock<'_>,
         number: u32,
-        grab: &Grab,
         now: UnixMs,
     ) -> Result<Ticket, Rejection> {
         let promotion @ Promotion { id, terms, .. } = shard.promotion_at(number);
-        let pools = terms.pools.iter();
-        let pools = pools.filter_map(|pool| self.shard_of(pool).promotion(pool));
-        let mut sources = [promotion].into_iter().chain(pools);
-        if sources.any(|source| source.terms.limits.ignores_waiting)
-            && let Some(usage) =
-                (shard.pins).entry(&shard.hasher, &shard.texts, number, grab.pin.as_bytes())
-            && let basis @ Basis::Holders(_) = shard.holders_at(shard.waiting.entries_of_pin(usage))
-        {
-            let rejection = Rejection::new(Code::PinLimit, Some(id.clone()));
-            return Err(Rejection { basis, ..rejection });
-        }
         if shard.waiting.len_of(number) >= terms.waiting_list.map_or(0, |list| list.max) {
             return reject(Code::WaitingListFull, Some(id));
         }
@@ -214,8 +202,8 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The lists that have entries, in order, starting at `from`.
-    pub(crate) fn lists(&self, from: ListRef) -> impl Iterator<Item = ListRef> {
-        let shards = self.included_shards().skip(from.shard_index.index());
+    pub(crate) fn lists(self, from: ListRef) -> impl Iterator<Item = ListRef> {
+        let shards = self.stock.included_shards().skip(from.shard_index.index());
         shards.flat_map(move |(shard_index, shard)| {
             let first = if shard_index == from.shard_index {
                 from.number
@@ -232,7 +220,7 @@ impl<'a> ShardSet<'a> {
 
     /// The start time of a promotion, if that is after `now`. Entries can wait for such a promotion
     /// only after a clock was set back.
-    pub(crate) fn future_start(&self, list: ListRef, now: UnixMs) -> Option<UnixMs> {
+    pub(crate) fn future_start(self, list: ListRef, now: UnixMs) -> Option<UnixMs> {
         self.promotion_of(list)?
             .terms
             .starts_at
@@ -241,17 +229,17 @@ impl<'a> ShardSet<'a> {
 
     /// The promotions from which a list takes units: the list's promotion and all its pools.
     pub(crate) fn sources_of(
-        &self,
+        self,
         list: ListRef,
     ) -> impl Iterator<Item = &'a PromotionId> + use<'a> {
-        let promotion = self.shard(list.shard_index).promotion_at(list.number);
+        let promotion = self.stock.shard(list.shard_index).promotion_at(list.number);
         promotion.sources()
     }
 
     /// A list's first entry for which enough units are free. For a strict list, this is its head,
     /// even if too few units are free.
     pub(crate) fn next_entry(
-        &self,
+        self,
         list: ListRef,
         kept: &KeptUnits,
         now: UnixMs,
@@ -259,9 +247,9 @@ impl<'a> ShardSet<'a> {
         self.next_entry_at(list, kept, Some(now))
     }
 
-    /// Like [`ShardSet::next_entry`]. Without `now`, start and end times are ignored.
+    /// Like [`WaitingRules::next_entry`]. Without `now`, start and end times are ignored.
     pub(super) fn next_entry_at(
-        &self,
+        self,
         list: ListRef,
         kept: &KeptUnits,
         now: Option<UnixMs>,
@@ -283,12 +271,12 @@ impl<'a> ShardSet<'a> {
     /// Keeps the free units of each source for an entry that does not fit, up to its quantity. An
     /// entry that lacks the promotion's own units keeps fewer, because each order that returns such
     /// a unit also returns a unit of every pool.
-    pub(crate) fn keep_units(&self, entry: NextEntry, kept: &mut KeptUnits) {
+    pub(crate) fn keep_units(self, entry: NextEntry, kept: &mut KeptUnits) {
         let free = |id: &PromotionId, kept: &KeptUnits| {
-            let source = self.shard_of(id).promotion(id);
+            let source = self.stock.promotion(id);
             source.and_then(|it| it.free_units(kept, None)).unwrap_or(0)
         };
-        let promotion = (self.shard(entry.list.shard_index)).promotion_at(entry.list.number);
+        let promotion = (self.stock.shard(entry.list.shard_index)).promotion_at(entry.list.number);
         let wanted = entry.units.min(free(&promotion.id, kept));
         for id in promotion.sources() {
             let units = wanted.min(free(id, kept));
@@ -296,91 +284,20 @@ impl<'a> ShardSet<'a> {
         }
     }
 
-    /// The records that grant a waiting order its units, at current prices. If the grant would
-    /// exceed a limit, the records close the order as `NotServed` instead.
-    pub(crate) fn serving_records(&self, entry: NextEntry, context: &DecisionContext) -> Records {
-        let now = context.now;
-        let (shard_index, slot) = (entry.list.shard_index, entry.slot);
-        let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
-        let is_over = |part: &SubOrderRef| {
-            self.shard(part.shard_index)
-                .is_entry_over_limit(part.slot, now)
-        };
-        if sub_orders.iter().any(is_over) {
-            return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
-        }
-        let terms = &self
-            .shard(shard_index)
-            .promotion_at(entry.list.number)
-            .terms;
-        let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
-        let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
-        let units = entry.units;
-        let is_shrunk = self.shard(shard_index).as_granted.get(slot).is_some();
-        let grant = |item: &mut GrantedItem| {
-            let promotion = self
-                .shard_of(&item.promotion_id)
-                .promotion(&item.promotion_id);
-            let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
-            item.remaining = remaining.saturating_sub(u64::from(units));
-        };
-        let record = |sub_order: &SubOrderRef| {
-            let shard = self.shard(sub_order.shard_index);
-            let before = shard.order_at(sub_order.slot);
-            let mut after = before.clone();
-            after.state = OrderState::Held;
-            (after.granted_at, after.pay_by) = (now, pay_by);
-            after.items.iter_mut().for_each(grant);
-            if let Some(requested) = &mut after.as_granted {
-                requested.items.iter_mut().for_each(grant);
-            }
-            if let Some(cart) = &mut after.cart
-                && let CartRole::First { items } = &mut cart.role
-            {
-                items.iter_mut().for_each(grant);
-            }
-            let prices = after
-                .all_items()
-                .iter()
-                .map(|item| shard.price_now(&item.promotion_id));
-            after.prices = listed_prices(prices);
-            if let Some(listing) = after
-                .extras
-                .as_mut()
-                .and_then(|extras| extras.listing.as_mut())
-            {
-                (listing.served, listing.is_offer) = (true, offer_ms.is_some());
-                listing.is_shrunk = is_shrunk;
-                let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
-                listing.served_units = (is_shrunk && may_store).then_some(units);
-            }
-            let replaced = OrderReplaced {
-                before: Some(before),
-                after,
-                sub_orders: sub_orders.len() as u8,
-                at: now,
-            };
-            (
-                sub_order.shard_index,
-                FlowRecord::OrderReplaced(Box::new(replaced)),
-            )
-        };
-        sub_orders.iter().map(record).collect()
-    }
-
-    /// If a list can never be served, returns the records that dismiss its first entry. A list can
-    /// never be served if it was removed, or if its promotion or one of the pools is closed. For
-    /// a closed pool, the entries of its members are dismissed too.
-    pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
-        let (shard_index, shard) = (list.shard_index, self.shard(list.shard_index));
+    /// If a list can never be served, returns its first entry. A list can never be served if it was
+    /// removed, or if its promotion or one of the pools is closed. For a closed pool, the entries
+    /// of its members are dismissed too.
+    pub(crate) fn entry_to_dismiss(self, list: ListRef) -> Option<SubOrderRef> {
+        let shard_index = list.shard_index;
+        let shard = self.stock.shard(shard_index);
         let promotion = shard.promotion_at(list.number);
         if promotion.closed.is_some()
             && let Some(member) = shard.waiting.members_of(list.number).next()
         {
-            return self.dismissal_records(self.list_of(member)?, now);
+            return self.entry_to_dismiss(self.list_of(member)?);
         }
         let is_closed = |id: &PromotionId| {
-            let source = self.shard_of(id).promotion(id);
+            let source = self.stock.promotion(id);
             source.is_none_or(|source| source.closed.is_some())
         };
         let is_over = promotion.closed.is_some()
@@ -388,32 +305,32 @@ impl<'a> ShardSet<'a> {
             || promotion.terms.waiting_list.is_none();
         let entries = shard.waiting.get(list.number).filter(|_| is_over)?;
         let slot = entries.tree.first_fit(u32::MAX)?.slot;
-        let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
-        Some(self.close_sub_orders(&sub_orders, NOT_SERVED, now))
+        Some(SubOrderRef { shard_index, slot })
     }
 }
 
-impl Shard {
+impl ShardStock<'_> {
     /// Whether a record would interrupt the dismissal of a list's entries. Restoring the list does
     /// that, and so does reopening its promotion or a pool. The remaining entries would then get
     /// units that should have gone to the dismissed entries. Such a record must wait until the list
     /// is empty.
     #[inline]
-    pub(crate) fn interrupts_dismissal(&self, record: &FlowRecord) -> bool {
+    pub(crate) fn interrupts_dismissal(self, record: &FlowRecord) -> bool {
         match record {
             FlowRecord::PromotionReopened { changed, .. } => self
-                .promotion_number(&changed.promotion_id)
+                .promotions
+                .number_of(&changed.promotion_id)
                 .is_some_and(|number| self.waiting.depends_on(number)),
             FlowRecord::PromotionChanged(changed) => self.restores_list_with_entries(changed),
             _ => false,
         }
     }
 
-    fn restores_list_with_entries(&self, changed: &PromotionChanged) -> bool {
+    fn restores_list_with_entries(self, changed: &PromotionChanged) -> bool {
         let (Some(before), Some(after)) = (&changed.terms_before, &changed.terms_after) else {
             return false;
         };
-        let number = self.promotion_number(&changed.promotion_id);
+        let number = self.promotions.number_of(&changed.promotion_id);
         before.waiting_list.is_none()
             && after.waiting_list.is_some()
             && number.is_some_and(|number| self.waiting.get(number).is_some())

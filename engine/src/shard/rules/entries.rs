@@ -1,0 +1,126 @@
+//! The decisions about a waiting order that involve its buyer or its sub-orders: joining a list,
+//! being served and being dismissed. [`WaitingRules`] chooses the entry.
+
+use super::close_order::Closing;
+use super::shard_set::{Records, ShardSet};
+use super::stock::view::{ListRef, ShardStock};
+use super::stock::waiting::{NextEntry, WaitingRules};
+use super::sub_orders::SubOrderRef;
+use crate::command::{Basis, Code, Grab, Rejection};
+use crate::ids::UnixMs;
+use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
+use crate::promotion::Promotion;
+use crate::protocol;
+use crate::record::{FlowRecord, OrderReplaced};
+use crate::shard::{DecisionContext, Shard};
+use crate::waiting_list::Ticket;
+
+const NOT_SERVED: Closing = Closing::Returned(ReturnReason::NotServed);
+
+impl ShardSet<'_> {
+    /// The ticket for a grab that joins a waiting list. A *source* is the promotion or one of its
+    /// pools. The grab is rejected in two cases:
+    ///
+    /// - The pin already has an entry, and the limits of a source ignore waiting orders.
+    /// - The list is full.
+    pub(super) fn ticket_for(
+        &self,
+        shard: &Shard,
+        number: u32,
+        grab: &Grab,
+        now: UnixMs,
+    ) -> Result<Ticket, Rejection> {
+        let promotion @ Promotion { id, terms, .. } = shard.promotion_at(number);
+        let pools = terms.pools.iter();
+        let pools = pools.filter_map(|pool| self.shard_of(pool).promotion(pool));
+        let mut sources = [promotion].into_iter().chain(pools);
+        if sources.any(|source| source.terms.limits.ignores_waiting)
+            && let Some(usage) =
+                (shard.pins).entry(&shard.hasher, &shard.texts, number, grab.pin.as_bytes())
+            && let basis @ Basis::Holders(_) = shard.holders_at(shard.waiting.entries_of_pin(usage))
+        {
+            let rejection = Rejection::new(Code::PinLimit, Some(id.clone()));
+            return Err(Rejection { basis, ..rejection });
+        }
+        WaitingRules::of(self).next_ticket(ShardStock::of(shard), number, now)
+    }
+
+    /// The records that grant a waiting order its units, at current prices. If the grant would
+    /// exceed a limit, the records close the order as `NotServed` instead.
+    pub(crate) fn serving_records(&self, entry: NextEntry, context: &DecisionContext) -> Records {
+        let now = context.now;
+        let shard_index = entry.list.shard_index;
+        let slot = entry.slot;
+        let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
+        let is_over = |part: &SubOrderRef| {
+            self.shard(part.shard_index)
+                .is_entry_over_limit(part.slot, now)
+        };
+        if sub_orders.iter().any(is_over) {
+            return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
+        }
+        let terms = &self
+            .shard(shard_index)
+            .promotion_at(entry.list.number)
+            .terms;
+        let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
+        let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
+        let units = entry.units;
+        let is_shrunk = self.shard(shard_index).as_granted.get(slot).is_some();
+        let grant = |item: &mut GrantedItem| {
+            let promotion = self
+                .shard_of(&item.promotion_id)
+                .promotion(&item.promotion_id);
+            let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
+            item.remaining = remaining.saturating_sub(u64::from(units));
+        };
+        let record = |sub_order: &SubOrderRef| {
+            let shard = self.shard(sub_order.shard_index);
+            let before = shard.order_at(sub_order.slot);
+            let mut after = before.clone();
+            after.state = OrderState::Held;
+            (after.granted_at, after.pay_by) = (now, pay_by);
+            after.items.iter_mut().for_each(grant);
+            if let Some(requested) = &mut after.as_granted {
+                requested.items.iter_mut().for_each(grant);
+            }
+            if let Some(cart) = &mut after.cart
+                && let CartRole::First { items } = &mut cart.role
+            {
+                items.iter_mut().for_each(grant);
+            }
+            let prices = after
+                .all_items()
+                .iter()
+                .map(|item| shard.price_now(&item.promotion_id));
+            after.prices = listed_prices(prices);
+            if let Some(listing) = after
+                .extras
+                .as_mut()
+                .and_then(|extras| extras.listing.as_mut())
+            {
+                (listing.served, listing.is_offer) = (true, offer_ms.is_some());
+                listing.is_shrunk = is_shrunk;
+                let may_store = context.protocol_version >= protocol::STOCK_DETAILS;
+                listing.served_units = (is_shrunk && may_store).then_some(units);
+            }
+            let replaced = OrderReplaced {
+                before: Some(before),
+                after,
+                sub_orders: sub_orders.len() as u8,
+                at: now,
+            };
+            (
+                sub_order.shard_index,
+                FlowRecord::OrderReplaced(Box::new(replaced)),
+            )
+        };
+        sub_orders.iter().map(record).collect()
+    }
+
+    /// The records that dismiss one entry, if the list can never be served.
+    pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
+        let entry = WaitingRules::of(self).entry_to_dismiss(list)?;
+        Some(self.close_sub_orders(&self.sub_orders_of(entry), NOT_SERVED, now))
+    }
+}

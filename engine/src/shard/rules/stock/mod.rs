@@ -1,0 +1,16 @@
+//! The rules for pools and waiting lists: which units are free, and who gets them next.
+//!
+//! | type | decides |
+//! |---|---|
+//! | [`pools::PoolRules`] | which promotions may be pools, and which shards a grab of a member reads |
+//! | [`waiting::WaitingRules`] | how many units the entries claim, and which entry is next |
+//! | [`kept_units::KeptRules`] | the claimed units that readers see |
+//!
+//! Invariant: these types read the shards only through [`view::Stock`]. So they cannot reach a
+//! buyer, a limit's usage or a price, and they write no records. `entries` writes those.
+
+pub(crate) mod competing_lists;
+pub(crate) mod kept_units;
+pub(crate) mod pools;
+pub(crate) mod view;
+pub(crate) mod waiting;
