@@ -192,6 +192,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         memory: codec::Since(None),
         disk: codec::Since(None),
         sites: codec::Since(None),
+        sink_lags_ms: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -214,6 +215,8 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         is_full: true,
     });
     golden_value("report_with_disk", &with_disk);
+    with_disk.sink_lags_ms.0 = Some([("kafka".to_owned(), 9)].into());
+    golden_value("report_with_sink_lags", &with_disk);
     let readiness = crate::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),

@@ -61,7 +61,7 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
     let (name, at) = ("peer".to_owned(), node.now());
     let expiry = crate::CertificateExpiry { name, at };
     node.report_certificates(move || vec![expiry.clone()]);
-    node.sinks().record("kafka".to_owned(), None, at);
+    node.sinks().record("kafka".to_owned(), None, None, at);
     let reports = [14, 15].map(|protocol| node.report_in(protocol));
     let is_named = reports.map(|report| (report.certificate.0.is_some(), report.sinks.0.is_some()));
     node.stop().await;
@@ -69,18 +69,27 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_report_names_archivers_and_memory_only_from_protocol_16() {
+async fn a_report_names_archivers_memory_and_lags_only_from_protocol_16() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_node(&dir, 16).await;
-    node.archivers().record("a".to_owned(), None, node.now());
+    node.archivers()
+        .record("a".to_owned(), None, None, node.now());
+    node.sinks()
+        .record("s".to_owned(), None, Some(1), node.now());
     node.record_memory(crate::MemoryReading {
         used_bytes: 1,
         budget_bytes: 1 << 40,
     });
     let reports = [15, 16].map(|protocol| node.report_in(protocol));
-    let is_named = reports.map(|report| (report.archivers.0.is_some(), report.memory.0.is_some()));
+    let is_named = reports.map(|report| {
+        [
+            report.archivers.0.is_some(),
+            report.memory.0.is_some(),
+            report.sink_lags_ms.0.is_some(),
+        ]
+    });
     node.stop().await;
-    assert_eq!(is_named, [(false, false), (true, true)]);
+    assert_eq!(is_named, [[false; 3], [true; 3]]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

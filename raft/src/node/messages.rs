@@ -179,6 +179,8 @@ pub struct NodeReport {
     pub disk: Since<16, DiskStatus>,
     /// Its view of the data centres, if the cluster has a primary.
     pub sites: Since<16, SiteStatus>,
+    /// The lag that each of its `sinks` reported last.
+    pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
 }
 
 impl NodeReport {

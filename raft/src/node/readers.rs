@@ -25,19 +25,22 @@ pub struct KnownReaders(Mutex<BTreeMap<String, KnownReader>>);
 #[derive(Debug)]
 struct KnownReader {
     progress_at: UnixMs,
+    lag_ms: Option<u64>,
     reported_at: Instant,
 }
 
 impl KnownReaders {
     /// Records that a reader last made progress `stalled_ms` before `now`. `stalled_ms` is `None`
     /// if it has made no progress since it started. The previously recorded time then stays, so a
-    /// reader that keeps restarting does not look healthy.
-    pub fn record(&self, name: String, stalled_ms: Option<u64>, now: UnixMs) {
+    /// reader that keeps restarting does not look healthy. `lag_ms` is the age of the oldest change
+    /// that it has not delivered, if it has reported that.
+    pub fn record(&self, name: String, stalled_ms: Option<u64>, lag_ms: Option<u64>, now: UnixMs) {
         let mut readers = self.lock();
         let known = readers.get(&name).map(|reader| reader.progress_at);
         let reported = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
         let reader = KnownReader {
             progress_at: known.max(reported).unwrap_or(now),
+            lag_ms,
             reported_at: Instant::now(),
         };
         readers.insert(name, reader);
@@ -51,12 +54,22 @@ impl KnownReaders {
 
     /// When each reader last made progress. `None` if there is no reader.
     pub fn progress(&self) -> Option<BTreeMap<String, UnixMs>> {
+        self.by_name(|reader| Some(reader.progress_at))
+    }
+
+    /// The lag in each reader's last report. `None` if no report has one.
+    pub fn lags_ms(&self) -> Option<BTreeMap<String, u64>> {
+        self.by_name(|reader| reader.lag_ms)
+    }
+
+    fn by_name<T>(&self, value: fn(&KnownReader) -> Option<T>) -> Option<BTreeMap<String, T>> {
         let mut readers = self.lock();
         readers.retain(|_, reader| reader.reported_at.elapsed() < FORGET_AFTER);
-        let progress = readers
+        let values: BTreeMap<String, T> = readers
             .iter()
-            .map(|(name, it)| (name.clone(), it.progress_at));
-        (!readers.is_empty()).then(|| progress.collect())
+            .filter_map(|(name, reader)| Some((name.clone(), value(reader)?)))
+            .collect();
+        (!values.is_empty()).then_some(values)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, KnownReader>> {
@@ -74,7 +87,7 @@ mod tests {
     async fn a_restart_without_progress_does_not_hide_a_stall() {
         let sinks = KnownReaders::default();
         let report = |stalled_ms, now| {
-            sinks.record("sql".to_owned(), stalled_ms, UnixMs(now));
+            sinks.record("sql".to_owned(), stalled_ms, None, UnixMs(now));
             sinks.progress().unwrap()["sql"].0
         };
         assert_eq!(report(None, 100), 100);
@@ -88,7 +101,7 @@ mod tests {
         let sinks = KnownReaders::default();
         for number in (0..=READERS_MAX).rev() {
             advance(Duration::from_secs(1)).await;
-            sinks.record(number.to_string(), None, UnixMs(1));
+            sinks.record(number.to_string(), None, None, UnixMs(1));
         }
         let progress = sinks.progress().unwrap();
         assert_eq!(progress.len(), READERS_MAX);

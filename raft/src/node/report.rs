@@ -116,6 +116,7 @@ impl Node {
             memory: Since(self.memory_status()),
             disk: Since(self.groups().shards.disk.status()),
             sites: Since(self.site_status()),
+            sink_lags_ms: Since(self.sinks().lags_ms()),
         }
     }
 
@@ -131,6 +132,7 @@ impl Node {
         if protocol < protocol::READINESS_CHECKS {
             report.archivers = Since(None);
             report.memory = Since(None);
+            report.sink_lags_ms = Since(None);
         }
         if protocol < protocol::DISK_FULL {
             report.disk = Since(None);

@@ -50,8 +50,13 @@ pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {
     let (written, next) = if let Some(last) = args.node.last() {
         let readers = args.archiver.as_ref().unwrap_or(&last.host);
         let written = init::create(&args.dir, &args.node, readers, args.sink.as_deref())?;
+        let sink = if args.sink.is_some() {
+            " and qiang-sink"
+        } else {
+            ""
+        };
         let next = format!(
-            "Install each machine's files in its /etc/qiang, and start the unit qiang there. On {readers}, start qiang-archive."
+            "Install each machine's files in its /etc/qiang, and start the unit qiang there. On {readers}, start qiang-archive{sink}."
         );
         (written, next)
     } else if let Some(node) = &args.add_node {

@@ -98,6 +98,8 @@ pub struct ExpiryHoldView {
 pub struct ReaderView {
     pub name: String,
     pub progress_at: Time,
+    /// The age of a sink's oldest undelivered change at its last report, if it has reported that.
+    pub lag_ms: Option<u64>,
 }
 
 /// The state of an upgrade on the responding node.
@@ -284,6 +286,12 @@ impl ReaderView {
     /// Whether it has made no progress for as long as its alert waits.
     pub fn is_stalled(&self, now: Timestamp) -> bool {
         now.duration_since(self.progress_at.timestamp()) >= STALLED_AFTER
+    }
+
+    /// Its lag in seconds, if it is as far behind as a stalled reader.
+    pub fn seconds_behind(&self) -> Option<u64> {
+        let seconds = self.lag_ms? / 1000;
+        (seconds >= STALLED_AFTER.as_secs().unsigned_abs()).then_some(seconds)
     }
 }
 

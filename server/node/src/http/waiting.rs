@@ -2,7 +2,7 @@
 //! restart the node, and every other request fails with 503.
 //!
 //! Invariant: only clients that may read `/v1/cluster` see why the node is waiting, because the
-//! reason contains peer addresses. Only `/readyz` and `/v1/cluster` return the reason.
+//! reason contains peer addresses. Only `/readyz`, `/v1/cluster` and its checks return the reason.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -91,7 +91,9 @@ impl WaitingView {
         match request.uri().path() {
             "/livez" => livez(),
             "/readyz" => Problem::not_ready(self.detail(request), Vec::new()).into_reply(),
-            "/v1/cluster" => Problem::unavailable_because(self.detail(request)).into_reply(),
+            "/v1/cluster" | "/v1/cluster/checks" => {
+                Problem::unavailable_because(self.detail(request)).into_reply()
+            }
             _ => Problem::unavailable_because(NO_CLUSTER).into_reply(),
         }
     }
@@ -124,7 +126,13 @@ mod tests {
             auth: Arc::new(Auth::load(&toml::from_str(settings).unwrap()).unwrap()),
             reason: "10.0.0.1:7500 is down".to_owned(),
         };
-        let [readyz, cluster, other] = ["/readyz", "/v1/cluster", "/v1/promotions"].map(|path| {
+        let paths = [
+            "/readyz",
+            "/v1/cluster",
+            "/v1/cluster/checks",
+            "/v1/promotions",
+        ];
+        let [readyz, cluster, checks, other] = paths.map(|path| {
             let mut request = Request::builder().method(method).uri(path);
             for (name, value) in headers {
                 request = request.header(*name, *value);
@@ -133,7 +141,11 @@ mod tests {
             assert_eq!(reply.status, 503);
             String::from_utf8_lossy(&reply.body).contains("10.0.0.1")
         });
-        assert_eq!((cluster, other), (readyz, false), "{headers:?}");
+        assert_eq!(
+            [cluster, checks, other],
+            [readyz, readyz, false],
+            "{headers:?}"
+        );
         readyz
     }
 

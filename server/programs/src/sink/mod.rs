@@ -58,7 +58,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the sink reports its progress to a node.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A destination that is not a database.
 #[derive(Debug, clap::Subcommand)]
@@ -283,15 +283,25 @@ async fn start_progress(
     Ok(progress)
 }
 
-/// Periodically reports progress to a node, so that `qiang raft status` can show a stalled sink.
+/// Periodically reports progress to a node, so that `qiang check` can show a stalled or slow sink.
 async fn report_progress(name: String, client: Client, progress: Arc<SinkProgress>) {
     let started_at = Instant::now();
     loop {
         let advanced_at = Some(progress.stalled_since()).filter(|at| *at > started_at);
         let stalled_ms = advanced_at.and_then(|at| u64::try_from(at.elapsed().as_millis()).ok());
-        let report = json!({"name": name, "stalled_ms": stalled_ms});
-        // Ignore errors. An older node lacks this route, and the feed reader logs other failures.
-        drop(client.post("/v1/cluster/sinks", Some(&report)).await);
+        // The lag is unknown until the sink has read something.
+        let lag = advanced_at.map(|_| Duration::from_secs_f64(progress.lag().seconds));
+        let lag_ms = lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
+        // An older node refuses `lag_ms`, or lacks the route. The feed reader logs other failures.
+        for report in [
+            json!({"name": name, "stalled_ms": stalled_ms, "lag_ms": lag_ms}),
+            json!({"name": name, "stalled_ms": stalled_ms}),
+        ] {
+            let response = client.post("/v1/cluster/sinks", Some(&report)).await;
+            if !matches!(response, Err(Failure::Usage(_))) {
+                break;
+            }
+        }
         sleep(REPORT_INTERVAL).await;
     }
 }

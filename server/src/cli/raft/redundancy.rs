@@ -38,7 +38,16 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             local_time(reader.progress_at)
         )
     });
-    let all = missing.chain(majority).chain(certificates).chain(stalled);
+    let advancing = view.sinks.iter().filter(|sink| !sink.is_stalled(now));
+    let behind = advancing.filter_map(|sink| {
+        let seconds = sink.seconds_behind()?;
+        let name = printable(&sink.name);
+        Some(format!(
+            "the sink {name} is {seconds} s behind: if the lag grows, speed up its destination"
+        ))
+    });
+    let readers = stalled.chain(behind);
+    let all = missing.chain(majority).chain(certificates).chain(readers);
     all.map(|warning| format!("warning: {warning}")).collect()
 }
 

@@ -163,7 +163,7 @@ fn check_names_each_problem_with_its_remedy() {
         ("promotions", "its pool pool is stopped"),
         ("promotions", "fine is stopped"),
         ("switches", "degraded=false"),
-        ("leader", "move-leaders --dc b"),
+        ("leader", "no node is in data centre b"),
     ] {
         let line = line(&checked, name);
         assert!(line.starts_with("FAILED") && line.contains(part), "{line}");

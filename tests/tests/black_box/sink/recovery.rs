@@ -335,7 +335,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
 }
 
 #[test]
-fn the_status_lists_a_sink_and_warns_of_one_that_has_stalled() {
+fn the_status_lists_a_sink_and_warns_of_one_that_has_stalled_or_is_behind() {
     let Some(database) = Database::start(DatabaseKind::Postgres) else {
         return;
     };
@@ -343,17 +343,22 @@ fn the_status_lists_a_sink_and_warns_of_one_that_has_stalled() {
     let _sink = Sink::start(&database, &node);
     wait_until(WITHIN, "the sink has reported", || {
         let sinks = node.get("/v1/cluster").expect(200)["sinks"].clone();
-        let is_listed = sinks[0]["name"] == database.url();
+        let is_listed = sinks[0]["name"] == database.url() && sinks[0]["lag_ms"] == 0;
         is_listed.then_some(()).ok_or(sinks.to_string())
     });
     let report = |body: Value| node.post("/v1/cluster/sinks", &body);
     report(json!({"name": ""})).invalid_field("name");
     let stalled = report(json!({"name": "stuck", "stalled_ms": 600_000}));
     assert_eq!(stalled.status, 204);
+    let slow = report(json!({"name": "slow", "stalled_ms": 0, "lag_ms": 600_000}));
+    assert_eq!(slow.status, 204);
     let status = node.cli(&["raft", "status"]);
     status.ok();
     assert_eq!(status.stderr.matches("has stalled").count(), 1);
     assert!(status.stderr.contains("the sink stuck has stalled"));
+    assert!(status.stderr.contains("the sink slow is 600 s behind"));
+    let checked = node.cli(&["check"]).stdout;
+    assert!(checked.contains("slow is 600 s behind"), "{checked}");
 }
 
 #[test]

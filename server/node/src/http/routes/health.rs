@@ -205,6 +205,7 @@ mod tests {
             archivers: qiang_engine::codec::Since(None),
             memory: qiang_engine::codec::Since(None),
             sites: qiang_engine::codec::Since(None),
+            sink_lags_ms: qiang_engine::codec::Since(None),
         }
     }
 

@@ -56,6 +56,7 @@ pub(super) struct LeaderBody {
 pub(super) struct SinkBody {
     pub(super) name: String,
     pub(super) stalled_ms: Option<BoundedUint<0, { u64::MAX }>>,
+    pub(super) lag_ms: Option<BoundedUint<0, { u64::MAX }>>,
 }
 
 /// Checks that an address is `host:port`.

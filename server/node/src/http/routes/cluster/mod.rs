@@ -127,7 +127,8 @@ fn record_progress(
         let what = format!("must have 1 to {SINK_NAME_CHARS_MAX} characters");
         return Err(Problem::invalid("name", &what));
     }
-    readers.record(body.name, body.stalled_ms.map(|ms| ms.0), now);
+    let stalled_ms = body.stalled_ms.map(|ms| ms.0);
+    readers.record(body.name, stalled_ms, body.lag_ms.map(|ms| ms.0), now);
     Ok(Reply::new(204, Media::Text, Vec::new()))
 }
 

@@ -133,8 +133,16 @@ impl ClusterReport {
             removed: self.cluster.removed.iter().copied().collect(),
             shards,
             meta,
-            sinks: latest_progress(reports.iter().flat_map(|it| &it.sinks.0)),
-            archivers: latest_progress(reports.iter().flat_map(|it| &it.archivers.0)),
+            sinks: latest_progress(
+                reports
+                    .iter()
+                    .flat_map(|it| readers_of(it.sinks.0.as_ref(), it.sink_lags_ms.0.as_ref())),
+            ),
+            archivers: latest_progress(
+                reports
+                    .iter()
+                    .flat_map(|it| readers_of(it.archivers.0.as_ref(), None)),
+            ),
             disk_full: self.are_disks_full,
             expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
                 until: Time(hold.until),
@@ -251,18 +259,27 @@ impl ClusterReport {
     }
 }
 
-/// The latest progress of each reader that any of the nodes knows.
-fn latest_progress<'a>(
-    by_node: impl Iterator<Item = &'a BTreeMap<String, UnixMs>>,
-) -> Vec<ReaderView> {
-    let mut latest: BTreeMap<&str, UnixMs> = BTreeMap::new();
-    for (name, at) in by_node.flatten() {
-        let known = latest.entry(name).or_insert(*at);
-        *known = (*known).max(*at);
-    }
-    let to_view = |(name, at): (&str, UnixMs)| ReaderView {
-        name: name.to_owned(),
-        progress_at: Time(at),
+/// The readers that one node knows, with their lags if it has any.
+fn readers_of<'a>(
+    progress: Option<&'a BTreeMap<String, UnixMs>>,
+    lags_ms: Option<&'a BTreeMap<String, u64>>,
+) -> impl Iterator<Item = ReaderView> + 'a {
+    let to_view = move |(name, at): (&String, &UnixMs)| ReaderView {
+        name: name.clone(),
+        progress_at: Time(*at),
+        lag_ms: lags_ms.and_then(|lags_ms| lags_ms.get(name)).copied(),
     };
-    latest.into_iter().map(to_view).collect()
+    progress.into_iter().flatten().map(to_view)
+}
+
+/// Each reader once, as the node that has its latest progress knows it.
+fn latest_progress(readers: impl Iterator<Item = ReaderView>) -> Vec<ReaderView> {
+    let mut readers: Vec<ReaderView> = readers.collect();
+    readers.sort_by(|a, b| {
+        a.name
+            .cmp(&b.name)
+            .then(b.progress_at.0.cmp(&a.progress_at.0))
+    });
+    readers.dedup_by(|a, b| a.name == b.name);
+    readers
 }

@@ -86,6 +86,7 @@ fn report(id: u64) -> NodeReport {
         archivers: qiang_engine::codec::Since(None),
         memory: qiang_engine::codec::Since(None),
         sites: qiang_engine::codec::Since(None),
+        sink_lags_ms: qiang_engine::codec::Since(None),
     }
 }
 
@@ -314,4 +315,16 @@ fn a_local_view_marks_other_nodes_as_unknown() {
     let view = serde_json::to_value(known.to_json()).unwrap();
     assert_eq!(states(&view), ["joining"]);
     assert_eq!(view["shards"][0]["has_quorum"], json!(null));
+}
+
+#[test]
+fn a_sink_has_the_lag_of_its_latest_report() {
+    let reports = [(1, 10, 900), (2, 30, 5), (3, 20, 700)].map(|(id, at, lag_ms)| {
+        let mut report = report(id);
+        report.sinks.0 = Some([("sql".to_owned(), qiang_engine::UnixMs(at))].into());
+        report.sink_lags_ms.0 = Some([("sql".to_owned(), lag_ms)].into());
+        report
+    });
+    let latest = json!({"name": "sql", "progress_at": "1970-01-01T00:00:00.030Z", "lag_ms": 5});
+    assert_eq!(view(&document(), reports)["sinks"], json!([latest]));
 }

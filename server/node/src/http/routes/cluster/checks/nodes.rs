@@ -128,7 +128,10 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
         return found.into_check("leader", "");
     };
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
-    if leader.dc != dc {
+    if !view.nodes.iter().any(|node| node.dc == dc) {
+        let remedy = "Name a data centre that `qiang raft status` lists";
+        found.fail(format!("no node is in data centre {dc}"), remedy);
+    } else if leader.dc != dc {
         found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));
     }
     found.into_check("leader", detail)

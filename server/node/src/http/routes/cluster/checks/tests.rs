@@ -25,7 +25,8 @@ fn healthy() -> Value {
         "leader": 1, "has_quorum": true, "deciding": true, "voters": voters,
         "planned_voters": voters,
     });
-    let readers = json!([{"name": "reader", "progress_at": "2029-12-31T23:55:01Z"}]);
+    let readers =
+        json!([{"name": "reader", "progress_at": "2029-12-31T23:59:00Z", "lag_ms": 299_999}]);
     json!({
         "revision": 1, "preferred_dc": "a", "told_by": 1, "removed": [], "nodes": voters.map(node),
         "shards": [group], "meta": group, "sinks": readers, "archivers": readers,
@@ -105,6 +106,7 @@ fn each_fault_fails_its_own_check() {
             "300 s",
         ),
         ("/sinks/0/progress_at", stalled, "sinks", "300 s"),
+        ("/sinks/0/lag_ms", json!(300_000), "sinks", "300 s behind"),
     ] {
         let mut cluster = healthy();
         *cluster.pointer_mut(pointer).unwrap() = value;
@@ -117,6 +119,26 @@ fn each_fault_fails_its_own_check() {
             "{check:?}"
         );
     }
+}
+
+#[test]
+fn a_reader_that_is_quiet_for_one_to_five_minutes_is_a_warning() {
+    for at in ["2029-12-31T23:58:59Z", "2029-12-31T23:55:01Z"] {
+        let mut cluster = healthy();
+        cluster["archivers"][0]["progress_at"] = at.into();
+        cluster["sinks"][0]["progress_at"] = at.into();
+        let found = problems(cluster);
+        let statuses: Vec<CheckStatus> = found.iter().map(|check| check.status).collect();
+        assert_eq!(statuses, [CheckStatus::Warning; 2], "{found:?}");
+    }
+}
+
+#[test]
+fn the_leader_is_sent_only_to_a_data_centre_that_exists() {
+    let view: ClusterView = serde_json::from_value(healthy()).unwrap();
+    let remedy = |dc| nodes::leader(&view, dc).remedy.unwrap();
+    assert_eq!(remedy("b"), "Run `qiang raft move-leaders --dc b`");
+    assert!(remedy("c").starts_with("Name a data centre"));
 }
 
 #[test]
