@@ -98,8 +98,8 @@ impl Callers<'_> {
 }
 
 impl Shard {
-    /// The callers of a grab, if the promotion with this number and these terms has a rate limit per
-    /// caller.
+    /// The callers of a grab, if the promotion with this number and these terms has a rate limit
+    /// per caller.
     #[inline]
     pub(crate) fn callers(&self, number: u32, terms: &Terms, grab: &Grab) -> Option<Callers<'_>> {
         terms.caller_rate.as_ref()?;

@@ -233,6 +233,14 @@ mod tests {
         }
     }
 
+    /// Java's HTTP client sends these headers with every `GET`.
+    #[test]
+    fn a_read_may_declare_an_empty_body() {
+        let read = b"GET /v1/availability?promotion_id=A HTTP/1.1\r\nContent-Length: 0\r\n\
+            Host: test\r\nContent-Type: application/json\r\n\r\n";
+        assert!(matches!(parse(read), HttpParse::Sale(_)));
+    }
+
     #[test]
     fn unusual_requests_are_left_to_hyper() {
         for rest in [

@@ -31,11 +31,12 @@ const TO_HYPER: &str = "connection: keep-alive, te\r\n";
 
 /// The further headers that the client libraries send: Go, Java, Python and TypeScript.
 const LIBRARY_HEADERS: [&str; 4] = [
-    "User-Agent: qiang-go\r\nContent-Type: application/json\r\nX-Request-Id: r-1\r\nAccept-Encoding: gzip\r\n",
+    "User-Agent: qiang-go\r\nContent-Type: application/json\r\nX-Request-Id: r-1\r\n\
+     Accept-Encoding: gzip\r\n",
     "Content-Type: application/json\r\nUser-Agent: qiang-java\r\nX-Request-Id: r-2\r\n\
      traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n",
-    "user-agent: qiang-python\r\ncontent-type: application/json\r\nx-request-id: r-3\r\nAccept: */*\r\n\
-     Accept-Encoding: gzip, deflate\r\n",
+    "user-agent: qiang-python\r\ncontent-type: application/json\r\nx-request-id: r-3\r\n\
+     Accept: */*\r\nAccept-Encoding: gzip, deflate\r\n",
     "connection: keep-alive\r\ncontent-type: application/json\r\nuser-agent: qiang-typescript\r\n\
      x-request-id: r-4\r\naccept: */*\r\naccept-language: *\r\nsec-fetch-mode: cors\r\n\
      accept-encoding: gzip, deflate\r\n",

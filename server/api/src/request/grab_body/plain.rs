@@ -256,8 +256,8 @@ impl<'a> Scanner<'a> {
         Some(id)
     }
 
-    /// Reads a string up to the next quotation mark. It is used for IPv6 addresses, channels and key
-    /// names. It does not check for escapes or forbidden characters, because the caller rejects
+    /// Reads a string up to the next quotation mark. It is used for IPv6 addresses, channels and
+    /// key names. It does not check for escapes or forbidden characters, because the caller rejects
     /// them when it parses the value.
     #[inline]
     fn word(&mut self) -> Option<&'a str> {

@@ -47,8 +47,8 @@ pub(super) enum NextAction {
 enum ConnectionState {
     /// Reading sale requests.
     Pipelining,
-    /// The next request is a read of availability or a batch. Its response does not pass through the
-    /// pipeline, so it waits until the earlier responses are written.
+    /// The next request is a read of availability or a batch. Its response does not pass through
+    /// the pipeline, so it waits until the earlier responses are written.
     AwaitingResponses,
     /// The next request is not a sale request.
     OtherRequest,

@@ -1,7 +1,7 @@
 //! The socket of a fast-path connection, with its readiness and its unsent responses.
 //!
-//! Invariant: the poller reports only changes of readiness. So the socket counts as readable until a
-//! read has emptied it.
+//! Invariant: the poller reports only changes of readiness. So the socket counts as readable until
+//! a read has emptied it.
 
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
