@@ -1,28 +1,32 @@
 //! The memory budget: decides when a node has no room for more orders.
 //!
-//! A snapshot or a backup needs a second copy of the state. So a node's memory *need* is the sum of
-//! three parts: the memory in use, that copy, and the possible growth of the store's caches. A
-//! follower cannot refuse log entries. Instead, each node reports in its heartbeats whether its
-//! memory is full, and the leader refuses new grabs while any node is full.
+//! Snapshots, backups and the change feed's snapshot *copy* the shards, [`SHARDS_AT_ONCE`] at a
+//! time. So a node's memory *need* is the sum of three parts: the memory in use, the largest such
+//! copy, and the possible growth of the store's caches. A follower cannot refuse log entries.
+//! Instead, each node reports in its heartbeats whether its memory is full, and the leader refuses
+//! new grabs while any node is full.
 //!
 //! Invariants:
+//! - A running node never holds all shards twice. It frees its own before it installs a snapshot.
 //! - A copy is not counted again while it exists, so building a snapshot does not stop a sale.
 //! - One copy may always be made. A further copy waits until it fits into the budget.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use qiang_engine::protocol;
-use qiang_storage::node_number;
+use qiang_engine::routing::SHARDS;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::node::Node;
+/// How many consecutive shards a copy holds at a time. The log is read once for each such set.
+pub const SHARDS_AT_ONCE: usize = 4;
 
-/// How often [`Node::record_memory`] should be called. At full load, a node's memory need grows by
-/// about 10 MB in this time.
+const _: () = assert!((SHARDS as usize).is_multiple_of(SHARDS_AT_ONCE));
+
+/// How often the process should be measured. At full load, a node's memory need grows by about
+/// 10 MB in this time.
 pub const MEMORY_READING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The memory is full once the need reaches this share of the budget. The remaining budget covers
@@ -78,7 +82,9 @@ pub(crate) struct MemoryBudget {
 struct BudgetState {
     /// The estimated size of the shards.
     shards_bytes: u64,
-    /// The number of copies of the shards that exist besides the live one.
+    /// The estimated size of the largest set of shards that is copied at once.
+    copied_bytes: u64,
+    /// The number of copies that exist besides the live shards.
     copies: u64,
     /// The memory used besides the shards, at each recent reading. Readings are left out if a copy
     /// existed at the time.
@@ -99,10 +105,10 @@ impl Drop for CopyPermit {
 }
 
 impl BudgetState {
-    /// The peak memory of one copy: the shards plus their encoding. With long ids, the encoding is
+    /// The peak memory of one copy: its shards plus their encoding. With long ids, the encoding is
     /// nearly as large as the shards.
     fn copy_bytes(&self) -> u64 {
-        self.shards_bytes + ENCODING_BYTES_MAX.min(self.shards_bytes)
+        self.copied_bytes + ENCODING_BYTES_MAX.min(self.copied_bytes)
     }
 
     fn has_room_for_copy(&self) -> bool {
@@ -123,13 +129,16 @@ impl MemoryBudget {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the estimated size of the shards.
-    pub fn set_shards_bytes(&self, bytes: u64) {
-        self.lock().shards_bytes = bytes;
+    /// Records the estimated size of each shard, in the order of the shards.
+    pub fn set_shard_bytes(&self, bytes: &[u64]) {
+        let copies = bytes.chunks(SHARDS_AT_ONCE).map(|set| set.iter().sum());
+        let mut state = self.lock();
+        state.shards_bytes = bytes.iter().sum();
+        state.copied_bytes = copies.max().unwrap_or(0);
     }
 
     /// Records a reading. `caches_bytes` is how much the store's caches may still grow.
-    fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
+    pub fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
         let MemoryReading {
             used_bytes,
             budget_bytes,
@@ -162,10 +171,23 @@ impl MemoryBudget {
         self.is_any_node_full.load(Ordering::Relaxed)
     }
 
-    /// Counts a new copy of the shards at once, even if it does not fit into the budget.
-    pub fn begin_copy(self: &Arc<Self>) -> CopyPermit {
-        self.lock().copies += 1;
-        CopyPermit(self.clone())
+    /// The result of the last reading, if there was one.
+    pub fn status(&self) -> Option<MemoryStatus> {
+        self.lock().status
+    }
+
+    /// Records the numbers of the nodes that are full, including this one. Logs a change.
+    pub fn set_full_nodes(&self, nodes: &[u64]) {
+        let is_full = !nodes.is_empty();
+        let was_full = self.is_any_node_full.swap(is_full, Ordering::Relaxed);
+        match (was_full, is_full) {
+            (false, true) => tracing::error!(
+                ?nodes,
+                "memory is full, so new grabs are refused: give these nodes more memory, or lower order_retention_ms"
+            ),
+            (true, false) => tracing::info!("memory is no longer full, so new grabs are accepted"),
+            _ => {}
+        }
     }
 
     /// Waits until there is room for a copy of the shards, and counts it.
@@ -187,59 +209,6 @@ impl MemoryBudget {
     }
 }
 
-impl Node {
-    /// Records how much memory the process uses. Without readings, this node is never full.
-    pub fn record_memory(&self, reading: MemoryReading) {
-        let storage = &self.options().storage;
-        // A snapshot fills the block cache, and a second memtable exists during a flush.
-        let caches_bytes =
-            (storage.block_cache_bytes as u64).saturating_add(storage.memtable_bytes as u64);
-        self.groups().shards.memory.record(reading, caches_bytes);
-        self.check_for_full_nodes();
-    }
-
-    /// This node's memory, if it has been measured.
-    pub fn memory_status(&self) -> Option<MemoryStatus> {
-        self.groups().shards.memory.lock().status
-    }
-
-    /// Whether this node has no room for more orders.
-    pub(crate) fn is_memory_full(&self) -> bool {
-        self.memory_status().is_some_and(|status| status.is_full)
-    }
-
-    /// Whether each node's memory is full, by node number. Another node is omitted if it has sent
-    /// no recent heartbeat, or if the active protocol is too old for memory reports.
-    pub fn memory_full_by_node(&self) -> BTreeMap<u64, bool> {
-        let mut reports = self.groups().liveness.memory_reports();
-        if self.protocol_version() < protocol::MEMORY_FULL {
-            reports.clear();
-        }
-        let own = (self.node_id(), self.is_memory_full());
-        let all = reports.into_iter().chain([own]);
-        all.map(|(id, is_full)| (node_number(id), is_full))
-            .collect()
-    }
-
-    /// Updates whether any node is full, and logs a change.
-    pub(crate) fn check_for_full_nodes(&self) {
-        let mut full = self.groups().liveness.nodes_with_full_memory();
-        full.extend(self.is_memory_full().then_some(self.node_id()));
-        let flag = &self.groups().shards.memory.is_any_node_full;
-        match (flag.swap(!full.is_empty(), Ordering::Relaxed), full.len()) {
-            (false, 1..) => {
-                let nodes: Vec<u64> = full.into_iter().map(node_number).collect();
-                tracing::error!(
-                    ?nodes,
-                    "memory is full, so new grabs are refused: give these nodes more memory, or lower order_retention_ms"
-                );
-            }
-            (true, 0) => tracing::info!("memory is no longer full, so new grabs are accepted"),
-            _ => {}
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,9 +217,9 @@ mod tests {
     const CACHES: u64 = 50;
     const OVERHEAD: u64 = 100;
 
-    /// Records shards of this size, and `extra` bytes of use besides them and the overhead.
+    /// Records one shard of this size, and `extra` bytes of use besides them and the overhead.
     fn read(budget: &MemoryBudget, shards_bytes: u64, extra: u64) -> (u64, bool) {
-        budget.set_shards_bytes(shards_bytes);
+        budget.set_shard_bytes(&[shards_bytes]);
         let reading = MemoryReading {
             used_bytes: OVERHEAD + shards_bytes + extra,
             budget_bytes: BUDGET,
@@ -272,23 +241,35 @@ mod tests {
     #[test]
     fn the_needed_memory_follows_the_documented_formula() {
         const MIB: u64 = 1 << 20;
-        for (budget, shards, overhead, needed) in [(64, 1, 30, 49), (4_096, 1_000, 100, 2_420)] {
+        let needed = |budget: u64, shards: &[u64], overhead: u64| {
+            let shards: Vec<u64> = shards.iter().map(|shard| shard * MIB).collect();
             let memory = MemoryBudget::default();
-            memory.set_shards_bytes(shards * MIB);
+            memory.set_shard_bytes(&shards);
             let reading = MemoryReading {
-                used_bytes: (overhead + shards) * MIB,
+                used_bytes: overhead * MIB + shards.iter().sum::<u64>(),
                 budget_bytes: budget * MIB,
             };
-            let status = memory.record(reading, 64 * MIB);
-            assert_eq!(status.needed_bytes.div_ceil(MIB), needed);
-        }
+            memory.record(reading, 64 * MIB).needed_bytes.div_ceil(MIB)
+        };
+        assert_eq!(needed(64, &[1], 30), 30 + 1 + 2 + 16);
+        assert_eq!(needed(4_096, &[50; 16], 100), 100 + 800 + 400 + 64);
+        assert_eq!(needed(4_096, &[100; 16], 100), 100 + 1_600 + 656 + 64);
+        // One large promotion puts nearly all orders on one shard.
+        let mut shards = [0; 16];
+        shards[9] = 1_000;
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_000 + 1_256 + 64);
+        // A second one counts towards the copy only if its shard is copied at the same time.
+        shards[7] = 500;
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_256 + 64);
+        shards.swap(7, 8);
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_756 + 64);
     }
 
     #[test]
     fn a_copy_does_not_count_twice_but_orders_granted_meanwhile_count() {
         let budget = Arc::new(MemoryBudget::default());
         read(&budget, 230, 0);
-        let copy = budget.begin_copy();
+        let copy = budget.try_begin_copy().expect("its room was reserved");
         for _ in 0..2 * OVERHEAD_READINGS {
             assert_eq!(read(&budget, 230, 460), (840, false));
         }

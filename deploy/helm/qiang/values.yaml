@@ -41,7 +41,7 @@ foundCluster: true
 antiAffinity: required
 
 # A node keeps all orders in memory. The memory limit is its budget: near it, the cluster refuses
-# new grabs. Keep the request equal to the limit. 2Gi holds about 2 million orders.
+# new grabs. Keep the request equal to the limit. 2Gi holds about 3 million orders.
 resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}

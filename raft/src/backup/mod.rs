@@ -3,7 +3,8 @@
 //!
 //! `format` defines the file. `take` writes a backup, on a node that has every group. `restore`
 //! turns a backup into the data directory of a new one-node cluster, and uses a `staging` directory
-//! for that. A backup contains no flows.
+//! for that. A backup contains no flows. `sales` reads the same state as promotions and whole
+//! orders, for the change feed's snapshot.
 //!
 //! A continuous archive also stores the log entries that follow a backup, in segment files.
 //! `segment` defines their format. `read_segment` builds a segment on a running node, and
@@ -18,8 +19,10 @@ mod format;
 mod read_segment;
 mod restore;
 mod roll_forward;
+mod sales;
 pub(crate) mod segment;
 mod source;
+mod spill;
 mod staging;
 mod take;
 
@@ -44,6 +47,7 @@ pub use restore::{RestoreError, RestoreOptions, Restored, fill, new_cluster_id, 
 pub use roll_forward::{
     BaseSummary, RestoreTarget, RestoredPoint, RollForward, oldest_promotion_at,
 };
+pub use sales::SalesItem;
 pub use segment::{LogPosition, Segment, SegmentEntry};
 pub use take::{Backup, TakeError};
 

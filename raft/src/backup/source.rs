@@ -6,58 +6,26 @@
 
 use std::io;
 
-use qiang_engine::Replica;
-use qiang_engine::executor::SingleThread;
-use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 
 use crate::log::group_id::SALES_GROUP;
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, decode_log_id};
-use crate::snapshot::{self, ReplayState};
+use crate::snapshot::{self, ShardReplay};
 
-/// The snapshot and log from which the shard state is computed.
-pub(super) struct ShardSource {
-    log: GroupLog,
-    /// The newest snapshot at or before the cut.
-    snapshot: Option<SnapshotReader>,
-    /// The first entry to replay after the snapshot.
-    from: u64,
-    pub(super) cut: LogId,
-}
-
-impl ShardSource {
-    /// Opens the inputs for the shard state at the log index `cut`.
-    pub(super) fn open(store: &Store, cut: u64) -> io::Result<Self> {
-        let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
-        let snapshot = newest_up_to(&store.snapshots(SALES_GROUP), cut)?;
-        let from = snapshot::replay_start(&log, snapshot.as_ref().map(SnapshotReader::index))?;
-        let cut = log_id_at(&log, cut, snapshot.as_ref())?;
-        Ok(ShardSource {
-            log,
-            snapshot,
-            from,
-            cut,
-        })
-    }
-
-    /// Computes the shards' state at the cut.
-    pub(super) fn replay(self) -> io::Result<Replica> {
-        let mut state = ReplayState::new(usize::from(SHARDS));
-        if let Some(mut reader) = self.snapshot {
-            state.replica = snapshot::load(&mut reader, &SingleThread)?;
-        }
-        if self.from <= self.cut.index {
-            snapshot::replay(
-                &mut state,
-                &self.log,
-                self.from,
-                self.cut.index,
-                &SingleThread,
-            )?;
-        }
-        Ok(state.replica)
-    }
+/// Opens the inputs for the shard state at the log index `cut`. Also returns the cut's log id.
+pub(super) fn open(store: &Store, cut: u64) -> io::Result<(ShardReplay, LogId)> {
+    let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
+    let snapshot = newest_up_to(&store.snapshots(SALES_GROUP), cut)?;
+    let from = snapshot::replay_start(&log, snapshot.as_ref().map(SnapshotReader::index))?;
+    let log_id = log_id_at(&log, cut, snapshot.as_ref())?;
+    let shards = ShardReplay {
+        log,
+        snapshot,
+        from,
+        to: Some(cut),
+    };
+    Ok((shards, log_id))
 }
 
 /// The newest intact snapshot at or before `index`.

@@ -1,6 +1,6 @@
 //! Takes a backup on a node that has every group. The shard state is computed by replaying the log
-//! from the newest snapshot to the last committed entry. The sequencer is not involved, and nothing
-//! pauses.
+//! from the newest snapshot to the last committed entry, a few shards at a time. The sequencer is
+//! not involved, and nothing pauses.
 //!
 //! Invariants:
 //! - The backup contains everything that was committed before it was requested.
@@ -8,24 +8,25 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use qiang_engine::Replica;
 use qiang_engine::executor::SingleThread;
 use qiang_storage::{GroupId, SnapshotReader, node_number};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::format::{Cut, Header, Writer};
-use super::source::ShardSource;
+use super::sales::{self, SalesItem};
+use super::source;
 use crate::flows::compactor::make_snapshot;
+use crate::group::backup_slot::BackupGuard;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
 use crate::log::types::LogId;
 use crate::memory::CopyPermit;
 use crate::node::Node;
 use crate::runtime::blocking;
-use crate::snapshot;
+use crate::snapshot::{self, ShardReplay};
 
 /// How long this node may take to catch up with the leaders' commit indexes.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
@@ -100,9 +101,10 @@ fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
 pub struct Backup {
     header: Header,
     history: String,
-    shards: ShardSource,
+    shards: ShardReplay,
     meta: SnapshotReader,
-    _only_one: OwnedSemaphorePermit,
+    data_dir: PathBuf,
+    _slot: BackupGuard,
     _copy: CopyPermit,
 }
 
@@ -112,8 +114,7 @@ impl Node {
     /// # Errors
     /// See [`TakeError`].
     pub async fn begin_backup(&self) -> Result<Backup, TakeError> {
-        let only_one = self.groups().backups.clone().try_acquire_owned();
-        let only_one = only_one.map_err(|_| TakeError::Busy)?;
+        let slot = self.groups().backups.try_take().ok_or(TakeError::Busy)?;
         let until = Instant::now() + CATCH_UP_WAIT;
         while self.cluster().revision == 0 {
             if Instant::now() >= until {
@@ -132,17 +133,15 @@ impl Node {
         let reached = self.catch_up().await?;
         let meta = self.meta_snapshot(reached[&META_GROUP]).await?;
         let (groups, cut) = (self.groups().clone(), reached[&SALES_GROUP]);
-        let shards = blocking(move || ShardSource::open(&groups.store, cut)).await;
+        let shards = blocking(move || source::open(&groups.store, cut)).await;
         let shards = shards.and_then(|opened| opened);
-        let shards = shards.map_err(|error| unreadable(SALES_GROUP, error))?;
+        let (shards, sales_cut) = shards.map_err(|error| unreadable(SALES_GROUP, error))?;
+        slot.keep_from(shards.from);
         let meta_cut = snapshot::read_meta(&meta)
             .map_err(|error| unreadable(META_GROUP, error))?
             .last_log_id
             .ok_or_else(|| unreadable(META_GROUP, io::Error::other("its snapshot is empty")))?;
-        let cuts = vec![
-            cut_of(SALES_GROUP, shards.cut),
-            cut_of(META_GROUP, meta_cut),
-        ];
+        let cuts = vec![cut_of(SALES_GROUP, sales_cut), cut_of(META_GROUP, meta_cut)];
         let identity = self.store().identity();
         // If a recovery started a new history meanwhile, the cut could belong to the old history or
         // the new one.
@@ -161,7 +160,8 @@ impl Node {
             },
             shards,
             meta,
-            _only_one: only_one,
+            data_dir: self.store().dir().to_owned(),
+            _slot: slot,
             _copy: copy,
         })
     }
@@ -279,14 +279,17 @@ impl Backup {
         &self.history
     }
 
-    /// Computes the state of the shards without writing a backup. Calls `read` with that state and
-    /// the index of its last log entry. Blocks on the disk.
+    /// Passes the promotions, and optionally the orders, to `visit` instead of writing a backup.
+    /// Blocks on the disk.
     ///
     /// # Errors
-    /// If a log or snapshot cannot be read, or if `read` fails.
-    pub fn read_shards(self, read: impl FnOnce(&Replica, u64) -> io::Result<()>) -> io::Result<()> {
-        let index = self.shards.cut.index;
-        read(&self.shards.replay()?, index)
+    /// If a log or snapshot cannot be read, a temporary file cannot be written, or `visit` fails.
+    pub fn read_sales(
+        mut self,
+        with_orders: bool,
+        visit: impl FnMut(SalesItem<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        sales::read(&mut self.shards, &self.data_dir, with_orders, visit)
     }
 
     /// Writes the whole backup. Blocks on the disk and on `out`.
@@ -296,7 +299,7 @@ impl Backup {
     /// a valid backup.
     pub fn write(mut self, out: impl Write) -> io::Result<()> {
         let mut writer = Writer::begin(out, &self.header)?;
-        self.shards.replay()?.save(&mut writer, &SingleThread)?;
+        self.shards.save(&SingleThread, |_| Ok(&mut writer))?;
         writer.end_group()?;
         io::copy(&mut self.meta, &mut writer)?;
         writer.end_group()?;
@@ -304,3 +307,7 @@ impl Backup {
         Ok(())
     }
 }
+
+#[cfg(test)]
+#[path = "take_tests.rs"]
+mod tests;

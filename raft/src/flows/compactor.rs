@@ -23,9 +23,10 @@ use crate::legacy::old_logs::flow_groups;
 use crate::log::group_id::{GROUPS, SALES_GROUP};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
+use crate::memory::SHARDS_AT_ONCE;
 use crate::options::PolicyCell;
 use crate::runtime::{blocking, spawn};
-use crate::snapshot::{BuildError, SHARDS_AT_ONCE, SNAPSHOTS_KEPT, SnapshotBuilder};
+use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 
 /// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);

@@ -92,7 +92,7 @@ impl FlowRetention {
     }
 }
 
-/// The index before which neither Raft nor a restart needs any entry.
+/// The index before which neither Raft, a restart nor a running backup needs any entry.
 fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
     let Some((floor, _)) = log.floor() else {
         return Ok(0);
@@ -107,11 +107,12 @@ fn deletable_end(groups: &Groups, log: &GroupLog) -> io::Result<u64> {
         metrics.last_applied.filter(|_| follows)
     });
     let follows_at = follows_at.flatten().map(|applied| applied.index);
-    Ok(match kept.map_err(io::Error::other)?.as_slice() {
+    let end = match kept.map_err(io::Error::other)?.as_slice() {
         [.., newest] if Some(newest.index) == follows_at => newest.index.min(floor) + 1,
         [oldest, _, ..] => oldest.index.min(floor) + 1,
         _ => 0,
-    })
+    };
+    Ok(end.min(groups.backups.kept_from()))
 }
 
 /// Records which shards had flows in the entries before `end`, before those are deleted.
@@ -124,4 +125,34 @@ fn record_deleted(groups: &Groups, log: &GroupLog, end: u64) {
         tracing::warn!(%error, "cannot write the file `deleted-flows`; after a restart, readers of idle shards may get flows_forgotten");
     }
     *shards.deleted() = deleted;
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::log::log_store::encode_log_id;
+    use crate::testing::{groups, log_id};
+
+    #[tokio::test]
+    async fn the_entries_that_a_running_backup_replays_are_not_deleted() {
+        let (_dir, groups) = groups();
+        let log = groups.store.log(SALES_GROUP).unwrap();
+        let written = Box::new(|written: Result<(), _>| written.unwrap());
+        log.append(0, vec![Bytes::from_static(b"entry"); 10], written);
+        log.purge(8, encode_log_id(&log_id(8))).unwrap();
+        for index in [7, 8] {
+            let snapshot = groups.store.snapshots(SALES_GROUP).create(index, &[]);
+            snapshot.unwrap().finish().unwrap();
+        }
+        let end = || deletable_end(&groups, &log).unwrap();
+        let backup = groups.backups.try_take().unwrap();
+        assert!(groups.backups.try_take().is_none());
+        assert_eq!(end(), 0);
+        backup.keep_from(3);
+        assert_eq!(end(), 3);
+        drop(backup);
+        assert_eq!(end(), 8);
+    }
 }

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use openraft::{Config, Raft};
 use qiang_storage::{GroupId, GroupLog, OpenError, Store, node_number};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cluster::member::{NodeInfo, WITNESS_DC};
 use crate::cluster::state::MetaState;
+use crate::group::backup_slot::BackupSlot;
 use crate::group::catch_up::ReplicationLags;
 use crate::group::divergence_state::DivergenceState;
 use crate::group::meta_machine::MetaMachine;
@@ -44,8 +45,7 @@ pub struct Groups {
     pub shards: Arc<ShardGroup>,
     pub meta_state: watch::Sender<MetaState>,
     pub liveness: Liveness,
-    /// Held while a backup is taken.
-    pub backups: Arc<Semaphore>,
+    pub backups: BackupSlot,
     pub(super) lags: ReplicationLags,
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
@@ -130,7 +130,7 @@ impl Groups {
             shards,
             meta_state: watch::Sender::new(MetaState::default()),
             liveness: Liveness::new(lease),
-            backups: Arc::new(Semaphore::new(1)),
+            backups: BackupSlot::default(),
             lags: ReplicationLags::default(),
             sales_divergence: DivergenceState::default(),
             meta_divergence: DivergenceState::default(),

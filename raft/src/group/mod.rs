@@ -1,6 +1,7 @@
 //! The Raft groups on this node: their Raft instances, state machines and network adapter, and the
 //! state that the sales group publishes for readers.
 
+pub mod backup_slot;
 pub mod catch_up;
 pub mod deleted_flows;
 pub mod divergence;

@@ -21,7 +21,7 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 use qiang_engine::Replica;
 use qiang_engine::sites::SiteMode;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::cluster::member::WITNESS_DC;
@@ -86,6 +86,17 @@ impl SiteGate {
             since: Instant::now(),
         });
         self.wake();
+    }
+
+    /// Drops the held entries, and waits until the sequencer has freed its shards. A snapshot must
+    /// be delivered next.
+    pub async fn unload(&self) {
+        self.lock().held.clear();
+        let (freed, dropped) = oneshot::channel();
+        self.mailbox.push_log(LogEvent::Deposed);
+        self.mailbox.push_log(LogEvent::Unload { freed });
+        // Nothing is ever sent. A sequencer whose shards have stopped drops the event too.
+        let _ = dropped.await;
     }
 
     /// Takes a snapshot that ends at `last`. It replaces the held entries.

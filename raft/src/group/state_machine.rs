@@ -156,7 +156,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
         match &mut self.state {
             Machine::Sales(sequencer) => {
-                let _copy = sequencer.memory.begin_copy();
+                // The memory budget has room for the load's buffers, but not for all shards twice.
+                let _copy = sequencer.memory.wait_for_copy().await;
+                if self.applied.is_some() {
+                    sequencer.sites.unload().await;
+                }
                 let executor = self.executor.clone();
                 let load = move |mut reader| {
                     let mut replica = snapshot::load(&mut reader, &*executor)?;
@@ -182,6 +186,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
+        let snapshots = self.snapshots.clone();
+        if let Some(intact) = blocking(move || snapshot::current(&snapshots)).await?? {
+            return Ok(Some(intact));
+        }
+        // The snapshot may have to be rebuilt, which copies the shards.
+        let _copy = match &self.state {
+            Machine::Sales(sequencer) => Some(sequencer.memory.wait_for_copy().await),
+            Machine::Meta(_) => None,
+        };
         let builder = self.get_snapshot_builder().await;
         blocking(move || builder.current()).await?
     }

@@ -13,7 +13,7 @@ use qiang_engine::command::CommandChunk;
 use qiang_engine::sites::SiteSwitch;
 use qiang_engine::{ChangeSetId, Command, OrderId, Refusal, Replica, ShardIndex};
 use smallvec::SmallVec;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::log::types::LogId;
@@ -45,6 +45,9 @@ pub enum LogEvent {
     Deposed,
     /// An entry that does not affect the shards was committed.
     Other { index: u64 },
+    /// The shards must be freed, because the next entry is a snapshot. `freed` is dropped when they
+    /// are gone.
+    Unload { freed: oneshot::Sender<()> },
     /// A snapshot replaces the state.
     Snapshot { index: u64, replica: Box<Replica> },
     /// A proposal was rejected before it was appended to the log.

@@ -1,6 +1,7 @@
 //! The node's API for the rest of the process: commands, flows, the read view, the configuration,
 //! the cluster state and shutdown.
 
+mod memory;
 pub mod messages;
 pub(crate) mod readers;
 pub mod redundancy;

@@ -10,9 +10,9 @@
 //! group permanently.
 
 mod meta_on_disk;
+mod shard_replay;
 
 use std::io::{self, Write};
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,8 +21,7 @@ use openraft::Snapshot;
 use openraft::storage::{RaftSnapshotBuilder, SnapshotMeta};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use qiang_engine::executor::Executor;
-use qiang_engine::replica::{Head, LoadError};
-use qiang_engine::routing::SHARDS;
+use qiang_engine::replica::LoadError;
 use qiang_engine::{Replica, codec};
 use qiang_storage::{
     GroupLog, SnapshotDir, SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter,
@@ -36,14 +35,10 @@ use crate::log::types::{
 };
 use crate::runtime::{blocking, capacity, random_u64};
 
+pub use shard_replay::ShardReplay;
+
 /// Bytes of entries read at once during a replay.
 const REPLAY_READ_BYTES: usize = 4 << 20;
-
-/// How many shards are replayed at a time while a snapshot is built. The log is read once for each
-/// such set.
-pub const SHARDS_AT_ONCE: usize = 4;
-
-const _: () = assert!((SHARDS as usize).is_multiple_of(SHARDS_AT_ONCE));
 
 /// Snapshots kept per group: the newest, and a fallback in case its file is damaged.
 pub const SNAPSHOTS_KEPT: usize = 2;
@@ -299,34 +294,13 @@ impl SnapshotBuilder {
         newest: Option<SnapshotReader>,
         from: u64,
     ) -> Result<SnapshotWriter, BuildError> {
-        let mut last = match newest {
-            Some(reader) => BaseState::read(reader).map_err(BuildError::Replay)?,
-            None => BaseState::empty(),
+        let mut shards = ShardReplay {
+            log: self.log.clone(),
+            snapshot: newest,
+            from,
+            to: self.last_log_id.map(|last| last.index),
         };
-        let mut writer = None;
-        for first in (0..usize::from(SHARDS)).step_by(SHARDS_AT_ONCE) {
-            let mut state = last
-                .shard_range(first..first + SHARDS_AT_ONCE, &*self.executor)
-                .map_err(BuildError::Replay)?;
-            if let Some(to) = self.last_log_id {
-                let replayed = replay(&mut state, &self.log, from, to.index, &*self.executor);
-                replayed.map_err(BuildError::Replay)?;
-            }
-            // The shards are replayed a few at a time, and every pass ends at the same change set.
-            // So the header can be written from the first pass.
-            let writer = match &mut writer {
-                Some(writer) => writer,
-                none => {
-                    let writer = none.insert(self.begin(&state.membership)?);
-                    let head = state.replica.head(usize::from(SHARDS));
-                    head.write(writer).map_err(BuildError::Write)?;
-                    writer
-                }
-            };
-            let saved = state.replica.save_shards(writer, &*self.executor);
-            saved.map_err(BuildError::Write)?;
-        }
-        Ok(writer.expect("there are shards"))
+        shards.save(&*self.executor, |membership| self.begin(membership))
     }
 
     /// Creates the snapshot file and writes its header.
@@ -335,53 +309,6 @@ impl SnapshotBuilder {
         let meta = codec::encode(&(self.last_log_id, membership));
         let created = self.snapshots.create(index, &meta);
         created.map_err(|error| BuildError::Write(io::Error::other(error)))
-    }
-}
-
-/// The state on which the next snapshot is based. It is loaded a few shards at a time.
-struct BaseState {
-    /// The last snapshot, positioned after its head. `None` if the log holds everything.
-    reader: Option<SnapshotReader>,
-    head: Head,
-    membership: StoredMembership,
-}
-
-impl BaseState {
-    /// The state before the first entry.
-    fn empty() -> Self {
-        BaseState {
-            reader: None,
-            head: Replica::new(0, 0).head(usize::from(SHARDS)),
-            membership: StoredMembership::default(),
-        }
-    }
-
-    fn read(mut reader: SnapshotReader) -> io::Result<Self> {
-        let head = Head::read(&mut reader).map_err(|error| in_file(&reader, &error))?;
-        Ok(BaseState {
-            head,
-            membership: read_meta(&reader)?.last_membership,
-            reader: Some(reader),
-        })
-    }
-
-    /// Loads the shards in this range, which must come next in the file.
-    fn shard_range(
-        &mut self,
-        shard_indexes: Range<usize>,
-        executor: &dyn Executor,
-    ) -> io::Result<ReplayState> {
-        let replica = match &mut self.reader {
-            Some(reader) => {
-                Replica::load_shard_range(&self.head, shard_indexes, reader, random_u64(), executor)
-                    .map_err(|error| in_file(reader, &error))?
-            }
-            None => Replica::new(self.head.shards, random_u64()).shard_range(shard_indexes),
-        };
-        Ok(ReplayState {
-            replica,
-            membership: self.membership.clone(),
-        })
     }
 }
 
@@ -461,7 +388,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// The newest intact snapshot of a group, in openraft's format.
-fn current(snapshots: &SnapshotDir) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
+pub fn current(
+    snapshots: &SnapshotDir,
+) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
     let Some(reader) = snapshots.newest().map_err(io::Error::other)? else {
         return Ok(None);
     };

@@ -194,7 +194,13 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
         membership: StoredMembership::default(),
         alive_guard: AliveGuard::new().0,
     };
-    let installed = machine.install_snapshot(&meta, file).await;
+    let sequencer = async {
+        while !matches!(mailbox.take_log(), Some(LogEvent::Unload { .. })) {
+            assert!(mine.snapshots.list().expect("snapshots").is_empty());
+            tokio::task::yield_now().await;
+        }
+    };
+    let (installed, ()) = tokio::join!(machine.install_snapshot(&meta, file), sequencer);
     installed.expect("it is taken in");
     let log_event = mailbox.take_log();
     assert!(matches!(

@@ -14,7 +14,7 @@
 //! the file.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read, Seek, Write};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -217,6 +217,22 @@ impl SnapshotReader {
             ended: false,
             end_at: 0,
         })
+    }
+
+    /// Continues at the start of the content. This works even if the file has been deleted.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn rewind(&mut self) -> io::Result<()> {
+        let content_at = header(self.group, self.index, &self.meta).len() as u64;
+        let moved = self.file.seek(SeekFrom::Start(content_at));
+        moved.map_err(|error| in_file(&self.path, &error))?;
+        self.block.clear();
+        self.taken = 0;
+        self.blocks = 0;
+        self.content_bytes = 0;
+        self.ended = false;
+        Ok(())
     }
 
     /// The meta that was passed to [`super::SnapshotDir::create`].

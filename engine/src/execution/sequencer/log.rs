@@ -19,7 +19,7 @@ use crate::change_set::{ChangeSet, ChangeSetId, marks_in};
 use crate::command::Refusal;
 use crate::ids::ShardIndex;
 use crate::replica::{Replica, Updates};
-use crate::shard::{Discarded, Shard};
+use crate::shard::{Discarded, Shard, ViewUpdate};
 use crate::sites::SiteSwitch;
 
 impl<R> Sequencer<R> {
@@ -100,24 +100,43 @@ impl<R> Sequencer<R> {
         self.abort_pending()
     }
 
-    pub fn handle_snapshot(&mut self, index: u64, replica: Replica) -> Result<(), Fatal> {
+    /// [Discards](Sequencer::take_discarded) the shards, to make room for a snapshot. Readers keep
+    /// the published promotions. [`Sequencer::handle_snapshot`] must follow before any other entry.
+    pub fn unload(&mut self) -> Result<(), Fatal> {
         self.abort_pending()?;
+        if !self.is_unloaded() {
+            let empty = Replica::new(self.replica.shards().len(), 0);
+            let old = std::mem::replace(&mut self.replica, empty);
+            self.unloaded = Some(old.shards().map(Shard::unpublish_all).collect());
+            self.discarded.push(Arc::new(old));
+        }
+        Ok(())
+    }
+
+    /// Whether the sequencer has no state, and waits for a snapshot.
+    pub fn is_unloaded(&self) -> bool {
+        self.unloaded.is_some()
+    }
+
+    pub fn handle_snapshot(&mut self, index: u64, replica: Replica) -> Result<(), Fatal> {
+        self.unload()?;
         assert_eq!(
             replica.shards().len(),
             self.replica.shards().len(),
             "every node has the same shards"
         );
-        let old = std::mem::replace(&mut self.replica, replica);
+        self.replica = replica;
         self.register_keys();
         self.applied_index = index;
         let mut updates = self.replica.publish_all();
         // The snapshot may no longer contain some published promotions, so remove those from the
         // read view.
-        for (old, new) in old.shards().zip(self.replica.shards()) {
-            updates.extend(old.unpublish_missing(new));
+        let removals = self.unloaded.take().into_iter().flatten();
+        for (removals, shard) in removals.zip(self.replica.shards()) {
+            let is_gone = |old: &ViewUpdate| shard.promotion(old.promotion().0.id()).is_none();
+            updates.extend(removals.into_iter().filter(is_gone));
         }
         self.actions.push(SequencerAction::Publish(updates));
-        self.discarded.push(Arc::new(old));
         Ok(())
     }
 

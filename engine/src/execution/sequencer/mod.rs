@@ -144,6 +144,9 @@ pub struct Sequencer<R> {
     lists_to_visit: waiting_lists::ListsToVisit,
     /// Replicas that a snapshot has replaced.
     discarded: Discarded,
+    /// Set while the shards are [unloaded](Sequencer::unload). For each shard, it holds the updates
+    /// that would remove its promotions from the read view.
+    unloaded: Option<Vec<Vec<ViewUpdate>>>,
 }
 
 impl<R> Sequencer<R> {
@@ -186,6 +189,7 @@ impl<R> Sequencer<R> {
             first_to_expire: 0,
             lists_to_visit: waiting_lists::ListsToVisit::default(),
             discarded: Discarded::new(),
+            unloaded: None,
         };
         sequencer.register_keys();
         sequencer

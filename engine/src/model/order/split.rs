@@ -12,6 +12,7 @@ use super::{
     SubOrderLink, listed_prices,
 };
 use crate::ids::{PromotionId, ShardIndex};
+use crate::routing::shard_of;
 
 impl SubOrder {
     /// Whether this sub-order lists the lines of the whole order.
@@ -64,6 +65,23 @@ impl Order {
         order.granted_pin = (first.as_granted.map(|granted| granted.pin)).filter(is_former);
         (order.buyer, order.pay_by, order.refund) = (first.buyer, first.pay_by, refund);
         order
+    }
+
+    /// Like [`Order::join`], but ignores the candidates that belong to another order. Legacy orders
+    /// may share an id. The candidates may come in any order, and `first` is not among them.
+    pub fn join_matching(first: SubOrder, mut candidates: Vec<SubOrder>) -> Self {
+        let try_id = |sub_order: &SubOrder| sub_order.cart.as_ref().map(|link| link.try_id);
+        let position = |other: &SubOrder| {
+            let shard = shard_of(&other.items.first()?.promotion_id);
+            let mut items = first.all_items().iter();
+            items.position(|item| shard_of(&item.promotion_id) == shard)
+        };
+        candidates.retain(|other| {
+            let is_same = other.order_id == first.order_id && try_id(other) == try_id(&first);
+            is_same && position(other).is_some()
+        });
+        candidates.sort_by_key(position);
+        Order::join(first, candidates)
     }
 
     /// The sub-order for each shard, starting with the first. `link` is the first sub-order's

@@ -399,17 +399,14 @@ impl Shard {
         updates
     }
 
-    /// The updates that remove this shard's promotions from the read view, except those that
-    /// `replacement` also has.
-    pub(crate) fn unpublish_missing(
-        &self,
-        replacement: &Shard,
-    ) -> impl Iterator<Item = ViewUpdate> {
-        let published =
-            |number| Some((number, self.promotions.derived(number).published.as_ref()?));
-        let published = (0..).take(self.promotions.end()).filter_map(published);
-        let missing = published.filter(|(_, one)| replacement.promotion(one.id()).is_none());
-        missing.map(|(number, one)| ViewUpdate::remove(number, one.clone(), false))
+    /// The updates that remove this shard's promotions from the read view.
+    pub(crate) fn unpublish_all(&self) -> Vec<ViewUpdate> {
+        let removal = |number| {
+            let published = self.promotions.derived(number).published.clone()?;
+            Some(ViewUpdate::remove(number, published, false))
+        };
+        let numbers = (0..).take(self.promotions.end());
+        numbers.filter_map(removal).collect()
     }
 
     /// Adds the updates that bring the read view up to date for the promotion with this number.

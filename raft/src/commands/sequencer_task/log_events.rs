@@ -33,12 +33,6 @@ impl SequencerTask {
             if !matches!(event, LogEvent::ChangeSet { .. }) {
                 sequencer.handle_change_sets(&std::mem::take(&mut change_sets))?;
             }
-            if matches!(event, LogEvent::Snapshot { .. }) {
-                // Finish the earlier entries, so that their replies do not wait for the snapshot.
-                self.group.publish(sequencer);
-                sequencer.take_actions(&mut self.actions);
-                self.apply_actions();
-            }
             self.group.record_event(&event);
             match event {
                 LogEvent::ChangeSet { index, bytes } => change_sets.push((index, bytes)),
@@ -48,6 +42,10 @@ impl SequencerTask {
                 LogEvent::Switch { index, switch } => sequencer.handle_switch(index, *switch),
                 LogEvent::Deposed => sequencer.handle_deposed()?,
                 LogEvent::Other { index } => sequencer.handle_other(index),
+                LogEvent::Unload { freed } => {
+                    self.unload(sequencer).await?;
+                    drop(freed);
+                }
                 LogEvent::Snapshot { index, replica } => {
                     blocking_in_place(|| self.install_snapshot(sequencer, index, *replica)).await?;
                 }
@@ -58,6 +56,21 @@ impl SequencerTask {
         }
         sequencer.handle_change_sets(&change_sets)?;
         Ok(had_events)
+    }
+
+    /// Frees the shards. Until the snapshot is installed, readers see the last published state.
+    async fn unload(&mut self, sequencer: &mut Sequencer<ReplySender>) -> Result<(), Fatal> {
+        // Finish the earlier entries, so that their replies do not wait for the snapshot.
+        self.group.publish_leader_term(None);
+        self.group.publish(sequencer);
+        sequencer.take_actions(&mut self.actions);
+        self.apply_actions();
+        blocking_in_place(|| {
+            sequencer.unload()?;
+            drop(sequencer.take_discarded());
+            Ok(())
+        })
+        .await
     }
 
     /// Replaces the shards and publishes all their promotions. The applied index is published only

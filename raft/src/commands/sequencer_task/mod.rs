@@ -196,6 +196,13 @@ impl SequencerTask {
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, StopReason> {
         let had_events = self.handle_log_events(sequencer).await?;
+        if sequencer.is_unloaded() {
+            // The empty shards must not be published. Loading the snapshot may fail and stop Raft.
+            if let Some(fault) = self.group.raft().and_then(|raft| raft.fault()) {
+                return Err(StopReason::Raft(fault));
+            }
+            return Ok(refuse_queued(&self.group) || had_events);
+        }
         self.injected_delays.before_deciding().await;
         if self.context.waits_for_clocks && sequencer.deciding() {
             self.context.waits_for_clocks = self.lacks_clock_readings();
@@ -247,8 +254,8 @@ impl SequencerTask {
         }
         self.next_size_at = now + SIZE_INTERVAL;
         let shards = sequencer.replica().shards();
-        let bytes = shards.map(|shard| shard.heap_bytes() as u64);
-        self.group.memory.set_shards_bytes(bytes.sum());
+        let bytes: Vec<u64> = shards.map(|shard| shard.heap_bytes() as u64).collect();
+        self.group.memory.set_shard_bytes(&bytes);
         let discarded = sequencer.take_discarded();
         if !discarded.is_empty() {
             in_background(|| drop(discarded));

@@ -396,6 +396,32 @@ async fn other_tasks_run_and_see_an_empty_state_during_a_reset() {
 }
 
 #[tokio::test]
+async fn readers_keep_the_old_state_while_the_shards_make_room_for_a_snapshot() {
+    let mut task = task_with_a_queued_promotion();
+    task.run_iteration().await;
+    let group = task.group.clone();
+    let digests = || -> Vec<_> {
+        let statuses = group.statuses(Duration::ZERO);
+        statuses.map(|status| status.digest).collect()
+    };
+    let before = digests();
+    tokio::join!(biased; group.sites.unload(), task.run_iteration());
+    task.run_iteration().await;
+    let mut shards = task.sequencer.as_ref().unwrap().replica().shards();
+    assert!(shards.all(|shard| shard.promotion_count() == 0));
+    assert_eq!(task.context.read_view.count(), 1);
+    assert_eq!(*group.applied.borrow(), 1);
+    assert_eq!(digests(), before);
+
+    drop(shards);
+    let replica = Box::new(Replica::new(usize::from(SHARDS), 0));
+    group.sites.deliver_snapshot(None, 9, replica);
+    task.run_iteration().await;
+    assert_eq!(task.context.read_view.count(), 0);
+    assert_eq!(*group.applied.borrow(), 9);
+}
+
+#[tokio::test]
 async fn an_entry_just_before_a_reset_does_not_stay_in_the_read_view() {
     let mut task = task_with_a_queued_promotion();
     task.group.mailbox.push_log(LogEvent::Reset);

@@ -11,7 +11,7 @@ use qiang_engine::erasure::known_ip;
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::promotion::{CloseReason, PromotionView};
 use qiang_engine::routing::shard_of;
-use qiang_engine::shard::{DecisionContext, ShardSet};
+use qiang_engine::shard::DecisionContext;
 use qiang_engine::{PromotionId, Shard, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -109,23 +109,13 @@ pub fn promotion_views<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Prom
     })
 }
 
-/// Writes a snapshot. `shards` must be all shards, in order.
-pub fn write_snapshot(
-    head: &SnapshotHeadJson,
-    shards: &[&Shard],
-    with_orders: bool,
-    out: &mut impl Write,
-) -> io::Result<()> {
-    write_line(head, out)?;
-    for view in promotion_views(shards) {
-        write_promotion(&view, head.at.0, out)?;
-    }
-    if with_orders {
-        for order in ShardSet::new(shards.iter().copied()).all_orders() {
-            write_line(&order_json(&order), out)?;
-        }
-    }
-    Ok(())
+/// Writes the first line of a snapshot.
+pub fn write_head(head: &SnapshotHeadJson, out: &mut impl Write) -> io::Result<()> {
+    write_line(head, out)
+}
+
+pub fn write_order(order: &Order, out: &mut impl Write) -> io::Result<()> {
+    write_line(&order_json(order), out)
 }
 
 fn write_line(line: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
@@ -133,7 +123,8 @@ fn write_line(line: &impl Serialize, out: &mut impl Write) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> io::Result<()> {
+/// `now` is the time in the head line.
+pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) -> io::Result<()> {
     let promotion = &view.promotion;
     let line = SnapshotPromotionJson {
         view: PromotionJson::new(view, now),

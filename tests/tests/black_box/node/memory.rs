@@ -51,18 +51,30 @@ fn restart_with_budget(node: &mut Node, bytes: u64) {
     node.restart();
 }
 
-/// Grabs with the longest ids until the memory is full.
-fn fill(node: &Node) {
+/// Grabs from these promotions in turn, with the longest ids, until the memory is full.
+fn fill(node: &Node, promotions: &[&str]) {
     let is_refused = |batch: usize| {
         let grab = |number: usize| {
             let id = format!("{:0128}", batch * BATCH_GRABS + number);
-            node.grab(&id, &id).of("A", 1).body()
+            let promotion = promotions[number % promotions.len()];
+            node.grab(&id, &id).of(promotion, 1).body()
         };
         let grabs: Vec<Value> = (0..BATCH_GRABS).map(grab).collect();
         let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
         response.expect(200)["results"][BATCH_GRABS - 1]["code"] == "memory_full"
     };
     assert!((0..BATCHES_MAX).any(is_refused), "{}", node.log());
+}
+
+/// Takes a backup and a snapshot of the change feed, and checks the node's peak memory.
+#[track_caller]
+fn assert_copies_fit(node: &Node) {
+    let backup = node.scratch("backup");
+    let save = ["raft", "snapshot", "save", backup.to_str().expect("UTF-8")];
+    node.cli(&save).ok();
+    assert_eq!(node.get("/v1/changes/snapshot").status, 200);
+    let peak = status_bytes(node, "VmHWM:") - status_bytes(node, "RssFile:");
+    assert!(peak < BUDGET_BYTES, "{peak} bytes");
 }
 
 #[test]
@@ -78,7 +90,7 @@ fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
     node.grab("paid", "alice").of("A", 1).granted();
     node.grab("returned", "bob").of("B", 1).granted();
     assert!(node.metric("qiang_memory_full") < 0.5);
-    fill(&node);
+    fill(&node, &["A"]);
 
     let new = node.grab("new", "carol").of("A", 1);
     new.refused(429, "memory_full");
@@ -101,11 +113,22 @@ fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
     assert!(node.metric("qiang_memory_full") > 0.5);
     assert!(node.log().contains("memory is full"), "{}", node.log());
 
-    let backup = node.scratch("backup");
-    let save = ["raft", "snapshot", "save", backup.to_str().expect("UTF-8")];
-    node.cli(&save).ok();
-    let peak = status_bytes(&node, "VmHWM:") - status_bytes(&node, "RssFile:");
-    assert!(peak < BUDGET_BYTES, "{peak} bytes");
+    assert_copies_fit(&node);
+}
+
+#[test]
+fn a_full_node_with_many_promotions_stays_within_its_budget() {
+    let node = Node::builder()
+        .env("QIANG_MEMORY__BUDGET_BYTES", &BUDGET_BYTES.to_string())
+        .env("QIANG_RUNTIME__THREADS", "2")
+        .start();
+    let ids: Vec<String> = (0..100).map(|number| format!("P{number}")).collect();
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+    for id in &ids {
+        node.promotion(id).quantity(1_000_000).create();
+    }
+    fill(&node, &ids);
+    assert_copies_fit(&node);
 }
 
 #[test]
@@ -118,7 +141,7 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
     cluster.settle();
     assert_eq!(cluster.leader_of(0), 1);
     cluster.any().promotion("A").quantity(1_000_000).create();
-    fill(cluster.node(1));
+    fill(cluster.node(1), &["A"]);
     assert!(cluster.node(1).metric("qiang_memory_full") < 0.5);
     let forwarded = cluster.node(2).grab("new", "alice").of("A", 1);
     forwarded.refused(429, "memory_full");

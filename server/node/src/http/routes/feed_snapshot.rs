@@ -5,12 +5,13 @@
 use qiang_api::Problem;
 use qiang_api::reply::cursor::Cursor;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
-use qiang_api::reply::snapshot_lines::{SnapshotHeadJson, write_snapshot};
+use qiang_api::reply::snapshot_lines::{
+    SnapshotHeadJson, write_head, write_order, write_promotion,
+};
 use qiang_api::reply::streamed::stream;
 use qiang_api::reply::time::Time;
 use qiang_api::request::query::Query;
-use qiang_engine::Shard;
-use qiang_raft::backup::TakeError;
+use qiang_raft::backup::{SalesItem, TakeError};
 
 use crate::frontend::ServerContext;
 
@@ -44,15 +45,18 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         return Err(Problem::other_history(error.to_string(), history));
     }
     let body = stream(move |out| {
-        backup.read_shards(|state, index| {
-            let shards: Vec<&Shard> = state.shards().collect();
-            let head = SnapshotHeadJson {
-                cursor: Cursor::end_of_entry(index),
-                history,
-                at,
-                promotions: state.shards().map(Shard::promotion_count).sum(),
-            };
-            write_snapshot(&head, &shards, with_orders, out)
+        backup.read_sales(with_orders, |item| match item {
+            SalesItem::Head { index, promotions } => {
+                let head = SnapshotHeadJson {
+                    cursor: Cursor::end_of_entry(index),
+                    history: history.clone(),
+                    at,
+                    promotions,
+                };
+                write_head(&head, out)
+            }
+            SalesItem::Promotion(view) => write_promotion(view, at.0, out),
+            SalesItem::Order(order) => write_order(order, out),
         })
     });
     Ok(Reply::streamed(200, Media::Ndjson, body))
