@@ -70,14 +70,17 @@ impl Order {
     /// Like [`Order::join`], but ignores the candidates that belong to another order. Legacy orders
     /// may share an id. The candidates may come in any order, and `first` is not among them.
     pub fn join_matching(first: SubOrder, mut candidates: Vec<SubOrder>) -> Self {
-        let try_id = |sub_order: &SubOrder| sub_order.cart.as_ref().map(|link| link.try_id);
+        let is_linked = |other: &SubOrder| match (&first.cart, &other.cart) {
+            (Some(link), Some(other)) => link.is_same_order(other),
+            (link, other) => link.is_none() && other.is_none(),
+        };
         let position = |other: &SubOrder| {
             let shard = shard_of(&other.items.first()?.promotion_id);
             let mut items = first.all_items().iter();
             items.position(|item| shard_of(&item.promotion_id) == shard)
         };
         candidates.retain(|other| {
-            let is_same = other.order_id == first.order_id && try_id(other) == try_id(&first);
+            let is_same = other.order_id == first.order_id && is_linked(other);
             is_same && position(other).is_some()
         });
         candidates.sort_by_key(position);
